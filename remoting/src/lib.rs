@@ -22,6 +22,7 @@ mod connection;
 mod descriptors;
 mod error;
 mod frames;
+mod log_limit;
 mod pending;
 mod preface;
 mod responder;
@@ -33,6 +34,7 @@ pub use client::{Client, ClientOptions};
 pub use connection::Connection;
 pub use descriptors::raise_limit;
 pub use error::ClientError;
+pub use log_limit::LogLimit;
 pub use responder::Responder;
 pub use server::{Server, ServerOptions, StopNotice, listen};
 
