@@ -53,9 +53,12 @@ pub const BROKER_NAME: &[u8] = b"brokerName";
 /// |---|---|
 /// | 1 | operations 1 to 9 |
 /// | 2 | steps, and with them rows |
-pub const FEATURE_LEVEL_NEWEST: u32 = 2;
+/// | 3 | relocation of pending records |
+pub const FEATURE_LEVEL_NEWEST: u32 = 3;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
+/// The level from which pending records may be relocated to the end of the log.
+pub const FEATURE_LEVEL_RELOCATION: u32 = 3;
 
 /// The key of a row that belongs to a record: `prefix`, then the record's physical offset.
 pub fn record_key(prefix: &[u8], physical_offset: u64) -> Vec<u8> {
