@@ -143,9 +143,13 @@ impl Group {
     /// Has messages, operations or both stored and applied; `done` is told the outcome.
     pub fn submit(&self, submission: impl Into<Submission>, done: Done) {
         let submission = submission.into();
-        let level = match submission {
+        let is_step = |op| matches!(op, &raftmq_proto::command::Op::Step(_));
+        let level = match &submission {
             Submission::Step(_) => self.inner.store.state.feature_level(),
-            Submission::Messages(_) | Submission::Ops(_) => table::FEATURE_LEVEL_NEWEST,
+            Submission::Ops(ops) | Submission::OpsInTerm(_, ops) if ops.iter().any(is_step) => {
+                self.inner.store.state.feature_level()
+            }
+            _ => table::FEATURE_LEVEL_NEWEST,
         };
         let needed = table::FEATURE_LEVEL_STEPS;
         if level < needed {

@@ -59,6 +59,10 @@ impl Content {
                 }
             }
             Submission::Step(step) => Content::of_step(step)?,
+            Submission::OpsInTerm(term, ops) => Content {
+                term: Some(term),
+                ..Content::new(Submission::Ops(ops))?
+            },
             Submission::Ops(ops) => {
                 check_ops(&ops)?;
                 Content {
@@ -178,6 +182,7 @@ fn check_ops(ops: &[Op]) -> Result<(), ProposeError> {
             | Op::DeleteKv(_)
             | Op::TrimLog(_)
             | Op::StartQueue(_) => Ok(()),
+            Op::Step(step) if step.records == 0 => Ok(()),
             // A step has to be submitted together with its records, as `Submission::Step`.
             Op::Step(_) => return Err(malformed("a step among operations")),
         };

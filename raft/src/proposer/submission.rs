@@ -45,6 +45,9 @@ pub enum Submission {
     Step(Step),
     /// Changes of topics, groups, consumer offsets and the like, in this order. Each is applied or refused by itself.
     Ops(Vec<Op>),
+    /// As `Ops`, but rejected with [`ProposeError::NotLeader`] in any other term. It may include
+    /// steps without records, so that metadata and rows change in one entry.
+    OpsInTerm(u64, Vec<Op>),
 }
 
 impl From<Messages> for Submission {

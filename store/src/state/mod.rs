@@ -27,6 +27,7 @@ mod tables;
 mod tests;
 mod trim;
 mod unused;
+mod usage;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
