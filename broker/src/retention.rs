@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftmq_raft::Group;
+use raftmq_raft::{Group, is_future};
 use raftmq_store::disk::DiskSpace;
 use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
 use raftmq_store::{CommitLog, SegmentInfo, Store};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::retention::RetentionSettings;
 use crate::config::running::Live;
-use crate::time::{local_hour, now_ms};
+use crate::time::local_hour;
 
 /// Rounds that an operator's request lasts (RocketMQ: `MAX_MANUAL_DELETE_FILE_TIMES`).
 const MANUAL_ROUNDS: u32 = 20;
@@ -107,7 +107,8 @@ impl Retention {
     fn look(&self) -> raftmq_store::Result<Look> {
         let store = self.group.store();
         let leads = self.group.role().borrow().serving;
-        let now_ms = now_ms();
+        // Nothing expires until group time is known.
+        let now_ms = self.group.clock().agreed_ms().unwrap_or(0);
         let manual = leads && self.manual_rounds() > 0;
         let round = Round {
             now_ms,
@@ -121,7 +122,7 @@ impl Retention {
             state: store.space().ok(),
         };
         self.tell_whether_full(full_text(store, &disks, &self.config.options));
-        let segments = ages(&store.log)?;
+        let segments = ages(&store.log, now_ms)?;
         Ok(Look {
             leads,
             manual,
@@ -153,7 +154,7 @@ impl Retention {
             }
             sleep(self.config.pause).await;
         }
-        let at_ms = now_ms();
+        let at_ms = self.group.clock().now_ms();
         *self.last.lock() = Some(LastTrim { at_ms, trim });
     }
 
@@ -188,11 +189,12 @@ struct Look {
 }
 
 /// The segments of the log, as [`retention::plan`] takes them.
-fn ages(log: &CommitLog) -> raftmq_store::Result<Vec<SegmentAge>> {
+fn ages(log: &CommitLog, now_ms: i64) -> raftmq_store::Result<Vec<SegmentAge>> {
     let age = |segment: SegmentInfo| SegmentAge {
         start: segment.position,
         bytes: segment.bytes,
-        first_ms: segment.time_ms,
+        // A segment stamped by a clock that was ahead expires with the next plausible one.
+        first_ms: segment.time_ms.filter(|time| !is_future(*time, now_ms)),
     };
     Ok(log.segments()?.into_iter().map(age).collect())
 }

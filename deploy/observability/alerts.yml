@@ -109,3 +109,12 @@ groups:
         annotations:
           summary: "Delayed messages and retries of {{ $labels.group }} come more than a minute late"
           action: "They are delivered by the leader: see that there is one (RaftMQNoLeader) and that its disk is not full."
+
+      - alert: RaftMQClockSkew
+        expr: abs(raftmq_clock_skew_seconds) > 5
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the time of {{ $labels.group }}"
+          action: "Check NTP on this host. The group ignores wrong clocks only while they are a minority."

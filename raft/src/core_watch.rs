@@ -27,6 +27,8 @@ pub(crate) struct CoreWatch {
     pub(crate) applied_term: watch::Receiver<u64>,
     /// The newest leader that was heard. The server for other members owns the sender.
     pub(crate) newest: watch::Receiver<Option<Vote>>,
+    /// Whether group time is known. A leader does not serve before.
+    pub(crate) clock_synchronized: watch::Receiver<bool>,
     pub(crate) role: watch::Sender<Role>,
     pub(crate) fatal: watch::Sender<Option<Arc<str>>>,
     /// The group is being shut down: the end of the core is no failure.
@@ -41,7 +43,7 @@ impl CoreWatch {
         let mut told = None;
         let mut apply_ended = false;
         loop {
-            let (role, membership) = {
+            let (mut role, membership) = {
                 let applied_term = *self.applied_term.borrow_and_update();
                 let newest = *self.newest.borrow_and_update();
                 let metrics = server.borrow_and_update();
@@ -50,6 +52,7 @@ impl CoreWatch {
                     metrics.membership_config.clone(),
                 )
             };
+            role.serving &= *self.clock_synchronized.borrow_and_update();
             self.publish(role);
             if reported.as_ref() != Some(membership.log_id()) {
                 reported = Some(*membership.log_id());
@@ -65,6 +68,7 @@ impl CoreWatch {
                     break;
                 },
                 Ok(()) = self.newest.changed() => {}
+                Ok(()) = self.clock_synchronized.changed() => {}
             }
         }
         if apply_ended {

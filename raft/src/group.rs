@@ -18,6 +18,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
+use crate::clock::GroupClock;
 use crate::members::{MemberChange, MemberError, MemberStatus};
 use crate::network::{ForwardError, ForwardHandler, cause};
 use crate::options::{GroupOptions, Peer, StartError};
@@ -196,6 +197,11 @@ impl Group {
                 Err(ProposeError::NoQuorum { group, loss })
             }
         }
+    }
+
+    /// Group time, which every decision about stored messages uses instead of the local clock.
+    pub fn clock(&self) -> &GroupClock {
+        &self.inner.clock
     }
 
     /// Raises the group's feature level as far as all its members allow, and returns the level. Does nothing unless this

@@ -21,6 +21,7 @@
 //! delay a heartbeat.
 
 mod blocking;
+mod clock;
 mod core_watch;
 mod encoding;
 mod group;
@@ -75,13 +76,14 @@ mod pb {
 pub const LOG_FILTER: &str = "openraft=error,openraft::raft=off,openraft::core::heartbeat=off,\
     tonic=warn,h2=warn,hyper=warn,tower=warn";
 
+pub use clock::{GroupClock, is_future, now_ms};
 pub use group::{Group, Watermarks};
 pub use members::{MemberChange, MemberError, MemberRole, MemberStatus};
 pub use network::{ForwardError, ForwardHandler};
 pub use options::{GroupOptions, Peer, StartError};
 pub use progress::MemberProgress;
 pub use proposer::{
-    Done, Messages, PhysicalOffsets, ProposeError, ProposerLoad, Step, Stored, Submission, now_ms,
+    Done, Messages, PhysicalOffsets, ProposeError, ProposerLoad, Step, Stored, Submission,
 };
 pub use quorum_state::{QuorumLoss, QuorumState};
 pub use role::{NotLeader, Role, RoleState};

@@ -10,6 +10,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::clock::GroupClock;
 use crate::lease::Lease;
 use crate::level::Levels;
 use crate::members::Members;
@@ -33,6 +34,7 @@ pub(crate) struct Parts {
     pub(crate) proposer: ProposerHandle,
     pub(crate) role: watch::Receiver<Role>,
     pub(crate) lease: Lease,
+    pub(crate) clock: GroupClock,
     pub(crate) quorum_state: watch::Receiver<QuorumState>,
     pub(crate) read_index: ReadIndex,
     pub(crate) fatal: watch::Receiver<Option<Arc<str>>>,

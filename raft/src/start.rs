@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use crate::clock::{ClockSync, GroupClock};
 use crate::core_watch::{CoreWatch, connect_members, set_reason};
 use crate::encoding::decode_membership;
 use crate::lease::Lease;
@@ -100,7 +101,9 @@ pub(crate) async fn start(
     ));
     let streams_max = u32::try_from(options.forward_max + STREAMS_SPARE).unwrap_or(u32::MAX);
     let proposer_set = Arc::new(OnceLock::new());
+    let clock = GroupClock::new();
     let server = ServerParts {
+        clock: clock.clone(),
         raft: network.raft.clone(),
         proposer: proposer_set.clone(),
         identity,
@@ -177,6 +180,7 @@ pub(crate) async fn start(
         raft.clone(),
         parts,
         lease.clone(),
+        clock.clone(),
         role.clone(),
         fatal.clone(),
     );
@@ -215,7 +219,18 @@ pub(crate) async fn start(
     raft.run();
     tokio::spawn(proposer.run());
     tokio::spawn(confirm.run());
+    let (synchronized, clock_synchronized) = watch::channel(false);
+    let clock_sync = ClockSync {
+        self_id: options.self_id,
+        clock: clock.clone(),
+        raft: raft.clone(),
+        network: network.clone(),
+        log: store.log.clone(),
+        synchronized,
+    };
+    tokio::spawn(clock_sync.run());
     let core_watch = CoreWatch {
+        clock_synchronized,
         id: options.self_id,
         group: options.group.clone(),
         raft: raft.clone(),
@@ -318,6 +333,7 @@ pub(crate) async fn start(
         proposer: proposer_handle,
         role,
         lease,
+        clock,
         quorum_state,
         read_index,
         fatal,

@@ -2,6 +2,7 @@
 //! clients go on within seconds.
 
 mod calm;
+mod clocks;
 mod endpoint;
 mod failover;
 mod followers;

@@ -248,6 +248,11 @@ fn write_role(page: &mut Page, group: &Group) {
             f64::from(u8::from(contact == QuorumState::Led)),
         ),
         (
+            "raftmq_clock_skew_seconds",
+            "How far the local clock is ahead of group time; negative if it is behind.",
+            group.clock().skew_ms() as f64 / 1000.0,
+        ),
+        (
             "raftmq_raft_voting",
             "Whether this member votes: not while it may lack what it once acknowledged.",
             f64::from(u8::from(!group.recovering())),

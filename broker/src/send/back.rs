@@ -19,7 +19,6 @@ use super::checks::{self, Lookup, group_not_exist};
 use crate::metadata_writer::{Change, put_topic, refusal_of};
 use crate::pending_request::{Outcome, Refusal, header};
 use crate::stored::MessageCopy;
-use crate::time::now_ms;
 use crate::timers::due::Due;
 
 /// How long storing the message may take. Stock consumers wait 5 s.
@@ -84,7 +83,7 @@ impl SendProcessor {
                 0 => FIRST_RETRY_LEVEL.saturating_add(record.reconsume_times()),
                 level => level,
             };
-            let at = Due::at_level(level, &self.stamp.delays, now_ms());
+            let at = Due::at_level(level, &self.stamp.delays, self.group.clock().now_ms());
             let (topic, queue_id) = at.place();
             copy.wait_in(topic, queue_id);
             copy.properties

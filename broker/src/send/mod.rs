@@ -33,7 +33,6 @@ use crate::register::KnownTopics;
 use crate::runtime::Runtime;
 use crate::spread::TopicPropagation;
 use crate::stats::Stats;
-use crate::time::now_ms;
 use crate::timers::Timers;
 use crate::timers::due::Due;
 use crate::unique_key::UniqueKeys;
@@ -106,7 +105,7 @@ impl SendProcessor {
             Err(error) => return pending.refuse(error.into()),
         };
         let moment = SendContext {
-            now_ms: now_ms(),
+            now_ms: self.group.clock().now_ms(),
             random: self.unique_keys.random(),
             client_version: pending.request.version,
         };

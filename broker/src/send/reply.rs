@@ -28,7 +28,6 @@ use tokio::sync::oneshot;
 use super::checks::{self, Placement, SendContext};
 use crate::dispatch::Dispatch;
 use crate::pending_request::{Outcome, PendingRequest, Refusal, header};
-use crate::time::now_ms;
 
 /// How long the waiting client may take to acknowledge the reply. The client that sends the reply waits 3 s.
 const PUSH_WITHIN: Duration = Duration::from_secs(2);
@@ -54,7 +53,7 @@ async fn answer(
 ) -> Outcome {
     let header = SendMessageRequestHeader::decode_for_code(request.code, &request.ext_fields)?;
     let moment = SendContext {
-        now_ms: now_ms(),
+        now_ms: dispatch.group.clock().now_ms(),
         random: dispatch.sends.unique_keys.random(),
         client_version: request.version,
     };

@@ -11,6 +11,7 @@
 //! ```
 
 pub mod due;
+mod misdated;
 mod recall;
 
 use std::net::SocketAddr;
@@ -33,7 +34,6 @@ use crate::leader::{LeaderService, Leadership};
 use crate::runtime::spawn_blocking;
 use crate::stats::Stats;
 use crate::stored::MessageCopy;
-use crate::time::now_ms;
 use due::due_of;
 
 /// Most messages delivered in one step.
@@ -115,28 +115,34 @@ impl Timers {
             let Some(after) = delivery.writes.last().map(|end| [&*end.key, &[0]].concat()) else {
                 return Ok(delivery.next_ms);
             };
-            let topics = delivery.messages.iter();
-            let topics: Vec<_> = topics.map(|m| Arc::clone(&m.topic)).collect();
-            let step = leadership.apply(Step {
-                messages: delivery.messages,
-                writes: delivery.writes,
-                ..Step::default()
-            });
-            let (applied, next) = tokio::join!(step, self.read(after));
+            let (applied, next) = tokio::join!(self.apply(delivery, leadership), self.read(after));
             applied?;
-            for topic in topics {
-                self.stats.put(&topic, 1);
-            }
             delivery = next?;
         }
         // More messages may be due already.
-        Ok(Some(now_ms()))
+        Ok(Some(self.group.clock().now_ms()))
+    }
+
+    async fn apply(&self, delivery: Delivery, leadership: &Leadership) -> Result<(), ProposeError> {
+        let topics = delivery.messages.iter();
+        let topics: Vec<_> = topics.map(|m| Arc::clone(&m.topic)).collect();
+        let step = Step {
+            messages: delivery.messages,
+            writes: delivery.writes,
+            ..Step::default()
+        };
+        leadership.apply(step).await?;
+        for topic in topics {
+            self.stats.put(&topic, 1);
+        }
+        Ok(())
     }
 
     /// Reads the messages that are due, from a row's key on.
     async fn read(&self, from: Vec<u8>) -> Result<Delivery, ProposeError> {
         let (state, store_host) = (self.group.store().state.clone(), self.store_host);
-        let read = move || Delivery::read(&state, &from, now_ms(), store_host);
+        let now_ms = self.group.clock().now_ms();
+        let read = move || Delivery::read(&state, &from, now_ms, store_host);
         match spawn_blocking(read).await {
             Ok(Ok(delivery)) => Ok(delivery),
             Ok(Err(error)) => Err(ProposeError::Poisoned(error.to_string())),
@@ -238,7 +244,9 @@ fn to_queue(record: &[u8], store_host: SocketAddr) -> Option<Messages> {
 
 impl LeaderService for Timers {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
+        let (timers, term) = (Arc::clone(&self), leadership.clone());
+        let misdated = async move { timers.deliver_misdated(&term).await };
+        let due = async move {
             loop {
                 self.first_new.store(i64::MAX, Ordering::SeqCst);
                 let sleep = match self.deliver(&leadership).await {
@@ -246,7 +254,10 @@ impl LeaderService for Timers {
                         let next_ms = next_ms.unwrap_or(i64::MAX);
                         self.sleeps_until.store(next_ms, Ordering::SeqCst);
                         let next_ms = next_ms.min(self.first_new.load(Ordering::SeqCst));
-                        let left = next_ms.saturating_sub(now_ms()).max(0).unsigned_abs();
+                        let left = next_ms
+                            .saturating_sub(self.group.clock().now_ms())
+                            .max(0)
+                            .unsigned_abs();
                         Duration::from_millis(left).min(SLEEP_MAX)
                     }
                     // A topic was deleted meanwhile, so the queue offsets of the step were wrong: the next one gets new ones.
@@ -262,6 +273,7 @@ impl LeaderService for Timers {
                     let _woken = timeout(sleep, self.earlier.notified()).await;
                 }
             }
-        })
+        };
+        Box::pin(async { tokio::join!(misdated, due).0 })
     }
 }

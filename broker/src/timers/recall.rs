@@ -21,7 +21,6 @@ use crate::metadata_writer::refusal_of;
 use crate::pending_request::{Outcome, Refusal, header};
 use crate::runtime::spawn_blocking;
 use crate::send::checks;
-use crate::time::now_ms;
 
 /// How long a recall may take.
 const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
@@ -103,9 +102,12 @@ impl Timers {
         if !role.serving {
             return Err(Refusal::not_leader("another member leads"));
         }
-        if handle.due_ms <= now_ms() {
+        if handle.due_ms <= self.group.clock().now_ms() {
             return illegal("the message's time has come");
         }
+        // After a step back in time, a message can be delivered although its time lies ahead.
+        let may_be_delivered = handle.due_ms <= self.group.clock().latest_ms()
+            || handle.due_ms > self.suspect_from_ms();
         let unique_key = handle.unique_key.clone();
         let state = state.clone();
         let row = spawn_blocking(move || find(&state, &handle)).await;
@@ -122,6 +124,11 @@ impl Timers {
             };
             let applied = self.group.propose(step, OUTCOME_WITHIN).await;
             applied.map_err(|error| refusal_of(&error))?;
+        } else if may_be_delivered {
+            return Err(Refusal::error(
+                "outcome unknown: the message is not pending, and a clock correction may have \
+                 caused its delivery",
+            ));
         }
         let header = RecallMessageResponseHeader { msg_id: unique_key };
         Ok(RemotingCommand::success().with_header(&header))

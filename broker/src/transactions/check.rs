@@ -14,7 +14,7 @@ use raftmq_proto::header::CheckTransactionStateRequestHeader;
 use raftmq_proto::message::record::{self, RecordRef};
 use raftmq_proto::message::{id, name, properties};
 use raftmq_proto::table;
-use raftmq_raft::Step;
+use raftmq_raft::{Step, is_future};
 use raftmq_store::State;
 
 use super::{Claim, Transactions, key};
@@ -23,7 +23,6 @@ use crate::metadata_writer::Change;
 use crate::pending_request::{PendingRequest, Refusal};
 use crate::runtime::spawn_blocking;
 use crate::stored::MessageCopy;
-use crate::time::now_ms;
 
 /// Open transactions that are read at a time.
 const CHUNK: usize = 256;
@@ -66,9 +65,11 @@ impl Transactions {
         // Since it was stored, as the producer's clock may be ahead of this one or days behind it.
         let age = now_ms.saturating_sub(record.store_timestamp());
         let reserved = i64::try_from(self.reserved.as_millis()).unwrap_or(i64::MAX);
+        // The age of a half message stored under a wrong clock is unknown, and asking is safe.
+        let is_misdated = is_future(record.store_timestamp(), now_ms);
         if checks >= self.config.check_max || age > reserved {
             Next::GiveUp
-        } else if age > immunity(record, self.config.timeout) {
+        } else if is_misdated || age > immunity(record, self.config.timeout) {
             Next::Ask
         } else {
             Next::Nothing
@@ -86,7 +87,7 @@ impl Transactions {
                 read(&state, from, |half| claims.try_claim(half))
             });
             let Ok((open, next)) = open.await else { return };
-            let now_ms = now_ms();
+            let now_ms = self.group.clock().now_ms();
             let (mut asked, mut given_up) = (Vec::new(), Vec::new());
             for open in open {
                 let next =
@@ -163,7 +164,8 @@ impl Transactions {
     /// Asks a producer that is connected to this member; false if there is none.
     fn ask_here(&self, group: &str, question: &RemotingCommand) -> bool {
         let producers = self.clients.registry().producers(group);
-        let begin = usize::try_from(now_ms()).unwrap_or_default() % producers.len().max(1);
+        let begin = usize::try_from(self.group.clock().now_ms()).unwrap_or_default()
+            % producers.len().max(1);
         let (before, from) = producers.split_at(begin);
         let mut producers = from.iter().chain(before);
         producers.any(|producer| producer.connection.send_oneway(question.clone()).is_ok())

@@ -40,7 +40,6 @@ use crate::metadata_writer::{MetadataWriter, refusal_of};
 use crate::pending_request::{Outcome, Refusal, header};
 use crate::stats::Stats;
 use crate::stored::MessageCopy;
-use crate::time::now_ms;
 use crate::timers::Timers;
 use crate::timers::due::Due;
 
@@ -157,7 +156,12 @@ impl Transactions {
         if record.topic() != name::TRANS_HALF_TOPIC {
             return Err(not_found("there is no half message"));
         }
-        check_end(&header, &record, self.config.timeout, now_ms())?;
+        check_end(
+            &header,
+            &record,
+            self.config.timeout,
+            self.group.clock().now_ms(),
+        )?;
         let row = state.row(table::TRANSACTIONS, &key(half));
         if row
             .map_err(|error| Refusal::error(error.to_string()))?
@@ -209,7 +213,11 @@ impl Transactions {
         copy.properties.remove(properties::TRAN_MSG);
         // A delay out of bounds was refused with the half message.
         let delays = self.timers.config.without_limits();
-        let due = Due::of(copy.properties.as_str(), &delays, now_ms())?;
+        let due = Due::of(
+            copy.properties.as_str(),
+            &delays,
+            self.group.clock().now_ms(),
+        )?;
         if let Some(due) = due {
             let (topic, queue_id) = due.place();
             copy.wait_in(topic, queue_id);

@@ -27,6 +27,7 @@ use super::{
     CONNECTION_WINDOW_BYTES, Forwarder, Identity, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
     MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, wire,
 };
+use crate::clock::{GroupClock, now_ms};
 use crate::pb;
 use crate::pb::raft_server::RaftServer;
 use crate::prompt_election::EndOfStream;
@@ -52,6 +53,7 @@ const CALLS_MAX: usize = 16;
 
 /// The parts of this member that the server needs.
 pub(crate) struct ServerParts {
+    pub(crate) clock: GroupClock,
     /// Empty until the Raft core exists. Before that, while this member's own log is being
     /// repaired, other members can already fetch entries from it.
     pub(crate) raft: Arc<OnceLock<Raft>>,
@@ -419,7 +421,11 @@ impl pb::raft_server::Raft for Service {
         let voter_state = *self.parts.voter_state.borrow();
         let raft = self.parts.raft.get();
         let reply = self.parts.repair_source.survey(voter_state, raft);
-        Ok(Response::new(reply))
+        Ok(Response::new(pb::SurveyReply {
+            wall_ms: Some(now_ms()),
+            group_ms: self.parts.clock.agreed_ms(),
+            ..reply
+        }))
     }
 
     async fn fetch_entries(

@@ -25,12 +25,12 @@ mod submission;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-use raftmq_proto::message::record;
 use raftmq_store::{CommitLog, DurationCounts, Durations, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
+use crate::clock::{GroupClock, last_store_time};
 use crate::lease::Lease;
 use crate::options::GroupOptions;
 use crate::role::{Role, RoleState};
@@ -47,8 +47,6 @@ const ENTRY_SPARE: usize = 128;
 const QUEUES_MAX: usize = 200_000;
 /// How long submissions wait for a new leader's first entry to be applied.
 const SERVE_WITHIN: Duration = Duration::from_secs(2);
-/// How many of the log's last entries are searched for the last store time.
-const TIME_ENTRIES_MAX: u64 = 64;
 
 /// Limits the entries under way, that is, those whose outcome is not known yet.
 #[derive(Clone)]
@@ -190,6 +188,7 @@ pub(crate) struct Proposer {
     log: CommitLog,
     state: Arc<State>,
     lease: Lease,
+    clock: GroupClock,
     role: watch::Receiver<Role>,
     queue: Queue,
     admission: Arc<Admission>,
@@ -210,6 +209,7 @@ impl Proposer {
         raft: Raft,
         (log, state): (CommitLog, Arc<State>),
         lease: Lease,
+        clock: GroupClock,
         role: watch::Receiver<Role>,
         fatal: watch::Receiver<Option<Arc<str>>>,
     ) -> (Proposer, ProposerHandle) {
@@ -234,6 +234,7 @@ impl Proposer {
             log,
             state,
             lease,
+            clock,
             role,
             queue: Queue::new(queue),
             admission,
@@ -307,7 +308,7 @@ impl Proposer {
             Some(counters) => counters,
             None => return true,
         };
-        let mut time_ms = last_store_time(&self.log);
+        let mut time_ms = self.clock.store_time(last_store_time(&self.log));
         loop {
             let first = match self.carried.take() {
                 Some(item) => item,
@@ -345,7 +346,7 @@ impl Proposer {
             let Some(first) = self.carried.take() else {
                 continue;
             };
-            time_ms = time_ms.max(now_ms());
+            time_ms = self.clock.store_time(time_ms);
             let renumbers = first.content.renumbers;
             let items = keep_those_of(term, self.gather(first));
             // An append that meets a full disk would end this member.
@@ -499,33 +500,4 @@ impl Drop for EntryUnderWay {
             self.stale.store(true, Ordering::Release);
         }
     }
-}
-
-/// The wall clock that messages are stamped with, in ms since 1970.
-pub fn now_ms() -> i64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-}
-
-/// The store time of the last record in the log's last entries, 0 if they have none. Later records
-/// must not get an earlier time, even if this member's clock is behind the last leader's.
-fn last_store_time(log: &CommitLog) -> i64 {
-    let Some(last) = log.last() else { return 0 };
-    let first = log
-        .first_index()
-        .max(last.index.saturating_sub(TIME_ENTRIES_MAX - 1));
-    for index in (first..=last.index).rev() {
-        let Ok(entries) = log.read(index, index + 1, None) else {
-            return 0;
-        };
-        for entry in entries {
-            let records = record::records(entry.records_slice()).map_while(Result::ok);
-            if let Some(last) = records.last() {
-                return last.store_timestamp();
-            }
-        }
-    }
-    0
 }

@@ -1,0 +1,96 @@
+//! Estimates the median of the voters' clocks when some voters do not respond. Pure.
+
+use std::collections::BTreeSet;
+
+use super::is_future;
+use crate::read_index::is_quorum;
+
+/// A member's clock. All times in this module refer to the same instant.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reading {
+    pub(super) member: u64,
+    pub(super) time_ms: i64,
+}
+
+/// The group time according to `readings`; `None` unless they come from a quorum.
+///
+/// Missing readings leave a range in which the median can be. Within it, time continues from
+/// `previous_ms`. Without that, the earlier end counts, because a late delivery or deletion does
+/// less harm than an early one, unless the log's last store time, `stored_ms`, disproves it.
+pub(super) fn estimate(
+    configs: &[BTreeSet<u64>],
+    readings: &mut [Reading],
+    previous_ms: Option<i64>,
+    stored_ms: i64,
+) -> Option<i64> {
+    readings.sort_by_key(|reading| reading.time_ms);
+    let latest = completes_quorum(configs, readings.iter())?;
+    let earliest = completes_quorum(configs, readings.iter().rev())?;
+    Some(match previous_ms {
+        Some(previous) => previous.max(earliest).min(latest),
+        None if is_future(stored_ms, earliest) && !is_future(stored_ms, latest) => latest,
+        None => earliest,
+    })
+}
+
+/// The time of the first reading that forms a quorum with those before it.
+fn completes_quorum<'a>(
+    configs: &[BTreeSet<u64>],
+    mut readings: impl Iterator<Item = &'a Reading>,
+) -> Option<i64> {
+    let mut members = BTreeSet::new();
+    readings.find_map(|reading| {
+        members.insert(reading.member);
+        is_quorum(configs, &members).then_some(reading.time_ms)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: i64 = 1_000_000;
+    const AHEAD: i64 = 9_000_000;
+    const BEHIND: i64 = 0;
+
+    fn of(configs: &[&[u64]], clocks: &[i64], previous: Option<i64>) -> Option<i64> {
+        let set = |ids: &&[u64]| ids.iter().copied().collect();
+        let configs: Vec<_> = configs.iter().map(set).collect();
+        let reading = |(member, &time_ms)| Reading { member, time_ms };
+        let mut readings: Vec<_> = (0..).zip(clocks).map(reading).collect();
+        estimate(&configs, &mut readings, previous, NOW - 60_000)
+    }
+
+    #[test]
+    fn a_minority_never_moves_group_time() {
+        for wrong in [AHEAD, BEHIND] {
+            for previous in [None, Some(NOW)] {
+                for (configs, clocks) in [
+                    (&[&[0, 1, 2][..]][..], &[wrong, NOW, NOW][..]),
+                    (&[&[0, 1, 2]], &[wrong, NOW]),
+                    (&[&[0, 1, 2, 3, 4]], &[wrong, wrong, NOW]),
+                    (&[&[0, 1, 2], &[0, 1, 3]], &[wrong, NOW]),
+                    // Learners do not count.
+                    (&[&[0]], &[NOW, wrong, wrong]),
+                ] {
+                    let found = of(configs, clocks, previous);
+                    assert_eq!(found, Some(NOW), "{configs:?} {clocks:?} {previous:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_majority_moves_group_time_in_both_directions() {
+        for to in [AHEAD, BEHIND] {
+            assert_eq!(of(&[&[0, 1, 2]], &[NOW, to, to], Some(NOW)), Some(to));
+            assert_eq!(of(&[&[0, 1, 2]], &[to, to], Some(NOW)), Some(to));
+            assert_eq!(of(&[&[0]], &[to], Some(NOW)), Some(to));
+        }
+    }
+
+    #[test]
+    fn there_is_no_estimate_without_a_quorum() {
+        assert_eq!(of(&[&[0, 1, 2]], &[AHEAD], Some(NOW)), None);
+    }
+}
