@@ -118,7 +118,7 @@ fn a_group_recovers_when_all_clocks_are_corrected() -> Result<()> {
     set_all_clocks(&cluster, broker, 0)?;
 
     cluster.kill(leader)?;
-    let leader = cluster.wait_other_leader(leader)?;
+    let leader = cluster.wait_leader()?;
     let broker = &mut Connection::open(&cluster.members[leader].address())?;
     calls::call(broker, &later::producer_heartbeat("clocks@1", PRODUCERS))?;
     let check = broker
