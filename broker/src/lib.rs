@@ -22,6 +22,7 @@ mod endpoint;
 pub mod filter;
 mod forward;
 mod leader;
+mod limits;
 mod locks;
 mod lookup;
 mod metadata_writer;

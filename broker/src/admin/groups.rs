@@ -12,12 +12,19 @@ use raftmq_proto::header::{
     GetSubscriptionGroupConfigRequestHeader, QueryTopicConsumeByWhoRequestHeader,
 };
 use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
 
 use super::Admin;
 use super::subscriptions::{allow_all, forbidden_table};
 use super::topics::QUEUES_MAX;
+use crate::limits::check_length;
 use crate::metadata_writer::{self, Change};
 use crate::pending_request::{Outcome, PendingRequest, Refusal, header};
+
+/// Maximum size of one group's settings in JSON.
+const CONFIG_BYTES_MAX: usize = 64 * 1024;
+/// Longest name in a deletion. Imported groups may have longer names than new ones.
+const DELETED_NAME_MAX: usize = 1024;
 
 impl Admin {
     /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP` (200).
@@ -38,6 +45,11 @@ impl Admin {
         for config in configs {
             name::check_group(&config.group_name)
                 .map_err(|error| Refusal::invalid(error.to_string()))?;
+            check_length(
+                "the group's configuration",
+                config.to_json().len(),
+                CONFIG_BYTES_MAX,
+            )?;
             // Zero and less mean what they mean in RocketMQ: no retries for retryQueueNums, and the dead-letter topic at once for
             // retryMaxTimes. But the retry topic gets as many queues as are asked for here, and each consumer lists them all.
             let queues = config.retry_queue_nums;
@@ -64,13 +76,14 @@ impl Admin {
             let known = state.group(&config.group_name);
             known.is_none_or(|known| *known != **config)
         };
-        let changes = configs.iter().filter(is_new).map(|config| {
-            tracing::info!(group = config.group_name, "group created or changed");
-            Change::Do(metadata_writer::put_group(config))
-        });
-        let changes: Vec<Change> = changes.collect();
-        if !changes.is_empty() {
+        let changed: Vec<_> = configs.iter().filter(is_new).collect();
+        if !changed.is_empty() {
+            let ops = changed.iter().copied().map(metadata_writer::put_group);
+            let changes = ops.map(Change::Do).collect();
             self.metadata.apply(changes).await?;
+        }
+        for config in changed {
+            log_limited!(info, group = config.group_name, "group created or changed");
         }
         Ok(RemotingCommand::success())
     }
@@ -79,26 +92,20 @@ impl Admin {
     pub(crate) async fn delete_group(&self, request: &RemotingCommand) -> Outcome {
         let header: DeleteSubscriptionGroupRequestHeader = header(request)?;
         let group = header.group_name;
-        tracing::info!(group, "group deleted");
+        check_length("groupName", group.len(), DELETED_NAME_MAX)?;
         let op = Op::DeleteGroup(DeleteGroup {
             group: group.clone(),
             clean_offset: header.clean_offset,
         });
-        // A pending offset that is saved after the deletion would bring the group's offsets back, and consumers may commit more
-        // until the deletion is applied. So pending offsets are dropped before it and after it.
-        let forget = || {
-            if header.clean_offset {
-                self.offsets.forget(|key| *key.group == *group);
-            }
-        };
-        forget();
         let mut changes = allow_all(&self.group.store().state, &group);
         changes.push(Change::Do(op));
-        self.metadata.apply(changes).await?;
-        forget();
         if header.clean_offset {
-            self.offsets.forget_resets(&group).await?;
+            let (metadata, group) = (self.metadata.clone(), group.clone());
+            self.offsets.delete_group(metadata, group, changes).await?;
+        } else {
+            self.metadata.apply(changes).await?;
         }
+        tracing::info!(group, "group deleted");
         Ok(RemotingCommand::success())
     }
 

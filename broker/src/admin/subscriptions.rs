@@ -19,7 +19,7 @@ use crate::metadata_writer::Change;
 use crate::pending_request::{Outcome, PendingRequest, Refusal, header};
 
 /// KV namespace with a key `topic@group` for each topic that a group must not read. Neither name may have an `@`.
-const FORBIDDEN: &str = "forbidden";
+pub(crate) const FORBIDDEN: &str = "forbidden";
 /// The bit that marks a forbidden topic in the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201). RocketMQ:
 /// `PermName.INDEX_PERM_READ`.
 const READ_BIT: i32 = 1 << 2;
@@ -79,7 +79,6 @@ impl Admin {
         {
             name::check_group(&group).map_err(|error| Refusal::invalid(error.to_string()))?;
             name::check_topic(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-            tracing::info!(group, topic, readable, "what a group may read is changed");
             let (namespace, key) = (FORBIDDEN.to_owned(), key(&group, &topic));
             let op = match readable {
                 true => Op::DeleteKv(DeleteKv { namespace, key }),
@@ -90,6 +89,7 @@ impl Admin {
                 }),
             };
             self.metadata.apply(vec![Change::Do(op)]).await?;
+            tracing::info!(group, topic, readable, "what a group may read is changed");
         }
         let readable = !is_forbidden(&self.group.store().state, &group, &topic);
         let body = GroupForbidden {

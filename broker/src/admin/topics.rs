@@ -7,21 +7,25 @@ use raftmq_proto::body::{
     TopicConfigSerializeWrapper, TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
 };
 use raftmq_proto::code::response;
-use raftmq_proto::command::{DeleteTopic, Op};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     CreateTopicRequestHeader, DeleteTopicRequestHeader, GetAllTopicConfigResponseHeader,
     GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
 };
 use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
 
 use super::{Admin, wire};
+use crate::limits::check_length;
 use crate::metadata_writer::{self, Change};
 use crate::pending_request::{Outcome, PendingRequest, Refusal, header};
 use crate::system;
 
 /// Maximum number of queues of a topic: route answers and tools walk them one by one.
 pub(super) const QUEUES_MAX: i32 = 65_536;
+
+/// Maximum length of an attribute value, in bytes.
+const ATTRIBUTE_MAX: usize = 255;
 
 /// Attributes a topic may have, with the values allowed (none listed: any).
 const ATTRIBUTES: &[(&str, &[&str])] = &[
@@ -82,17 +86,20 @@ impl Admin {
     }
 
     async fn put_topics(&self, configs: Vec<TopicConfig>) -> Outcome {
-        let mut changes = Vec::new();
+        let (mut changes, mut names) = (Vec::new(), Vec::new());
         for config in &configs {
             self.check_topic(config)?;
             let known = self.group.store().state.topic(&config.topic_name);
             if known.is_none_or(|known| *known != *config) {
-                tracing::info!(topic = config.topic_name, "topic created or changed");
+                names.push(&config.topic_name);
                 changes.push(Change::Do(metadata_writer::put_topic(config)));
             }
         }
         if !changes.is_empty() {
             self.metadata.apply(changes).await?;
+            for topic in names {
+                log_limited!(info, topic, "topic created or changed");
+            }
             // A client that gets this answer may ask a nameserver next, and expects to find the
             // change there.
             let changed = self.group.store().state.topic_version().counter;
@@ -154,33 +161,10 @@ impl Admin {
                 "The topic[{topic}] is conflict with system topic."
             )));
         }
-        if self.group.store().state.topic(&topic).is_some() {
-            self.note_consumers(&topic);
-            tracing::info!(topic, "topic deleted");
-            let op = Op::DeleteTopic(DeleteTopic {
-                topic: topic.clone(),
-            });
-            self.metadata.apply(vec![Change::Do(op)]).await?;
-        }
-        // A pending offset that is saved from now on would count for a new topic of the same name.
-        self.offsets.forget(|key| *key.topic == *topic);
-        // Only now, as the deletion may fail: the topic stays then, and its groups go on where they are. A deletion that is repeated because
-        // this failed finds no topic, and still has to do it.
-        self.offsets.begin_anew(&topic).await?;
+        self.offsets
+            .delete_topic(self.metadata.clone(), topic)
+            .await?;
         Ok(RemotingCommand::success())
-    }
-
-    /// Notes the groups with saved offsets in a topic as groups that have pulled there. The topic's deletion drops its offsets, and after it
-    /// [`begin_anew`](crate::offsets::Offsets::begin_anew) finds only groups that have pulled.
-    fn note_consumers(&self, topic: &str) {
-        let state = &self.group.store().state;
-        for group in state.groups_of_topic(topic) {
-            for (of, queue_id, offset) in state.offsets_of_group(&group) {
-                if *of == *topic && self.offsets.pulled(&group, topic, queue_id).is_none() {
-                    self.offsets.note_pull(&group, &of, queue_id, offset);
-                }
-            }
-        }
     }
 
     /// Answers `GET_ALL_TOPIC_CONFIG` (21).
@@ -302,6 +286,7 @@ fn changed_attributes(
         let Some((_, values)) = ATTRIBUTES.iter().find(|(known, _)| *known == key) else {
             return Err(Refusal::error(format!("unsupported key: {key}")));
         };
+        check_length(key, value.len(), ATTRIBUTE_MAX)?;
         if !values.is_empty() && !values.contains(&value) {
             let allowed = values.join(", ");
             return Err(Refusal::error(format!(

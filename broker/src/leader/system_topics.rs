@@ -32,7 +32,7 @@ impl LeaderService for SystemTopics {
             // A group counts as new until it has topics, and a new group begins at the newest
             // feature level. So the level is raised first.
             self.group.raise_feature_level().await;
-            while let Err(refusal) = self.metadata.apply(self.wanted.clone()).await {
+            while let Err(refusal) = self.metadata.apply_exempt(self.wanted.clone()).await {
                 tracing::info!(remark = refusal.remark, "system topics not made yet");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }

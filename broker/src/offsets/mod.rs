@@ -3,13 +3,16 @@
 
 /// How long a member that hands leadership over tries to save the pending offsets first.
 pub(crate) const SAVE_WITHIN: Duration = Duration::from_secs(1);
+mod delete;
 mod pass_on;
 pub(crate) mod pending_offsets;
+mod pulled;
 mod reset;
+mod usage;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raftmq_proto::code::response;
@@ -23,10 +26,13 @@ use raftmq_raft::Group;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
+use crate::limits::Usage;
 use crate::pending_request::{Outcome, Refusal, header};
 use crate::runtime::spawn;
 use pending_offsets::{OffsetKey, PendingOffsets, Saved};
+use pulled::Pulled;
 use reset::Resets;
+use usage::OffsetQuota;
 
 /// A saved offset waits at most this long for its batch.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
@@ -34,8 +40,8 @@ const SAVE_PERIOD: Duration = Duration::from_millis(100);
 const SAVED_WITHIN: Duration = Duration::from_secs(3);
 /// Java clients from this version on ask again when an offset query is refused.
 const V5_0_0: i32 = 413;
-/// Maximum number of offsets in one entry: each takes some 100 bytes.
-const BATCH_MAX: usize = 8192;
+/// Maximum number of offsets in one entry: with the longest names they fit the smallest segment.
+const BATCH_MAX: usize = 2048;
 /// Maximum number of pending offsets: enough for every queue of every group of a large installation.
 const WAITING_MAX: usize = 2_000_000;
 
@@ -43,6 +49,11 @@ const WAITING_MAX: usize = 2_000_000;
 pub(crate) struct Offsets {
     group: Group,
     pending_offsets: Mutex<PendingOffsets>,
+    /// Locked after `pending_offsets`.
+    quota: Mutex<OffsetQuota>,
+    /// Held while a batch of offsets is in flight, and by resets and deletions: an offset that was
+    /// committed before one of those must not be applied after it.
+    committing: tokio::sync::Mutex<()>,
     /// Notified when a client waits for a saved offset: it is then proposed without waiting for the next tick.
     hurry: Notify,
     /// Changes whenever a batch was applied, or the pending offsets were given up.
@@ -53,16 +64,6 @@ pub(crate) struct Offsets {
     broker_name: String,
     /// Whether clients are told to pull from followers too.
     follower_reads: bool,
-}
-
-/// Topic → queue → offset.
-type OffsetsByQueue = HashMap<Arc<str>, HashMap<i32, i64>>;
-
-/// The offsets at which groups have last pulled, for the lag shown by tools.
-#[derive(Default)]
-struct Pulled {
-    groups: HashMap<Arc<str>, OffsetsByQueue>,
-    count: usize,
 }
 
 impl Offsets {
@@ -77,6 +78,8 @@ impl Offsets {
         Offsets {
             group,
             pending_offsets: Mutex::new(PendingOffsets::new(WAITING_MAX)),
+            quota: Mutex::default(),
+            committing: tokio::sync::Mutex::default(),
             hurry: Notify::new(),
             settled: watch::Sender::default(),
             pulled: Mutex::default(),
@@ -133,7 +136,11 @@ impl Offsets {
             return Ok(());
         }
         let applied = state.consumer_offset(group, topic, queue_id);
-        match self.pending_offsets.lock().save(key, offset, applied) {
+        let mut pending = self.pending_offsets.lock();
+        if applied.is_none() && pending.get(&key).is_none() {
+            self.admit(&pending, key.usage())?;
+        }
+        match pending.save(key, offset, applied) {
             Saved::Taken | Saved::Same => Ok(()),
             Saved::Behind(known) => {
                 tracing::debug!(
@@ -152,36 +159,32 @@ impl Offsets {
         }
     }
 
+    /// Reserves space for offsets that are neither applied nor pending.
+    fn admit(&self, pending: &PendingOffsets, more: Usage) -> Result<(), Refusal> {
+        let scan = || {
+            let new = pending.keys().filter(|key| self.stored(key).is_none());
+            let new: Usage = new.map(OffsetKey::usage).sum();
+            let (count, bytes) = self.group.store().state.offset_usage();
+            new + Usage::new(count, bytes)
+        };
+        let term = self.group.role().borrow().term;
+        self.quota.lock().admit(more, term, Instant::now(), scan)
+    }
+
+    /// The offset in the applied state.
+    fn stored(&self, key: &OffsetKey) -> Option<i64> {
+        let state = &self.group.store().state;
+        state.consumer_offset(&key.group, &key.topic, key.queue_id)
+    }
+
     /// Notes the offset at which a group pulls, or goes on after an answer.
     pub(crate) fn note_pull(&self, group: &Arc<str>, topic: &Arc<str>, queue_id: i32, offset: i64) {
-        let mut pulled = self.pulled.lock();
-        let Pulled { groups, count } = &mut *pulled;
-        if let Some(known) = groups
-            .get_mut(group)
-            .and_then(|topics| topics.get_mut(topic)?.get_mut(&queue_id))
-        {
-            *known = offset;
-            return;
-        }
-        if *count < WAITING_MAX {
-            *count += 1;
-            let topics = groups.entry(Arc::clone(group)).or_default();
-            topics
-                .entry(Arc::clone(topic))
-                .or_default()
-                .insert(queue_id, offset);
-        }
+        self.pulled.lock().set(group, topic, queue_id, offset);
     }
 
     /// The offset up to which a group has pulled.
     pub(crate) fn pulled(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
-        self.pulled
-            .lock()
-            .groups
-            .get(group)?
-            .get(topic)?
-            .get(&queue_id)
-            .copied()
+        self.pulled.lock().get(group, topic, queue_id)
     }
 
     /// Answers `UPDATE_CONSUMER_OFFSET` (15) for a client that waits: once the group has applied the offset, or a larger one.
@@ -373,7 +376,7 @@ impl Offsets {
     }
 
     /// Drops the pending offsets that `gone` picks.
-    pub(crate) fn forget(&self, gone: impl Fn(&OffsetKey) -> bool) {
+    fn forget(&self, gone: impl Fn(&OffsetKey) -> bool) {
         self.pending_offsets.lock().forget(gone);
     }
 
@@ -408,6 +411,7 @@ impl Offsets {
     /// Proposes all pending offsets. Stops at the first batch that fails: the next tick tries again.
     pub(crate) async fn save_all(&self) {
         loop {
+            let _committing = self.committing.lock().await;
             let batch = self.pending_offsets.lock().batch(BATCH_MAX);
             if batch.is_empty() {
                 return;

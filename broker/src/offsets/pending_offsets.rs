@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use raftmq_proto::command::OffsetRow;
 
+use crate::limits::Usage;
+
 /// Names a consumer offset.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct OffsetKey {
@@ -24,6 +26,11 @@ impl OffsetKey {
             topic: topic.into(),
             queue_id,
         }
+    }
+
+    /// What the key adds to a table.
+    pub(super) fn usage(&self) -> Usage {
+        Usage::one(self.group.len() + self.topic.len())
     }
 }
 
@@ -80,6 +87,10 @@ impl PendingOffsets {
     /// The saved value that is not applied yet.
     pub(crate) fn get(&self, key: &OffsetKey) -> Option<i64> {
         self.rows.get(key).map(|row| row.offset)
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &OffsetKey> {
+        self.rows.keys()
     }
 
     /// Topics in which a group has saved an offset that is not applied yet.

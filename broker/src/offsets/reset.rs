@@ -5,28 +5,31 @@
 //! a pull at any other offset is answered with the new one. The rows go through the log, so the next leader knows them too. RocketMQ:
 //! `resetOffsetTable` of `ConsumerOffsetManager`, which is lost in a restart.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftmq_proto::body::{MessageQueue, ResetOffsetBody};
 use raftmq_proto::code::response;
-use raftmq_proto::command::{Op, SaveOffsets, Write};
+use raftmq_proto::command::{Op, SaveOffsets, Step, Write};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{CloneGroupOffsetRequestHeader, ResetOffsetRequestHeader};
 use raftmq_proto::table;
-use raftmq_raft::{ProposeError, Step};
+use raftmq_raft::ProposeError;
+use raftmq_remoting::log_limited;
 use raftmq_store::state::Boundary;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::Offsets;
 use super::pending_offsets::{self, OffsetKey};
+use super::usage::MeteredMap;
 use crate::leader::{LeaderService, Leadership};
-use crate::metadata_writer::refusal_of;
+use crate::limits;
+use crate::metadata_writer::{propose_in_term, refusal_of};
 use crate::pending_request::{Outcome, Refusal, header};
 use crate::runtime::spawn;
 use crate::time::now_ms;
@@ -34,7 +37,7 @@ use crate::time::now_ms;
 /// How long a change may take.
 const DONE_WITHIN: Duration = Duration::from_secs(4);
 /// Resets that have been open for longer are dropped: consumers that have not pulled by then will not come back.
-const AGE_MAX_MS: i64 = 3 * 24 * 3600 * 1000;
+const AGE_MAX: Duration = Duration::from_secs(3 * 24 * 3600);
 /// How often resets that are too old are looked for.
 const SWEEP_PERIOD: Duration = Duration::from_secs(3600);
 /// How many pulls from other offsets are answered with the new one. A consumer that still pulls elsewhere ignores it, and the reset
@@ -45,13 +48,15 @@ const SENT_MAX: u32 = 3;
 const OLD_POSITIONS_FOR: Duration = Duration::from_secs(60);
 /// How many rows are read at a time.
 const CHUNK: usize = 1024;
+/// How many rows one entry deletes: with the longest names they fit the smallest segment.
+pub(super) const DELETES_PER_ENTRY: usize = 2048;
 /// The timestamp in request 222 that stands for the end of the queue.
 const AT_THE_END: i64 = -1;
 
 /// The open resets, as the leader knows them.
 #[derive(Default)]
 pub(super) struct Resets {
-    rows: Mutex<HashMap<OffsetKey, Reset>>,
+    rows: Mutex<MeteredMap<Reset>>,
     /// The number of open resets. Every pull and every save reads this first: while it is 0, they need not lock `rows`.
     count: AtomicUsize,
     /// Changes with each reset, which wakes the pulls that are held.
@@ -74,6 +79,8 @@ struct Reset {
     /// The reset has ended, and the consumer has not come as far as before yet. If its old position were saved now, no later save would
     /// move the group back again.
     is_over: bool,
+    /// When this leader learned of the reset.
+    known_since: Instant,
 }
 
 impl Resets {
@@ -110,24 +117,21 @@ impl Resets {
         reset.filter(|reset| reset.is_ending && !reset.is_over)
     }
 
-    fn change(&self, change: impl FnOnce(&mut HashMap<OffsetKey, Reset>)) {
+    fn change(&self, change: impl FnOnce(&mut MeteredMap<Reset>)) {
         let mut rows = self.rows.lock();
         change(&mut rows);
         self.count.store(rows.len(), Ordering::Release);
+    }
+
+    pub(super) fn remove_group(&self, group: &str) {
+        self.change(|rows| rows.retain(|key, _| *key.group != *group));
     }
 
     /// Notes a new reset. `before` is the offset that the group had until now.
     fn put(&self, key: OffsetKey, offset: i64, before: Option<i64>) {
         self.change(|rows| {
             let earlier = rows.get(&key).and_then(|reset| reset.before);
-            let reset = Reset {
-                offset,
-                sent: 0,
-                came: false,
-                is_ending: false,
-                before: before.max(earlier),
-                is_over: false,
-            };
+            let reset = Reset::new(offset, before.max(earlier));
             rows.insert(key, reset);
         });
     }
@@ -145,6 +149,26 @@ enum PullDuringReset {
 }
 
 impl Reset {
+    fn new(offset: i64, before: Option<i64>) -> Reset {
+        Reset {
+            offset,
+            sent: 0,
+            came: false,
+            is_ending: false,
+            before,
+            is_over: false,
+            known_since: Instant::now(),
+        }
+    }
+
+    /// Whether the reset is too old. `age_ms` compares wall clocks, which may be wrong. So running
+    /// consumers always get one sweep period, and a row dated in the future still expires.
+    fn is_expired(&self, age_ms: i64, now: Instant) -> bool {
+        let age = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
+        let known_for = now.saturating_duration_since(self.known_since);
+        known_for >= SWEEP_PERIOD && age.max(known_for) > AGE_MAX
+    }
+
     fn pulled_from(&mut self, offset: i64) -> PullDuringReset {
         if self.is_ending {
             return PullDuringReset::Unaffected;
@@ -338,6 +362,19 @@ impl Offsets {
         self: &Arc<Self>,
         offsets: Vec<(OffsetKey, i64)>,
     ) -> Result<(), Refusal> {
+        self.exclusively(|this, term| async move { this.open_resets(term, offsets).await })
+            .await
+    }
+
+    /// Runs a change while no other reset, deletion or offset batch is in flight. The change gets
+    /// the term in which it reads the state, and must propose in that term only.
+    pub(super) async fn exclusively<F>(
+        self: &Arc<Self>,
+        change: impl FnOnce(Arc<Self>, u64) -> F + Send + 'static,
+    ) -> Result<(), Refusal>
+    where
+        F: Future<Output = Result<(), Refusal>> + Send,
+    {
         let writing = Arc::clone(&self.resets.writing).lock_owned();
         let writing = timeout(DONE_WITHIN, writing).await.map_err(|_elapsed| {
             Refusal::busy("other offsets are being reset; nothing was done, try again")
@@ -347,59 +384,100 @@ impl Offsets {
         // A task of its own, as the rows may be applied after the request has given up waiting.
         let _task = spawn(async move {
             let _one_at_a_time = writing;
-            drop(tell.send(this.open_resets(&offsets).await));
+            let _committing = this.committing.lock().await;
+            let role = *this.group.role().borrow();
+            let outcome = match role.serving {
+                true => Ok(change(Arc::clone(&this), role.term).await),
+                false => Err(ProposeError::NotLeader { leader: None }),
+            };
+            drop(tell.send(outcome));
         });
-        let opened = self.group.outcome(outcome, DONE_WITHIN).await;
-        opened.map_err(|error| refusal_of(&error))
+        let outcome = self.group.outcome(outcome, DONE_WITHIN).await;
+        outcome.map_err(|error| refusal_of(&error))?
     }
 
-    /// Writes the rows of new resets, however long that takes, and has consumers sent to the new offsets.
-    async fn open_resets(&self, offsets: &[(OffsetKey, i64)]) -> Result<(), ProposeError> {
-        let now = now_ms();
-        let writes = offsets.iter().map(|(key, offset)| {
-            let value = [offset.to_be_bytes(), now.to_be_bytes()].concat();
-            Write::put(table::RESETS, row_key(key), value)
-        });
-        // While the group has members of an older version, which could not apply rows, only this leader knows the reset.
-        if self.group.store().state.feature_level() >= table::FEATURE_LEVEL_STEPS {
-            let step = Step {
-                writes: writes.collect(),
-                ..Step::default()
-            };
-            let (tell, applied) = oneshot::channel();
-            let done = Box::new(move |outcome| drop(tell.send(outcome)));
-            self.group.submit(step, done);
-            applied.await.unwrap_or(Err(ProposeError::Closed))?;
+    /// Writes the rows and the offsets of new resets in one entry, and redirects the consumers.
+    pub(super) async fn open_resets(
+        &self,
+        term: u64,
+        offsets: Vec<(OffsetKey, i64)>,
+    ) -> Result<(), Refusal> {
+        if offsets.is_empty() {
+            return Ok(());
         }
-        for (key, offset) in offsets {
-            tracing::info!(
-                group = %key.group,
-                topic = %key.topic,
-                queue_id = key.queue_id,
-                offset,
-                "consumer group sent to another offset"
-            );
-            let before = self.known(&key.group, &key.topic, key.queue_id);
-            self.resets.put(key.clone(), *offset, before);
-        }
-        self.forget(|key| self.resets.get(key).is_some());
-        self.overwrite(offsets).await?;
-        self.resets.told.send_replace(());
+        let mut ops = Vec::from_iter(self.put_rows(&offsets)?);
+        ops.push(overwrite(&offsets));
+        let stored: Vec<_> = offsets.iter().map(|(key, _)| self.stored(key)).collect();
+        let new = offsets.iter().zip(&stored).filter(|(_, at)| at.is_none());
+        let new = new.map(|((key, _), _)| key.usage()).sum();
+        self.admit(&self.pending_offsets.lock(), new)?;
+        let applied = self.propose(term, ops).await;
+        applied.map_err(|error| refusal_of(&error))?;
+        self.announce(
+            offsets
+                .into_iter()
+                .zip(stored)
+                .map(|((key, offset), stored)| {
+                    log_limited!(
+                        info,
+                        group = %key.group,
+                        topic = %key.topic,
+                        queue_id = key.queue_id,
+                        offset,
+                        "consumer group sent to another offset"
+                    );
+                    let before = self.pending_offsets.lock().get(&key).max(stored);
+                    (key, offset, before)
+                }),
+        );
         Ok(())
     }
 
-    /// Saves offsets, also if they move a group back.
-    async fn overwrite(&self, offsets: &[(OffsetKey, i64)]) -> Result<(), ProposeError> {
-        let op = Op::SaveOffsets(SaveOffsets {
-            rows: pending_offsets::rows(offsets, true),
-        });
-        let saved = self.group.propose(vec![op], DONE_WITHIN).await;
-        saved.map(drop)
+    /// Puts applied resets into effect. Each comes with its new and its previous offset.
+    pub(super) fn announce(&self, resets: impl Iterator<Item = (OffsetKey, i64, Option<i64>)>) {
+        for (key, offset, before) in resets {
+            self.resets.put(key, offset, before);
+        }
+        self.forget(|key| self.resets.get(key).is_some());
+        self.resets.told.send_replace(());
+    }
+
+    /// The operation that stores the rows of new resets, if they are within the limit.
+    pub(super) fn put_rows(&self, offsets: &[(OffsetKey, i64)]) -> Result<Option<Op>, Refusal> {
+        let rows = self.resets.rows.lock();
+        let new = offsets.iter().filter(|(key, _)| !rows.contains_key(key));
+        limits::RESETS.grow(rows.used(), new.map(|(key, _)| key.usage()).sum())?;
+        drop(rows);
+        let now = now_ms();
+        Ok(self.write_rows(offsets.iter().map(|(key, offset)| {
+            let value = [offset.to_be_bytes(), now.to_be_bytes()].concat();
+            Write::put(table::RESETS, row_key(key), value)
+        })))
+    }
+
+    /// The operation that deletes rows.
+    pub(super) fn delete_rows(&self, keys: impl IntoIterator<Item = Vec<u8>>) -> Option<Op> {
+        self.write_rows(
+            keys.into_iter()
+                .map(|key| Write::delete(table::RESETS, key)),
+        )
+    }
+
+    /// `None` at feature level 1, which has no rows: only this leader knows the resets then.
+    fn write_rows(&self, writes: impl Iterator<Item = Write>) -> Option<Op> {
+        let writes: Vec<_> = writes.collect();
+        let has_rows = self.group.store().state.feature_level() >= table::FEATURE_LEVEL_STEPS;
+        (has_rows && !writes.is_empty()).then_some(Op::Step(Step { records: 0, writes }))
+    }
+
+    pub(super) async fn propose(&self, term: u64, ops: Vec<Op>) -> Result<(), ProposeError> {
+        propose_in_term(&self.group, term, ops).await
     }
 
     /// Ends a reset: a consumer has pulled at the new offset, or ignores it. From now on consumers' saves count again.
     async fn end_reset(self: Arc<Self>, key: OffsetKey) {
         let one_at_a_time = self.resets.writing.lock().await;
+        let term = self.group.role().borrow().term;
         // A newer reset may have taken the place of the one that was to end.
         let Some(Reset {
             offset,
@@ -410,19 +488,17 @@ impl Offsets {
         else {
             return;
         };
-        let ended = async {
-            let saved =
-                self.group
-                    .store()
-                    .state
-                    .consumer_offset(&key.group, &key.topic, key.queue_id);
-            // The leader that began the reset may have died between writing the row and saving the offset.
-            if came && saved != Some(offset) {
-                self.overwrite(&[(key.clone(), offset)]).await?;
+        let mut ops = Vec::from_iter(self.delete_rows([row_key(&key)]));
+        let stored = self.stored(&key);
+        // A deleted topic has no offsets, and a new leader may accept a commit before it has
+        // loaded the resets.
+        if came && stored != Some(offset) {
+            ops.push(overwrite(&[(key.clone(), offset)]));
+            if stored.is_none() {
+                self.quota.lock().charge(key.usage());
             }
-            self.delete_rows(vec![row_key(&key)]).await
-        };
-        match ended.await {
+        }
+        match self.propose(term, ops).await {
             Ok(()) if came && before > Some(offset) => {
                 self.resets.change(|rows| {
                     if let Some(reset) = rows.get_mut(&key) {
@@ -455,82 +531,34 @@ impl Offsets {
         }
     }
 
-    async fn delete_rows(&self, keys: Vec<Vec<u8>>) -> Result<(), ProposeError> {
-        if keys.is_empty() || self.group.store().state.feature_level() < table::FEATURE_LEVEL_STEPS
-        {
-            return Ok(());
-        }
-        let step = Step {
-            writes: keys
-                .into_iter()
-                .map(|key| Write::delete(table::RESETS, key))
-                .collect(),
-            ..Step::default()
-        };
-        let deleted = self.group.propose(step, DONE_WITHIN).await;
-        deleted.map(drop)
-    }
-
-    /// For a topic that is about to be deleted: resets its groups to offset 0. If a topic of the same name is created, they begin at
-    /// its start, whatever offsets their consumers remember.
-    pub(crate) async fn begin_anew(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
-        let state = &self.group.store().state;
-        let mut queues = BTreeSet::new();
-        for group in state.groups_of_topic(topic) {
-            let of_group = state.offsets_of_group(&group).into_iter();
-            let of_topic = of_group.filter(|(name, ..)| **name == *topic);
-            queues.extend(of_topic.map(|(_, queue_id, _)| OffsetKey::new(&group, topic, queue_id)));
-        }
-        // Some groups have pulled messages and saved no offset yet.
-        for (group, topics) in &self.pulled.lock().groups {
-            let of_topic = topics.get(topic).into_iter().flatten();
-            queues.extend(of_topic.map(|(queue_id, _)| OffsetKey::new(group, topic, *queue_id)));
-        }
-        match queues.is_empty() {
-            true => Ok(()),
-            false => {
-                self.send_to(queues.into_iter().map(|key| (key, 0)).collect())
-                    .await
-            }
-        }
-    }
-
-    /// Ends the open resets of a group that was deleted with its offsets.
-    pub(crate) async fn forget_resets(&self, group: &str) -> Result<(), Refusal> {
-        let _one_at_a_time = self.resets.writing.lock().await;
-        let of_group = |key: &OffsetKey| *key.group == *group;
-        let keys = {
-            let rows = self.resets.rows.lock();
-            let of_group = rows.keys().filter(|key| of_group(key));
-            of_group.map(row_key).collect()
-        };
-        let deleted = self.delete_rows(keys).await;
-        deleted.map_err(|error| refusal_of(&error))?;
-        self.resets
-            .change(|rows| rows.retain(|key, _| !of_group(key)));
-        Ok(())
-    }
-
     /// Drops what this member learnt after its last leadership had ended: a reset under way then was still noted, and may have ended
     /// under another leader.
     async fn forget_earlier_leadership(&self) {
         let _one_at_a_time = self.resets.writing.lock().await;
-        self.resets.change(HashMap::clear);
+        self.resets.change(MeteredMap::clear);
     }
 
     /// Takes over the open resets of earlier leaders, and ends those that are too old.
     async fn take_resets(&self) {
         let _one_at_a_time = self.resets.writing.lock().await;
+        let term = self.group.role().borrow().term;
         let old = self.read_resets();
+        // Resets that have ended have no row, and neither have those of feature level 1.
+        let now = Instant::now();
+        self.resets
+            .change(|rows| rows.retain(|_, reset| !reset.is_expired(0, now)));
         if self.resets.count.load(Ordering::Acquire) > 0 {
             // Consumers pull from a new leader at once. A pull that is held since before the resets were known ends now.
             self.resets.told.send_replace(());
         }
-        let keys: Vec<_> = old.iter().filter_map(|row| parse_key(row)).collect();
-        if self.delete_rows(old).await.is_ok() {
+        for chunk in old.chunks(DELETES_PER_ENTRY) {
+            let ops = Vec::from_iter(self.delete_rows(chunk.to_vec()));
+            if self.propose(term, ops).await.is_err() {
+                return;
+            }
             self.resets.change(|rows| {
-                for key in &keys {
-                    rows.remove(key);
+                for key in chunk.iter().filter_map(|row| parse_key(row)) {
+                    rows.remove(&key);
                 }
             });
         }
@@ -551,11 +579,16 @@ impl Offsets {
             for (row, value) in rows {
                 from = [&row[..], &[0]].concat();
                 match parse(&row, &value) {
-                    Some((_, _, since)) if now_ms() - since > AGE_MAX_MS => old.push(row),
                     Some((key, offset, _)) if self.resets.get(&key).is_none() => {
                         self.resets.put(key, offset, None);
                     }
-                    Some(_) => {}
+                    Some((key, _, since)) => {
+                        let (age_ms, now) = (now_ms().saturating_sub(since), Instant::now());
+                        let reset = self.resets.rows.lock().get(&key).copied();
+                        if reset.is_some_and(|reset| reset.is_expired(age_ms, now)) {
+                            old.push(row);
+                        }
+                    }
                     None => old.push(row),
                 }
             }
@@ -584,8 +617,15 @@ struct Leading(Arc<Offsets>);
 
 impl Drop for Leading {
     fn drop(&mut self) {
-        self.0.resets.change(HashMap::clear);
+        self.0.resets.change(MeteredMap::clear);
     }
+}
+
+/// The operation that sets offsets, even if they move a group back.
+fn overwrite(offsets: &[(OffsetKey, i64)]) -> Op {
+    Op::SaveOffsets(SaveOffsets {
+        rows: pending_offsets::rows(offsets, true),
+    })
 }
 
 /// Group, topic and queue id with zero bytes between them: neither name can contain one.
@@ -632,18 +672,17 @@ mod tests {
         assert_eq!(parse(&row_key(&OffsetKey::new("g", "t", 1)), &[0; 9]), None);
     }
 
-    const NEW: Reset = Reset {
-        offset: 3,
-        sent: 0,
-        came: false,
-        is_ending: false,
-        before: None,
-        is_over: false,
-    };
+    #[test]
+    fn a_wrong_clock_neither_expires_a_reset_at_once_nor_keeps_it_forever() {
+        let (reset, year_ms) = (Reset::new(3, None), 365 * 24 * 3600 * 1000);
+        let is_expired = |age_ms, after| reset.is_expired(age_ms, reset.known_since + after);
+        assert!(!is_expired(year_ms, Duration::ZERO) && is_expired(year_ms, SWEEP_PERIOD));
+        assert!(!is_expired(-year_ms, AGE_MAX) && is_expired(-year_ms, AGE_MAX * 2));
+    }
 
     #[test]
     fn a_consumer_is_sent_until_it_comes() {
-        let mut reset = NEW;
+        let mut reset = Reset::new(3, None);
         assert_eq!(reset.pulled_from(9), PullDuringReset::Elsewhere(3));
         assert_eq!(reset.pulled_from(3), PullDuringReset::Ends);
         assert_eq!(reset.pulled_from(4), PullDuringReset::Unaffected);
@@ -651,7 +690,7 @@ mod tests {
 
     #[test]
     fn a_consumer_that_came_is_not_sent_back_when_the_reset_could_not_be_ended() {
-        let mut reset = NEW;
+        let mut reset = Reset::new(3, None);
         assert_eq!(reset.pulled_from(3), PullDuringReset::Ends);
         reset.is_ending = false;
         assert_eq!(reset.pulled_from(4), PullDuringReset::Ends);
@@ -675,7 +714,7 @@ mod tests {
 
     #[test]
     fn a_consumer_that_takes_no_notice_is_left_alone_in_the_end() {
-        let mut reset = NEW;
+        let mut reset = Reset::new(3, None);
         for _ in 0..SENT_MAX {
             assert_eq!(reset.pulled_from(9), PullDuringReset::Elsewhere(3));
         }
