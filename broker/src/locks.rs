@@ -19,27 +19,22 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::body::{LockBatchRequestBody, MessageQueue};
 use raftmq_proto::command::{DeleteKv, Op, PutKv};
-use raftmq_raft::Group;
+use raftmq_raft::{Group, Submission};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::leader::{LeaderService, Leadership};
+use crate::limits::{self, Usage};
 use crate::metadata_writer::refusal_of;
 use crate::pending_request::Refusal;
 
 /// A lock not renewed for this long is free. Clients renew theirs every 20 s and stop trusting one after 30 s.
 const LOCK_LIFE: Duration = Duration::from_secs(60);
 
-/// Maximum number of locks of one group: far above the queues of any real one.
-const LOCKS_PER_GROUP_MAX: usize = 65_536;
-/// Maximum number of locks of all groups together.
-const LOCKS_MAX: usize = 262_144;
-/// Maximum number of groups with locks.
-const GROUPS_MAX: usize = 65_536;
 /// Longest name of a group, a topic, a broker or a client; real ones are far shorter.
 const NAME_MAX: usize = 255;
-/// Maximum number of changes in one entry.
-const BATCH_MAX: usize = 4096;
+/// How many expired locks one entry frees: with the longest names they fit the smallest segment.
+const BATCH_MAX: usize = 2048;
 /// How long a change may take. Without a quorum its outcome may never come.
 const OUTCOME_WITHIN: Duration = Duration::from_secs(2);
 
@@ -78,6 +73,8 @@ impl Lock {
 struct LockTable {
     term: u64,
     groups: HashMap<String, HashMap<MessageQueue, Lock>>,
+    /// The sum of [`usage`] over all locks.
+    used: Usage,
 }
 
 impl LockTable {
@@ -88,6 +85,7 @@ impl LockTable {
         now: Instant,
     ) -> LockTable {
         let mut groups: HashMap<String, HashMap<MessageQueue, Lock>> = HashMap::new();
+        let mut used = Usage::default();
         for (key, owner) in rows {
             let Some((group, queue)) = queue_of(key) else {
                 tracing::error!(key, "a lock that belongs to no queue");
@@ -98,42 +96,31 @@ impl LockTable {
                 renewed: now,
                 changing: false,
             };
+            used += usage(group, &queue);
             groups
                 .entry(group.to_owned())
                 .or_default()
                 .insert(queue, lock);
         }
-        LockTable { term, groups }
-    }
-
-    /// How many locks a group may have.
-    fn room_for(&self, group: &str) -> usize {
-        let others = self.groups.iter().filter(|(name, _)| *name != group);
-        let of_others: usize = others.map(|(_, locks)| locks.len()).sum();
-        LOCKS_PER_GROUP_MAX.min(LOCKS_MAX.saturating_sub(of_others))
+        LockTable { term, groups, used }
     }
 
     /// Renews the client's own locks. Marks the queues that it may get as changing and returns them: the caller proposes their
     /// new owner.
+    ///
+    /// At a limit the request is rejected, unless the client gets or keeps a lock: a rejection
+    /// would cost it those too. The response lists the granted queues.
     fn lock(
         &mut self,
         group: &str,
         client: &str,
         queues: &[MessageQueue],
         now: Instant,
-    ) -> Vec<MessageQueue> {
-        if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(group) {
-            return Vec::new();
-        }
-        let known = self.groups.get(group);
-        let renews =
-            known.is_some_and(|locks| queues.iter().all(|queue| locks.contains_key(queue)));
-        // Renewals, which are nearly all there is, need no room.
-        let max = if renews { 0 } else { self.room_for(group) };
+    ) -> Result<Vec<MessageQueue>, Refusal> {
+        let mut rejection = None;
         let locks = self.groups.entry(group.to_owned()).or_default();
         let mut marked = Vec::new();
         for queue in queues {
-            let full = locks.len() >= max;
             match locks.get_mut(queue) {
                 Some(lock) if lock.is_owned_by(client) => lock.renewed = now,
                 Some(lock) if !lock.changing && !lock.is_live(now) => {
@@ -141,8 +128,17 @@ impl LockTable {
                     marked.push(queue.clone());
                 }
                 Some(_) => {}
-                None if full => {}
+                None if rejection.is_some() => {}
                 None => {
+                    let more = usage(group, queue);
+                    let admitted = limits::LOCKS_PER_GROUP
+                        .grow(Usage::new(locks.len(), 0), more)
+                        .and_then(|_| limits::LOCKS.grow(self.used, more));
+                    let Ok(used) = admitted else {
+                        rejection = admitted.err();
+                        continue;
+                    };
+                    self.used = used;
                     let lock = Lock {
                         owner: None,
                         renewed: now,
@@ -154,7 +150,12 @@ impl LockTable {
             }
         }
         self.forget_if_empty(group);
-        marked
+        match rejection {
+            Some(full) if marked.is_empty() && self.owned(group, client, queues).is_empty() => {
+                Err(full)
+            }
+            _ => Ok(marked),
+        }
     }
 
     /// Those of the queues that the client owns.
@@ -215,7 +216,11 @@ impl LockTable {
             return;
         };
         match owner {
-            None => drop(locks.remove(queue)),
+            None => {
+                if locks.remove(queue).is_some() {
+                    self.used -= usage(group, queue);
+                }
+            }
             Some(owner) => {
                 if let Some(lock) = locks.get_mut(queue) {
                     // If the owner is still the same, the takeover was not applied: the lock is as old as before.
@@ -242,6 +247,10 @@ impl LockTable {
             .get(group)
             .is_some_and(|locks| locks.values().any(|lock| lock.is_live(now)))
     }
+}
+
+fn usage(group: &str, queue: &MessageQueue) -> Usage {
+    Usage::one(group.len() + queue.topic.len() + queue.broker_name.len())
 }
 
 fn key_of(group: &str, queue: &MessageQueue) -> String {
@@ -334,7 +343,7 @@ impl Locks {
             let mut table = self.table().ok_or_else(not_leader)?;
             (
                 table.term,
-                table.lock(&group, &client, &queues, Instant::now()),
+                table.lock(&group, &client, &queues, Instant::now())?,
             )
         };
         let take = |queue: &MessageQueue| {
@@ -438,7 +447,9 @@ impl Locks {
             // The request may have given up waiting.
             drop(tell.send(outcome));
         };
-        self.group.submit(ops, Box::new(done));
+        // In a later term another leader may have granted these queues.
+        self.group
+            .submit(Submission::OpsInTerm(term, ops), Box::new(done));
         match self.group.outcome(outcome, OUTCOME_WITHIN).await {
             Ok(_applied) => Ok(()),
             Err(error) => Err(refusal_of(&error)),
@@ -506,7 +517,7 @@ mod tests {
 
     impl Model {
         fn lock(&mut self, client: &str, queues: &[MessageQueue], now: Instant) -> Vec<i32> {
-            for queue in self.table.lock("g", client, queues, now) {
+            for queue in self.table.lock("g", client, queues, now).unwrap() {
                 self.rows.insert(key_of("g", &queue), client.to_owned());
                 self.settle(&queue, now);
             }
@@ -571,7 +582,10 @@ mod tests {
     fn a_queue_whose_change_is_under_way_is_nobodys() {
         let start = Instant::now();
         let mut model = Model::default();
-        assert_eq!(model.table.lock("g", "a", &[queue(0)], start), [queue(0)]);
+        assert_eq!(
+            model.table.lock("g", "a", &[queue(0)], start).unwrap(),
+            [queue(0)]
+        );
         assert!(model.lock("b", &[queue(0)], start).is_empty());
         assert!(model.table.owned("g", "a", &[queue(0)]).is_empty());
         // The change was not applied.
@@ -579,7 +593,10 @@ mod tests {
         assert_eq!(model.lock("b", &[queue(0)], start), [0]);
         // A takeover that is not applied leaves the old owner, and the lock's age.
         let late = start + LOCK_LIFE;
-        assert_eq!(model.table.lock("g", "c", &[queue(0)], late), [queue(0)]);
+        assert_eq!(
+            model.table.lock("g", "c", &[queue(0)], late).unwrap(),
+            [queue(0)]
+        );
         assert!(model.lock("b", &[queue(0)], late).is_empty());
         model.settle(&queue(0), late);
         assert_eq!(model.lock("c", &[queue(0)], late), [0]);
@@ -603,6 +620,20 @@ mod tests {
             }
         }
         assert!(model.table.groups.is_empty());
+        assert_eq!(model.table.used, Usage::default());
+    }
+
+    #[test]
+    fn a_full_table_rejects_new_locks_and_renews_existing_ones() {
+        let (mut model, now) = (Model::default(), Instant::now());
+        model.table.used = limits::LOCKS.max - usage("g", &queue(0));
+        for _ in 0..2 {
+            assert_eq!(model.lock("a", &[queue(0), queue(1)], now), [0]);
+        }
+        let rejected = model.table.lock("g", "b", &[queue(1)], now).unwrap_err();
+        assert!(rejected.remark.contains("queue locks"));
+        model.unlock("a", &[queue(0)], now);
+        assert_eq!(model.lock("b", &[queue(1)], now), [1]);
     }
 
     /// When a group rebalances, the next owner of a queue may ask for it while the last one is giving it up.

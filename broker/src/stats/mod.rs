@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use raftmq_proto::message::name;
+use raftmq_remoting::LogLimit;
 use raftmq_store::DurationCounts;
 use raftmq_store::state::Arrival;
 
@@ -185,6 +186,15 @@ impl<K: Eq + Hash + Clone> Counters<K> {
         let mut counters = self.0.write();
         if counters.len() < NAMES_MAX || counters.contains_key(name) {
             counters.entry(name.clone()).or_default().add(count);
+            return;
+        }
+        drop(counters);
+        static WARNING: LogLimit = LogLimit::new(1);
+        if WARNING.admit(Instant::now()).is_some() {
+            tracing::warn!(
+                "limit reached for statistics: {NAMES_MAX} names; further topics and groups are \
+                 counted in the totals only"
+            );
         }
     }
 
