@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use raftmq_proto::body::{
     ConsumerData, ConsumerRunningInfo, HeartbeatData, ProcessQueueInfo, ProducerData,
 };
-use raftmq_proto::code::request;
+use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::UnregisterClientRequestHeader;
-use raftmq_remoting::{Client, ClientOptions};
+use raftmq_remoting::{Client, ClientOptions, log_limited};
 use tokio::sync::{Notify, RwLock, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -386,7 +386,12 @@ impl Inner {
                     })
                     .and_then(|reply| expect_success(&address, reply));
                 if let Err(error) = outcome {
-                    tracing::debug!(address, %error, "heartbeat failed");
+                    match error.code() {
+                        Some(response::NO_PERMISSION | response::INVALID_PARAMETER) => {
+                            log_limited!(warn, address, %error, "heartbeat rejected");
+                        }
+                        _ => tracing::debug!(address, %error, "heartbeat failed"),
+                    }
                 }
             });
         }

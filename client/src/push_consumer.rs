@@ -15,13 +15,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raftmq_proto::body::{
     ConsumeFromWhere, ConsumeType, ConsumerData, ConsumerListBody, MessageModel, MessageQueue,
 };
-use raftmq_proto::code::request;
+use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::GetConsumerListByGroupRequestHeader;
 use raftmq_proto::message::name;
@@ -426,10 +426,14 @@ impl Shared {
         // Members register at every broker group, so any of them can tell.
         for group in &route.groups {
             answer = self.member_ids(topic, &group.broker_name).await;
-            if answer.is_ok() {
-                break;
+            match &answer {
+                Ok(_) => break,
+                // No heartbeat helps until an operator has created the group.
+                Err(error) if error.code() == Some(response::SUBSCRIPTION_GROUP_NOT_EXIST) => {
+                    self.warn_of_missing_group(&group.broker_name, error);
+                }
+                Err(_) => inner.heartbeat_soon(),
             }
-            inner.heartbeat_soon();
         }
         let mut ids = answer?;
         ids.sort();
@@ -442,6 +446,19 @@ impl Shared {
         let mut queues = route.subscribe_queues.clone();
         queues.sort();
         Ok(averagely(&inner.client_id, &ids, &queues))
+    }
+
+    fn warn_of_missing_group(&self, broker: &str, error: &Error) {
+        let any_topic = MessageQueue::new("", broker, 0);
+        let code = response::SUBSCRIPTION_GROUP_NOT_EXIST;
+        if self.warned.is_due(&any_topic, code, Instant::now()) {
+            tracing::warn!(
+                group = self.options.group,
+                broker,
+                %error,
+                "the consumer group does not exist; waiting for it to be created"
+            );
+        }
     }
 
     /// The client ids of the consumer group's members, as this broker group knows them.

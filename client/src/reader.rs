@@ -37,7 +37,7 @@ pub(crate) struct Warned {
 
 impl Warned {
     /// Whether a refusal is to be logged now. If so, it counts as logged.
-    fn is_due(&self, queue: &MessageQueue, code: i32, now: Instant) -> bool {
+    pub(crate) fn is_due(&self, queue: &MessageQueue, code: i32, now: Instant) -> bool {
         let refusal = (queue.topic.clone(), queue.broker_name.clone(), code);
         let mut last = self.last.lock();
         let before = last.get(&refusal);

@@ -78,7 +78,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         print!("{}", options::help(&format!("quickstart {role}"), &known));
         return ExitCode::SUCCESS;
     }
-    crate::trace_to_stderr();
+    show_client_warnings();
     let outcome = crate::runtime().and_then(|runtime| {
         runtime.block_on(async {
             if role == "producer" {
@@ -127,6 +127,20 @@ async fn produce(given: &Given) -> anyhow::Result<()> {
         "{failures} of {count} messages were not acknowledged"
     );
     Ok(())
+}
+
+/// A consumer that the brokers reject keeps retrying, and reports the reason only in its log.
+fn show_client_warnings() {
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env()
+        .unwrap_or_else(|_| "raftmq_client=warn".into());
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter);
+    // An error means that a subscriber is installed already.
+    drop(
+        subscriber
+            .with_ansi(false)
+            .with_writer(io::stderr)
+            .try_init(),
+    );
 }
 
 /// What the listener shares with the waiting main task.

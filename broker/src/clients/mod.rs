@@ -6,9 +6,10 @@
 //! these members ask the others.
 
 pub(crate) mod ids;
+mod registrations;
 pub(crate) mod registry;
+mod subscriptions;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,14 +26,16 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::{name, properties};
 use raftmq_raft::Group;
-use raftmq_remoting::Connection;
+use raftmq_remoting::{Connection, log_limited};
 
+use crate::limits;
 use crate::metadata_writer::{Change, MetadataWriter};
 use crate::pending_request::{Outcome, PendingRequest, Refusal, header};
 use crate::pull::checks::GroupSubscription;
 use crate::runtime::Runtime;
 use ids::Source;
-use registry::{Client, Registry};
+use registry::{CLIENT_ID_MAX, Client, Registry};
+use subscriptions::PeerSubscriptions;
 
 /// How often expired clients are looked for.
 const SCAN_PERIOD: Duration = Duration::from_secs(10);
@@ -51,7 +54,7 @@ pub(crate) struct Clients {
     pub(crate) registry: Mutex<Registry<Connection>>,
     /// Consumer groups without a heartbeat to this member yet, as other members report them. Emptied once every client must have
     /// sent its first heartbeat.
-    pub(crate) subscriptions_from_peers: Mutex<HashMap<String, ConsumerConnection>>,
+    pub(crate) subscriptions_from_peers: Mutex<PeerSubscriptions>,
     /// `notifyConsumerIdsChangedEnable`.
     pub(crate) notify_changes: bool,
     /// `channelExpiredTimeout`.
@@ -114,7 +117,7 @@ impl Clients {
             version: pending.request.version,
             seen: Instant::now(),
         };
-        let changes = self
+        let (changes, registered) = self
             .registry()
             .heartbeat(&client, &data, |consumer| self.accepts(consumer));
         // If the connection has closed meanwhile, its clean-up ran before the client was registered.
@@ -122,22 +125,37 @@ impl Clients {
             self.closed(client.connection_id);
         }
         self.notify(changes);
+        let groups = data.consumer_data_set.iter();
+        let groups = groups.map(|data| data.group_name.as_str());
+        let (accepted, ignored): (Vec<_>, Vec<_>) =
+            groups.partition(|group| self.registry().consumer_group(group).is_some());
         // The fingerprints of V2 heartbeats are not kept, so clients are asked to send whole ones.
-        let answer = RemotingCommand::success()
+        let mut answer = RemotingCommand::success()
             .with_field("IS_SUPPORT_HEART_BEAT_V2", "false")
             .with_field("IS_SUB_CHANGE", "true");
-        let missing = self.missing_for(
-            data.consumer_data_set
-                .iter()
-                .map(|data| data.group_name.as_str()),
-        );
+        // A heartbeat speaks for all groups of a process, so an unknown group does not fail it, as
+        // in RocketMQ. That group's rebalances and pulls are rejected instead.
+        for group in ignored {
+            if let Err(Refusal { remark, .. }) = self.check_exists(group) {
+                log_limited!(warn, client = %pending.client(), "consumer rejected: {remark}");
+                answer.remark = Some(remark);
+            }
+        }
+        if let Err(refusal) = registered {
+            answer = refusal.into_response();
+        }
+        let missing = self.missing_for(accepted.into_iter());
         if missing.is_empty() || !self.group.serves() {
             return pending.answer(answer);
         }
         let clients = Arc::clone(self);
         self.runtime.spawn(async move {
             if let Err(refusal) = clients.metadata.apply(missing).await {
-                tracing::info!(
+                if limits::is_reached(&refusal) {
+                    return pending.refuse(refusal);
+                }
+                log_limited!(
+                    info,
                     remark = refusal.remark,
                     "groups of a heartbeat not made; the next one tries again"
                 );
@@ -158,6 +176,7 @@ impl Clients {
         // Few messages ask for a reply: this search spares the others the parsing of their properties.
         if given.contains(properties::REPLY_TO_CLIENT)
             && let Some(client_id) = properties::get(given, properties::REPLY_TO_CLIENT)
+            && client_id.len() <= CLIENT_ID_MAX
             && let Some(connection) = pending.connection()
         {
             let number = connection.id();
@@ -174,10 +193,25 @@ impl Clients {
         if self.reject_pull_consumers && consumer.consume_type == ConsumeType::ConsumeActively {
             return false;
         }
-        let group = &consumer.group_name;
-        self.group.store().state.group(group).is_some()
-            || (self.auto_create_group || name::is_system_group(group))
-                && name::check_group(group).is_ok()
+        self.check_exists(&consumer.group_name).is_ok()
+    }
+
+    /// Rejects a consumer group that does not exist and will not be created on demand.
+    fn check_exists(&self, group: &str) -> Result<(), Refusal> {
+        if self.group.store().state.group(group).is_some() || self.may_create(group) {
+            return Ok(());
+        }
+        let shown: String = group.escape_debug().take(2 * name::GROUP_MAX).collect();
+        let why = match name::check_group(group) {
+            Ok(()) => "autoCreateSubscriptionGroup=false; create it with mqadmin updateSubGroup"
+                .to_owned(),
+            Err(_) => format!(
+                "its name is invalid: use 1 to {} of the characters a-z A-Z 0-9 % | _ -",
+                name::GROUP_MAX
+            ),
+        };
+        let remark = format!("subscription group [{shown}] does not exist, and {why}");
+        Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, remark))
     }
 
     /// The changes that create what consumers of these groups need and does not exist: the group and its retry topic.
@@ -258,6 +292,7 @@ impl Clients {
             consumer_id_list.dedup();
         }
         if consumer_id_list.is_empty() {
+            self.check_exists(&header.consumer_group)?;
             return Err(Refusal::error(format!(
                 "no consumer for this group, {}",
                 header.consumer_group
@@ -270,16 +305,14 @@ impl Clients {
     pub(crate) fn is_unheard(&self, group: &str) -> bool {
         let is_heard = self.registry().consumer_group(group).is_some();
         !is_heard
-            && !self.subscriptions_from_peers.lock().contains_key(group)
+            && self.subscriptions_from_peers.lock().get(group).is_none()
             && self.may_lack_some()
     }
 
     /// Asks the other members for a consumer group's subscriptions, and keeps the answer.
     pub(crate) async fn learn(&self, group: &str) {
         if let Some(known) = self.known_to_others(group).await.pop() {
-            self.subscriptions_from_peers
-                .lock()
-                .insert(group.to_owned(), known);
+            self.subscriptions_from_peers.lock().insert(group, known);
         }
     }
 
@@ -327,11 +360,11 @@ impl Clients {
         loop {
             ticks.tick().await;
             if !self.may_lack_some() {
-                self.subscriptions_from_peers.lock().clear();
+                *self.subscriptions_from_peers.lock() = PeerSubscriptions::default();
             }
             let (changes, closing) = self.registry().expire(Instant::now(), self.expiry);
             for connection in closing {
-                tracing::info!(peer = %connection.peer(), "client without heartbeat dropped");
+                log_limited!(info, peer = %connection.peer(), "client without heartbeat dropped");
                 connection.close();
             }
             self.notify(changes);

@@ -3,6 +3,7 @@
 //! Pure: a connection is any `C` with a number, the clock is an argument, and the clients to be told of a change are
 //! returned. Entries leave with their connection, by unregistering, or when heartbeats stop.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
@@ -12,13 +13,15 @@ use raftmq_proto::body::{
 use raftmq_proto::frame::LanguageCode;
 
 use super::ids::{ClientIds, Source};
+use super::registrations::{Kind, Registrations};
+use super::subscriptions::Subscriptions;
+use crate::limits::{Usage, check_length};
+use crate::pending_request::Refusal;
 
-/// Groups of either kind one connection may be in: a client process rarely has more than a dozen.
-const GROUPS_PER_CONNECTION_MAX: usize = 4096;
-/// Maximum number of consumer groups, and of producer groups.
-const GROUPS_MAX: usize = 500_000;
-/// Maximum number of topics that a group subscribes to.
-const SUBSCRIPTIONS_MAX: usize = 65_536;
+/// Longest client id, in bytes. Some frameworks put the nameserver list into it.
+pub(super) const CLIENT_ID_MAX: usize = 1024;
+/// Longest producer group name, in bytes.
+const PRODUCER_GROUP_MAX: usize = 255;
 
 /// A client on a connection.
 #[derive(Debug, Clone)]
@@ -41,7 +44,7 @@ pub(crate) struct ConsumerGroup<C> {
     pub(crate) message_model: MessageModel,
     pub(crate) consume_from_where: ConsumeFromWhere,
     members: Members<C>,
-    subscriptions: HashMap<String, SubscriptionData>,
+    subscriptions: Subscriptions,
 }
 
 /// A consumer group whose members have to rebalance, and their connections.
@@ -56,6 +59,13 @@ pub(crate) struct Change<C> {
 pub(crate) struct Registry<C> {
     consumers: HashMap<String, ConsumerGroup<C>>,
     producers: HashMap<String, Members<C>>,
+    /// Has one entry for each member of `consumers` and `producers`.
+    registrations: Registrations,
+    /// The size of the subscriptions of all `consumers`.
+    subscribed: Usage,
+    /// Consumer groups by topic, for tools that ask about every topic. Built on demand, and
+    /// dropped when subscriptions change.
+    subscribers: OnceCell<HashMap<String, Vec<String>>>,
     /// Connections by client id, whatever groups the clients are in.
     pub(crate) ids: ClientIds<C>,
 }
@@ -65,6 +75,9 @@ impl<C> Default for Registry<C> {
         Registry {
             consumers: HashMap::new(),
             producers: HashMap::new(),
+            registrations: Registrations::default(),
+            subscribed: Usage::default(),
+            subscribers: OnceCell::new(),
             ids: ClientIds::default(),
         }
     }
@@ -72,12 +85,19 @@ impl<C> Default for Registry<C> {
 
 impl<C: Clone> Registry<C> {
     /// Takes a heartbeat in; only the consumers that `accept` picks are registered.
+    ///
+    /// A group that exceeds a limit does not affect the client's other groups. The first such
+    /// rejection is returned with the changes.
     pub(crate) fn heartbeat(
         &mut self,
         client: &Client<C>,
         data: &HeartbeatData,
         accept: impl Fn(&ConsumerData) -> bool,
-    ) -> Vec<Change<C>> {
+    ) -> (Vec<Change<C>>, Result<(), Refusal>) {
+        let mut outcome = check_length("clientID", client.client_id.len(), CLIENT_ID_MAX);
+        if outcome.is_err() {
+            return (Vec::new(), outcome);
+        }
         self.ids.note(
             client.connection_id,
             &client.connection,
@@ -85,48 +105,65 @@ impl<C: Clone> Registry<C> {
             Source::Heartbeat,
         );
         let mut changes = Vec::new();
-        for consumer in data
-            .consumer_data_set
-            .iter()
-            .filter(|data| accept(data))
-            .take(GROUPS_PER_CONNECTION_MAX)
-        {
-            if self.consumers.len() >= GROUPS_MAX
-                && !self.consumers.contains_key(&consumer.group_name)
-            {
-                continue;
-            }
-            let group = self
-                .consumers
-                .entry(consumer.group_name.clone())
-                .or_insert_with(|| ConsumerGroup {
-                    consume_type: consumer.consume_type,
-                    message_model: consumer.message_model,
-                    consume_from_where: consumer.consume_from_where,
-                    members: BTreeMap::new(),
-                    subscriptions: HashMap::new(),
-                });
-            if group.update(client, consumer, data.without_sub) {
-                changes.push(group.change(&consumer.group_name));
+        for consumer in data.consumer_data_set.iter().filter(|data| accept(data)) {
+            match self.add_consumer(client, consumer, data.without_sub) {
+                Ok(change) => changes.extend(change),
+                Err(refusal) => outcome = outcome.and(Err(refusal)),
             }
         }
-        for producer in data
-            .producer_data_set
-            .iter()
-            .take(GROUPS_PER_CONNECTION_MAX)
-        {
-            if self.producers.len() >= GROUPS_MAX
-                && !self.producers.contains_key(&producer.group_name)
-            {
-                continue;
-            }
-            let members = self
-                .producers
-                .entry(producer.group_name.clone())
-                .or_default();
-            members.insert(client.connection_id, client.clone());
+        for producer in &data.producer_data_set {
+            let added = self.add_producer(client, &producer.group_name);
+            outcome = outcome.and(added);
         }
-        changes
+        (changes, outcome)
+    }
+
+    fn add_producer(&mut self, client: &Client<C>, group: &str) -> Result<(), Refusal> {
+        check_length("a producer group's name", group.len(), PRODUCER_GROUP_MAX)?;
+        self.registrations.add(client, Kind::Producer, group)?;
+        let members = self.producers.entry(group.to_owned()).or_default();
+        members.insert(client.connection_id, client.clone());
+        Ok(())
+    }
+
+    fn add_consumer(
+        &mut self,
+        client: &Client<C>,
+        data: &ConsumerData,
+        without_subscriptions: bool,
+    ) -> Result<Option<Change<C>>, Refusal> {
+        let name = &data.group_name;
+        // A member whose new subscriptions are rejected is still alive.
+        let known = self.consumers.get_mut(name);
+        if let Some(member) = known.and_then(|group| group.members.get_mut(&client.connection_id)) {
+            member.seen = client.seen;
+        }
+        let none = Subscriptions::default();
+        let old = self
+            .consumers
+            .get(name)
+            .map_or(&none, |group| &group.subscriptions);
+        let new = match without_subscriptions {
+            true => None,
+            false => old.updated(&data.subscription_data_set, self.subscribed)?,
+        };
+        self.registrations.add(client, Kind::Consumer, name)?;
+        let group = self.consumers.entry(name.clone());
+        let group = group.or_insert_with(|| ConsumerGroup {
+            consume_type: data.consume_type,
+            message_model: data.message_model,
+            consume_from_where: data.consume_from_where,
+            members: BTreeMap::new(),
+            subscriptions: none,
+        });
+        let mut changed = group.update(client, data);
+        if let Some(new) = new {
+            changed |= !new.has_same_topics(&group.subscriptions);
+            self.subscribed = self.subscribed - group.subscriptions.used() + new.used();
+            group.subscriptions = new;
+            self.subscribers.take();
+        }
+        Ok(changed.then(|| group.change(name)).flatten())
     }
 
     /// A client leaves a group of either kind.
@@ -136,42 +173,37 @@ impl<C: Clone> Registry<C> {
         producer_group: Option<&str>,
         consumer_group: Option<&str>,
     ) -> Vec<Change<C>> {
-        let leave = |group: Option<&str>, name: &str, members: &mut Members<C>| {
-            if group == Some(name) {
-                members.remove(&connection_id);
-            }
-        };
-        self.remove_producers(|name, members| leave(producer_group, name, members));
-        self.remove_consumers(|name, members| leave(consumer_group, name, members))
+        let groups = [
+            (Kind::Producer, producer_group),
+            (Kind::Consumer, consumer_group),
+        ];
+        let named =
+            |(kind, group): (Kind, Option<&str>)| Some((connection_id, kind, group?.to_owned()));
+        self.remove(groups.into_iter().filter_map(named).collect())
     }
 
     /// Removes the client of a closed connection.
     pub(crate) fn closed(&mut self, connection_id: u64) -> Vec<Change<C>> {
         self.ids.closed(connection_id);
         // By key: after a mass disconnect this runs for each client, and must not look at all others each time.
-        let leave = |_: &str, members: &mut Members<C>| drop(members.remove(&connection_id));
-        self.remove_producers(leave);
-        self.remove_consumers(leave)
+        self.remove(self.registrations.of(connection_id))
     }
 
     /// Drops clients not heard of for `expiry`; gives back their connections, to be closed.
     pub(crate) fn expire(&mut self, now: Instant, expiry: Duration) -> (Vec<Change<C>>, Vec<C>) {
         let stale = |client: &Client<C>| now.saturating_duration_since(client.seen) >= expiry;
-        let all = self
-            .consumers
-            .values()
-            .map(|group| &group.members)
-            .chain(self.producers.values());
-        let stale_clients = all
-            .flat_map(BTreeMap::values)
-            .filter(|client| stale(client));
-        let closing: BTreeMap<u64, C> = stale_clients
-            .map(|client| (client.connection_id, client.connection.clone()))
-            .collect();
-        let leave = |_: &str, members: &mut Members<C>| members.retain(|_, client| !stale(client));
-        self.remove_producers(leave);
-        let changes = self.remove_consumers(leave);
-        (changes, closing.into_values().collect())
+        let consumers = self.consumers.iter();
+        let consumers = consumers.map(|(name, group)| (Kind::Consumer, name, &group.members));
+        let producers = self.producers.iter();
+        let producers = producers.map(|(name, members)| (Kind::Producer, name, members));
+        let (mut leaving, mut closing) = (Vec::new(), BTreeMap::new());
+        for (kind, name, members) in consumers.chain(producers) {
+            for client in members.values().filter(|client| stale(client)) {
+                leaving.push((client.connection_id, kind, name.clone()));
+                closing.insert(client.connection_id, client.connection.clone());
+            }
+        }
+        (self.remove(leaving), closing.into_values().collect())
     }
 
     /// Client ids of a consumer group.
@@ -220,102 +252,83 @@ impl<C: Clone> Registry<C> {
 
     /// Groups with a member that subscribes the topic.
     pub(crate) fn groups_of_topic(&self, topic: &str) -> BTreeSet<String> {
-        let subscribes =
-            |(_, group): &(&String, &ConsumerGroup<C>)| group.subscriptions.contains_key(topic);
-        self.consumers
-            .iter()
-            .filter(subscribes)
-            .map(|(name, _)| name.clone())
+        let subscribers = self.subscribers.get_or_init(|| {
+            let mut index = HashMap::<_, Vec<_>>::new();
+            for (name, group) in &self.consumers {
+                for topic in group.subscriptions().keys() {
+                    index.entry(topic.clone()).or_default().push(name.clone());
+                }
+            }
+            index
+        });
+        subscribers
+            .get(topic)
+            .into_iter()
+            .flatten()
+            .cloned()
             .collect()
     }
 
-    /// Has `leave` remove members from each group of producers.
-    fn remove_producers(&mut self, leave: impl Fn(&str, &mut Members<C>)) {
-        self.producers.retain(|name, members| {
-            leave(name, members);
-            !members.is_empty()
-        });
-    }
-
-    /// Has `leave` remove members from each group of consumers.
-    fn remove_consumers(&mut self, leave: impl Fn(&str, &mut Members<C>)) -> Vec<Change<C>> {
-        let mut changes = Vec::new();
-        self.consumers.retain(|name, group| {
-            let before = group.members.len();
-            leave(name, &mut group.members);
-            let rebalances = group.message_model != MessageModel::Broadcasting;
-            if group.members.len() < before && !group.members.is_empty() && rebalances {
-                changes.push(group.change(name));
+    /// Removes connections from groups, and the groups that become empty.
+    fn remove(&mut self, leaving: Vec<(u64, Kind, String)>) -> Vec<Change<C>> {
+        let mut changed = BTreeSet::new();
+        for (connection_id, kind, name) in leaving {
+            self.registrations.remove(connection_id, kind, &name);
+            match kind {
+                Kind::Producer => {
+                    if let Some(members) = self.producers.get_mut(&name)
+                        && members.remove(&connection_id).is_some()
+                        && members.is_empty()
+                    {
+                        self.producers.remove(&name);
+                    }
+                }
+                Kind::Consumer => {
+                    if let Some(group) = self.consumers.get_mut(&name)
+                        && group.members.remove(&connection_id).is_some()
+                    {
+                        if group.members.is_empty() {
+                            self.subscribed -= group.subscriptions.used();
+                            self.consumers.remove(&name);
+                            self.subscribers.take();
+                        }
+                        changed.insert(name);
+                    }
+                }
             }
-            !group.members.is_empty()
-        });
-        changes
+        }
+        let change = |name: &String| self.consumers.get(name)?.change(name);
+        changed.iter().filter_map(change).collect()
     }
 }
 
 impl<C: Clone> ConsumerGroup<C> {
-    /// Notes a heartbeat; `true` when the other members have to rebalance.
-    fn update(
-        &mut self,
-        client: &Client<C>,
-        data: &ConsumerData,
-        without_subscriptions: bool,
-    ) -> bool {
+    /// Records a heartbeat; `true` if the client is new to the group.
+    fn update(&mut self, client: &Client<C>, data: &ConsumerData) -> bool {
         self.consume_type = data.consume_type;
         self.message_model = data.message_model;
         self.consume_from_where = data.consume_from_where;
         let former = self.members.insert(client.connection_id, client.clone());
-        let joined = former.is_none_or(|former| former.client_id != client.client_id);
-        let subscribed = !without_subscriptions && self.subscribe(&data.subscription_data_set);
-        (joined || subscribed) && data.message_model != MessageModel::Broadcasting
+        former.is_none_or(|former| former.client_id != client.client_id)
     }
 
-    /// The newest version of each subscription counts; topics missing in a heartbeat are dropped. All members of a
-    /// group are meant to subscribe the same.
-    fn subscribe(&mut self, wanted: &[SubscriptionData]) -> bool {
-        let mut changed = false;
-        for subscription in wanted.iter().take(SUBSCRIPTIONS_MAX) {
-            match self.subscriptions.get_mut(&subscription.topic) {
-                Some(known) if known.sub_version < subscription.sub_version => {
-                    *known = subscription.clone()
-                }
-                Some(_) => {}
-                None => {
-                    changed = true;
-                    self.subscriptions
-                        .insert(subscription.topic.clone(), subscription.clone());
-                }
-            }
-        }
-        let topics: BTreeSet<&str> = wanted
-            .iter()
-            .map(|subscription| subscription.topic.as_str())
-            .collect();
-        let before = self.subscriptions.len();
-        self.subscriptions
-            .retain(|topic, _| topics.contains(topic.as_str()));
-        changed || self.subscriptions.len() < before
-    }
-
-    fn change(&self, group: &str) -> Change<C> {
-        Change {
+    /// The members to notify of a change. Broadcasting consumers do not rebalance.
+    fn change(&self, group: &str) -> Option<Change<C>> {
+        let members = self.members().map(|client| client.connection.clone());
+        (self.message_model != MessageModel::Broadcasting).then(|| Change {
             group: group.to_owned(),
-            members: self
-                .members
-                .values()
-                .map(|client| client.connection.clone())
-                .collect(),
-        }
+            members: members.collect(),
+        })
     }
 
     /// The group's subscription to a topic.
     pub(crate) fn subscription(&self, topic: &str) -> Option<&SubscriptionData> {
-        self.subscriptions.get(topic)
+        self.subscriptions().get(topic)
     }
 
     /// The group's subscriptions by topic.
     pub(crate) fn subscriptions(&self) -> &HashMap<String, SubscriptionData> {
-        &self.subscriptions
+        self.subscriptions.by_topic()
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &Client<C>> {
@@ -367,6 +380,17 @@ mod tests {
         }
     }
 
+    fn accepted(
+        registry: &mut Registry<u64>,
+        client: &Client<u64>,
+        data: &HeartbeatData,
+        accept: impl Fn(&ConsumerData) -> bool,
+    ) -> Vec<Change<u64>> {
+        let (changes, outcome) = registry.heartbeat(client, data, accept);
+        outcome.unwrap();
+        changes
+    }
+
     fn told(changes: Vec<Change<u64>>) -> Vec<(String, Vec<u64>)> {
         changes
             .into_iter()
@@ -379,7 +403,8 @@ mod tests {
         let now = Instant::now();
         let mut registry = Registry::default();
         let mut beat = |id, topics: &[(&str, i64)]| {
-            told(registry.heartbeat(
+            told(accepted(
+                &mut registry,
                 &client(id, now),
                 &heartbeat(vec![consumer("g", topics)]),
                 |_| true,
@@ -406,8 +431,14 @@ mod tests {
         let mut registry = Registry::default();
         let mut newer = consumer("g", &[("T", 5)]);
         newer.subscription_data_set[0].sub_string = "a".to_owned();
-        registry.heartbeat(&client(1, now), &heartbeat(vec![newer]), |_| true);
-        registry.heartbeat(
+        accepted(
+            &mut registry,
+            &client(1, now),
+            &heartbeat(vec![newer]),
+            |_| true,
+        );
+        accepted(
+            &mut registry,
             &client(2, now),
             &heartbeat(vec![consumer("g", &[("T", 3)])]),
             |_| true,
@@ -427,15 +458,18 @@ mod tests {
         broadcast.message_model = MessageModel::Broadcasting;
         for id in [1, 2] {
             let heartbeat = heartbeat(vec![broadcast.clone()]);
-            let changes = registry.heartbeat(&client(id, now), &heartbeat, |_| true);
+            let changes = accepted(&mut registry, &client(id, now), &heartbeat, |_| true);
             assert_eq!(told(changes), []);
         }
         assert_eq!(told(registry.unregister(2, None, Some("b"))), []);
+        assert_eq!(registry.groups_of_topic("T").len(), 2);
+        registry.unregister(1, None, Some("b"));
+        assert_eq!(registry.groups_of_topic("T").len(), 1);
         let without = HeartbeatData {
             without_sub: true,
             ..heartbeat(vec![consumer("g", &[])])
         };
-        registry.heartbeat(&client(1, now), &without, |_| true);
+        accepted(&mut registry, &client(1, now), &without, |_| true);
         assert!(
             registry
                 .consumer_group("g")
@@ -443,7 +477,8 @@ mod tests {
                 .subscription("T")
                 .is_some()
         );
-        let refused = registry.heartbeat(
+        let refused = accepted(
+            &mut registry,
             &client(1, now),
             &heartbeat(vec![consumer("x", &[])]),
             |_| false,
@@ -452,16 +487,56 @@ mod tests {
     }
 
     #[test]
+    fn the_limit_of_a_connection_spans_its_heartbeats() {
+        let (mut registry, now) = (Registry::default(), Instant::now());
+        let mut join = |id, group: usize| {
+            let data = heartbeat(vec![consumer(&group.to_string(), &[("T", 1)])]);
+            registry.heartbeat(&client(id, now), &data, |_| true).1
+        };
+        // The producer group is one registration too.
+        for group in 1..crate::limits::REGISTRATIONS_PER_CONNECTION.max.count {
+            join(1, group).unwrap();
+        }
+        assert!(join(1, 0).unwrap_err().remark.contains("one connection"));
+        join(1, 1).unwrap();
+        join(2, 0).unwrap();
+        registry.closed(1);
+        registry.expire(now, Duration::ZERO);
+        assert_eq!(registry.registrations, Registrations::default());
+        assert_eq!((registry.subscribed, registry.counts()), Default::default());
+    }
+
+    #[test]
+    fn rejected_subscriptions_leave_the_member_and_its_other_groups_intact() {
+        let (mut registry, now) = (Registry::default(), Instant::now());
+        let data = heartbeat(vec![consumer("g", &[("T", 1)])]);
+        accepted(&mut registry, &client(1, now), &data, |_| true);
+        registry.subscribed = crate::limits::SUBSCRIPTIONS.max;
+        let expiry = Duration::from_secs(120);
+        let data = heartbeat(vec![
+            consumer("g", &[("T", 1), ("U", 1)]),
+            consumer("h", &[]),
+        ]);
+        let (changes, outcome) = registry.heartbeat(&client(1, now + expiry), &data, |_| true);
+        assert!(outcome.unwrap_err().remark.contains("subscriptions"));
+        assert_eq!(told(changes), [("h".to_owned(), vec![1])]);
+        assert!(registry.expire(now + expiry, expiry).1.is_empty());
+        assert_eq!(registry.consumers["g"].subscriptions().len(), 1);
+    }
+
+    #[test]
     fn silence_ends_membership() {
         let now = Instant::now();
         let expiry = Duration::from_secs(120);
         let mut registry = Registry::default();
-        registry.heartbeat(
+        accepted(
+            &mut registry,
             &client(1, now),
             &heartbeat(vec![consumer("g", &[])]),
             |_| true,
         );
-        registry.heartbeat(
+        accepted(
+            &mut registry,
             &client(2, now + expiry / 2),
             &heartbeat(vec![consumer("g", &[])]),
             |_| true,
