@@ -6,7 +6,7 @@ use raftmq_store::Store;
 use crate::proposer::{ProposeError, ProposerHandle};
 
 /// Trims the log up to `position`, but keeps every record that a row still refers to. Every trim
-/// comes through here.
+/// comes through here. A trim that is cut short is noted, for the broker to relocate the records.
 pub(crate) async fn trim(
     store: &Store,
     proposer: &ProposerHandle,
@@ -22,10 +22,21 @@ pub(crate) async fn trim(
         Ok(Err(error)) => return Err(ProposeError::Poisoned(error.to_string())),
         Err(_) => return Err(ProposeError::Closed),
     };
-    let position = position.min(applied).min(needed.unwrap_or(u64::MAX));
     // The log is removed by whole segments, and the state has to remember the terms of all entries
     // that stay.
-    let position = store.log.segment_start(position);
+    let wanted = store.log.segment_start(position.min(applied));
+    let position = store
+        .log
+        .segment_start(wanted.min(needed.unwrap_or(u64::MAX)));
+    if position < wanted {
+        store
+            .log
+            .update_budget(|budget| budget.deferred_trim = budget.deferred_trim.max(wanted));
+    }
+    // Repeated requests must not use up the reserve.
+    if position <= store.state.log_start() {
+        return proposer.accepts();
+    }
     let ops = vec![Op::TrimLog(TrimLog { position })];
     proposer.propose(ops.into()).await.map(|_| ())
 }

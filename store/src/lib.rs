@@ -12,6 +12,7 @@
 //!
 //! The crate knows files; it knows neither sockets nor a Raft library.
 
+pub mod budget;
 pub mod committed;
 pub mod disk;
 pub mod durations;
@@ -21,7 +22,9 @@ pub mod identity;
 mod import;
 pub mod inspect;
 pub mod log;
+pub mod pending;
 pub mod poison;
+mod reserve_file;
 pub mod retention;
 pub mod seed;
 mod small_file;

@@ -6,6 +6,7 @@
 //! | `identity` | whose store it is |
 //! | `abort` | there while a process uses the store; left behind by a crash |
 //! | `vote`, `committed` | Raft's small files |
+//! | `reserve` | disk space that is released when the disk is full |
 //! | `commitlog/` | segments and their checkpoint; may be elsewhere |
 //! | `state/` | the state database |
 //! | `seed*` | files of another member that are to become this store's, see [`crate::seed`] |
@@ -39,7 +40,7 @@ pub(crate) const VOTE: &str = "vote";
 
 /// Room that the file system must have for a start: what is prepared ahead of the log at first,
 /// and as much for the state.
-const ROOM_AT_START: u64 = 16 * 1024 * 1024;
+pub(crate) const ROOM_AT_START: u64 = 16 * 1024 * 1024;
 
 /// Where a store is and how it is used.
 #[derive(Debug, Clone)]
@@ -55,6 +56,8 @@ pub struct StoreOptions {
     pub self_id: u64,
     /// Bytes of a commit-log segment (RocketMQ: `mappedFileSizeCommitLog`).
     pub segment_bytes: u64,
+    /// Smallest disk on which the log is created, see [`crate::budget::disk_bytes_min`].
+    pub disk_bytes_min: u64,
     /// When entries count as stored (RocketMQ: `flushDiskType`).
     pub flush: FlushMode,
     /// Bytes that a thread fills with zeros ahead of the log's tail; 0 for no such thread.
@@ -74,6 +77,7 @@ impl StoreOptions {
             group: group.into(),
             self_id,
             segment_bytes: SEGMENT_BYTES_DEFAULT,
+            disk_bytes_min: 0,
             flush: FlushMode::Sync,
             prepare_ahead: PREPARE_AHEAD_DEFAULT,
             background: true,
@@ -111,7 +115,7 @@ pub struct Store {
     pub vote: Arc<VoteFile>,
     /// The committed mark.
     pub committed: Arc<CommittedMark>,
-    disk: Arc<dyn Disk>,
+    pub(crate) disk: Arc<dyn Disk>,
     places: Places,
     poison: Poison,
     last_stop: LastStop,
@@ -310,6 +314,7 @@ pub(crate) fn lock_places(disk: &Arc<dyn Disk>, options: &StoreOptions) -> Resul
     };
     refuse_unfinished(root)?;
     check_foreign(disk, root, &log_dir)?;
+    check_disk_size(disk, &log_dir, options)?;
     let (format, is_new) = Format::open(disk, identity, folders)?;
     let places = Places {
         root: root.clone(),
@@ -387,7 +392,41 @@ fn check_foreign(disk: &Arc<dyn Disk>, root: &Path, log_dir: &Path) -> Result<()
     })
 }
 
+/// Rejects a disk that is too small, before the identity file fixes the segment size. An existing
+/// store still opens: it cannot change its segment size, and its messages must stay readable.
+fn check_disk_size(disk: &Arc<dyn Disk>, log_dir: &Path, options: &StoreOptions) -> Result<()> {
+    let needed = options.disk_bytes_min;
+    let Some(space) = disk
+        .space(log_dir)
+        .ok()
+        .filter(|space| space.total < needed)
+    else {
+        return Ok(());
+    };
+    if has_segments(&**disk, log_dir)? {
+        tracing::warn!(dir = %log_dir.display(), bytes = space.total, needed,
+            "the disk is too small for mappedFileSizeCommitLog; enlarge it");
+        return Ok(());
+    }
+    Err(Error::Option {
+        name: "mappedFileSizeCommitLog",
+        value: options.segment_bytes,
+        allowed: format!(
+            "it needs a disk of at least {needed} bytes, and the disk of {} has {}; use a larger \
+             disk or smaller segments",
+            log_dir.display(),
+            space.total
+        ),
+    })
+}
+
 fn check_room(disk: &dyn Disk, folder: &Path) -> Result<()> {
+    if disk
+        .space(folder)
+        .is_ok_and(|space| space.available < ROOM_AT_START)
+    {
+        crate::reserve_file::release(disk, folder);
+    }
     let space = disk
         .space(folder)
         .map_err(Error::io("ask for the room of", folder))?;

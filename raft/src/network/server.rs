@@ -286,7 +286,7 @@ where
         parts,
         |(mut inbound, failure, repair_source, until)| async move {
             let decoded = inbound.next().await?.and_then(|message| {
-                repair_source.require_room(bytes_of(&message))?;
+                repair_source.require_room(repair_source.log().growth_by(&message.entries))?;
                 wire::from_append(message)
             });
             match decoded {
@@ -298,10 +298,6 @@ where
             }
         },
     )
-}
-
-fn bytes_of(message: &pb::AppendRequest) -> u64 {
-    message.entries.iter().map(|entry| entry.len() as u64).sum()
 }
 
 #[tonic::async_trait]

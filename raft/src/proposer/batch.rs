@@ -9,6 +9,7 @@ use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::command::{self, Command, Op};
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{record, sys_flag};
+use raftmq_store::budget::WriteClass;
 use raftmq_store::entry::HEADER;
 
 use super::admission::Admitted;
@@ -45,11 +46,13 @@ pub(super) struct Content {
     more: Vec<Messages>,
     /// Bytes that the submission takes in an entry.
     pub(super) len: usize,
+    pub(super) class: WriteClass,
 }
 
 impl Content {
     /// Checks a submission for what apply could not read or would refuse.
     pub(super) fn new(submission: Submission) -> Result<Content, ProposeError> {
+        let class = super::room::classify(&submission);
         let mut content = match submission {
             Submission::Messages(messages) => {
                 check_records(&messages)?;
@@ -75,6 +78,7 @@ impl Content {
         };
         let messages = content.messages.iter().chain(&content.more);
         content.len = content.command.len() + messages.map(|m| m.records.len()).sum::<usize>();
+        content.class = class;
         Ok(content)
     }
 

@@ -138,7 +138,8 @@ impl ProposerHandle {
         Ok((content, admitted))
     }
 
-    fn accepts(&self) -> Result<(), ProposeError> {
+    /// Fails unless this member leads and is running.
+    pub(crate) fn accepts(&self) -> Result<(), ProposeError> {
         if let Some(reason) = self.fatal.borrow().as_ref() {
             return Err(ProposeError::Poisoned(reason.to_string()));
         }
@@ -303,6 +304,7 @@ impl Proposer {
     /// Proposes entries until this member's leadership of the term ends. False when the proposer
     /// has to end, as its handles are gone or the Raft core has stopped.
     async fn lead(&mut self, term: u64) -> bool {
+        let mut space = room::SpaceGate::default();
         // Every entry of an earlier term has its outcome before the first counter is loaded.
         let mut counters = match self.all_resolved(term).await {
             Some(counters) => counters,
@@ -350,7 +352,7 @@ impl Proposer {
             let renumbers = first.content.renumbers;
             let items = keep_those_of(term, self.gather(first));
             // An append that meets a full disk would end this member.
-            let items = room::keep_what_fits(&self.log, items);
+            let items = space.keep_what_fits(&self.log, items);
             if items.is_empty() {
                 continue;
             }

@@ -1,40 +1,73 @@
-//! Decides what is still proposed when the disk of the commit log runs full.
-//!
-//! Messages are refused first. Operations (consumer offsets, topics, and above all trims, which
-//! free space) go on until they have used up the room reserved for them. The last part is reserved
-//! for the first entries of new leaders, which are never refused.
+//! Decides what is still proposed as disks fill up; see [`raftmq_store::budget`].
 
+use raftmq_proto::command::{Op, Write};
+use raftmq_proto::table;
 use raftmq_store::CommitLog;
+use raftmq_store::budget::WriteClass;
 
 use super::batch::Item;
-use super::submission::ProposeError;
+use super::submission::{ProposeError, Step, Submission};
 
-/// Bytes reserved for the first entries of new leaders.
-const ENTRIES_SPARE: u64 = 1024 * 1024;
-/// Bytes reserved for operations: enough for many minutes of saved consumer offsets.
-const OPS_SPARE: u64 = 8 * 1024 * 1024;
-
-/// Refuses the items that there is no room for and returns the others, in their order.
-pub(super) fn keep_what_fits(log: &CommitLog, items: Vec<Item>) -> Vec<Item> {
-    let needs = |items: &[Item]| items.iter().map(|item| item.content.len).sum::<usize>() as u64;
-    let Err(why) = log.takes_messages(needs(&items) + OPS_SPARE + ENTRIES_SPARE) else {
-        return items;
-    };
-    let (messages, ops): (Vec<_>, Vec<_>) = items
-        .into_iter()
-        .partition(|item| item.content.messages.is_some());
-    refuse(messages, || ProposeError::DiskFull { what: why.clone() });
-    if log.has_room(needs(&ops) + ENTRIES_SPARE) {
-        return ops;
-    }
-    refuse(ops, || ProposeError::DiskFull {
-        what: log.no_room(),
-    });
-    Vec::new()
+/// Admits submissions against the disk budget, for one term.
+#[derive(Default)]
+pub(super) struct SpaceGate {
+    /// Where the log will end once the entries proposed so far are appended.
+    end: u64,
 }
 
-fn refuse(items: Vec<Item>, why: impl Fn() -> ProposeError) {
-    for item in items {
-        item.refuse(why());
+impl SpaceGate {
+    /// Rejects the items that there is no space for and returns the others, in their order.
+    pub(super) fn keep_what_fits(&mut self, log: &CommitLog, items: Vec<Item>) -> Vec<Item> {
+        self.end = self.end.max(log.end_position());
+        // Usually the whole entry passes the strictest check, which saves a check per item.
+        let bytes = items.iter().map(|item| item.content.len as u64).sum();
+        if let Ok(end) = log.admit(WriteClass::Pending, self.end, bytes) {
+            self.end = end;
+            return items;
+        }
+        let mut kept = Vec::with_capacity(items.len());
+        for item in items {
+            match log.admit(item.content.class, self.end, item.content.len as u64) {
+                Ok(end) => {
+                    self.end = end;
+                    kept.push(item);
+                }
+                Err(what) => item.refuse(ProposeError::DiskFull { what }),
+            }
+        }
+        kept
+    }
+}
+
+/// The class follows from the content, so no submitter can forget the quota or misuse the reserve.
+pub(super) fn classify(submission: &Submission) -> WriteClass {
+    match submission {
+        Submission::Messages(_) => WriteClass::Send,
+        Submission::Step(step) => classify_step(step),
+        Submission::Ops(ops) if matches!(**ops, [Op::TrimLog(_)]) => WriteClass::Reclaim,
+        _ => WriteClass::Metadata,
+    }
+}
+
+fn classify_step(step: &Step) -> WriteClass {
+    let is_pending = |write: &&Write| write.table >= table::RECORDS_FROM.into();
+    let rows = || step.writes.iter().filter(is_pending);
+    let deleted = rows().find(|write| write.value.is_none());
+    let put = rows().find(|write| write.value.is_some());
+    if step.messages.is_empty() {
+        let raises_level = matches!(&*step.writes, [write]
+            if write.table == u32::from(table::GROUP) && write.key == table::FEATURE_LEVEL);
+        return match raises_level || (deleted.is_some() && put.is_none()) {
+            true => WriteClass::Reclaim,
+            false => WriteClass::Metadata,
+        };
+    }
+    let deleted_from = |table| rows().any(|write| write.value.is_none() && write.table == table);
+    match (deleted, put) {
+        (None, None) => WriteClass::Send,
+        (None, Some(_)) => WriteClass::Pending,
+        (Some(_), Some(put)) if deleted_from(put.table) => WriteClass::Relocation,
+        // Includes the commit of a delayed half message, which turns it into a timer.
+        (Some(_), _) => WriteClass::Delivery,
     }
 }

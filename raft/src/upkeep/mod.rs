@@ -4,6 +4,7 @@
 mod disk;
 mod purge;
 mod scrub;
+mod space;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,7 @@ impl Upkeep {
         };
         tokio::select! {
             () = mend => {}
-            () = async { tokio::join!(purge::run(&self), disk::watch(&self, disk)); } => {}
+            () = async { tokio::join!(purge::run(&self), disk::watch(&self, disk), space::run(&self)); } => {}
         }
     }
 

@@ -15,6 +15,8 @@ use super::Upkeep;
 
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The same while the disk is full, when sends and relocation wait for the space.
+const LOOK_WHEN_FULL: Duration = Duration::from_millis(100);
 /// How long openraft may take to note a snapshot, and to purge.
 const DONE_WITHIN: Duration = Duration::from_secs(10);
 /// Time between two checks whether openraft has done so.
@@ -23,14 +25,18 @@ const POLL: Duration = Duration::from_millis(20);
 /// Runs as long as the Raft core.
 pub(super) async fn run(upkeep: &Upkeep) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        let is_full = upkeep.store.log.full().is_some();
+        tokio::time::sleep(if is_full { LOOK_WHEN_FULL } else { LOOK_EVERY }).await;
         if upkeep.stopped() {
             return;
         }
         match due(upkeep).await {
             Ok(Some(upto)) => purge(upkeep, upto).await,
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "the log's beginning is not removed yet"),
+            Err(error) => {
+                tracing::warn!(%error, "the log's beginning is not removed yet");
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
         }
     }
 }
@@ -47,10 +53,12 @@ async fn due(upkeep: &Upkeep) -> Result<Option<LogId>, Error> {
     let look = move || {
         let start = store.state.log_start();
         match store.state.persist() {
-            // A full disk must not prevent the purge, which makes room.
-            Err(error) if error.is_no_space() => {}
+            // A full disk must not prevent the purge, which makes room. The copies of relocated
+            // records must be durable before their originals are deleted, also with ASYNC_FLUSH.
+            Err(error) if error.is_no_space() => store.log.flush()?,
             outcome => outcome?,
         }
+        let start = start.min(store.state.persisted_position());
         let upto = store.log.last_before(start)?;
         Ok(upto.filter(|upto| store.state.persisted() >= Some(*upto)))
     };

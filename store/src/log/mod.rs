@@ -46,6 +46,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 
+use crate::budget::Budget;
 use crate::disk::{Disk, DiskSpace, MemoryDisk};
 use crate::durations::DurationCounts;
 use crate::entry::{ENTRY_MAX, Header, LogId};
@@ -142,6 +143,7 @@ pub(crate) struct Shared {
     preparer: Preparer,
     /// Why the disk is too full for messages, as given to [`CommitLog::set_full`].
     full: RwLock<Option<Arc<str>>>,
+    budget: Mutex<Budget>,
 }
 
 /// Handle of a commit log; clones share the log. Dropping the last handle flushes the log and ends
@@ -217,6 +219,7 @@ impl CommitLog {
         let preparer = Preparer::new(&options);
         let flusher = Flusher::new(options.flush, recovered.checkpoint, last, poison.clone());
         let shared = Arc::new(Shared {
+            budget: Mutex::new(Budget::new(options.segment_bytes)),
             disk,
             options,
             poison,
@@ -231,6 +234,7 @@ impl CommitLog {
             preparer,
             full: RwLock::new(None),
         });
+        shared.measure_space();
         let mut threads = Vec::new();
         let spawn = |name: &str, work: Box<dyn FnOnce() + Send>| {
             let span = tracing::Span::current();
@@ -391,16 +395,6 @@ impl CommitLog {
             holes: shared.holes.list.lock().len(),
             repaired: shared.holes.repaired.load(Ordering::Relaxed),
         }
-    }
-
-    /// Whether `bytes` can be appended without fear of a full disk. False when the file system has
-    /// no room to prepare more and less than `bytes` are prepared. Ask before proposing: an append
-    /// that meets a full disk poisons the log.
-    pub fn has_room(&self, bytes: u64) -> bool {
-        let shared = self.shared();
-        !shared.preparer.no_space()
-            || self.stats().prepared_bytes >= bytes
-            || shared.preparer.prepared_next(shared) >= bytes
     }
 
     /// The options the log was opened with.

@@ -25,8 +25,8 @@ const STEP: u64 = 2 * 1024 * 1024;
 const ALIGN: u64 = 64 * 1024;
 /// Bytes prepared before the first append: enough to begin with, and quick.
 const WINDOW_AT_START: u64 = 8 * 1024 * 1024;
-/// Room on the disk that the helper thread leaves for the vote, the state and small files. When the
-/// log has no room, messages are refused in time; a vote that cannot be saved is a failure.
+/// Free space below which nothing is preallocated. The state database shares it with the writes
+/// that [`crate::budget`] still admits.
 const RESERVE: u64 = 64 * 1024 * 1024;
 /// How long a verified or newly written entry is read without verifying it again. If its bytes are
 /// damaged in the meantime, readers get them for at most twice this time. Consumers at the tail,
@@ -44,6 +44,7 @@ pub(crate) struct Preparer {
     /// segments changes.
     pub(crate) next: Mutex<Option<Arc<Segment>>>,
     no_space: AtomicBool,
+    denied: AtomicBool,
     /// The thread is woken when the log has grown to this position.
     wake_at: AtomicU64,
 }
@@ -66,6 +67,7 @@ impl Preparer {
             wake: Condvar::new(),
             next: Mutex::new(None),
             no_space: AtomicBool::new(false),
+            denied: AtomicBool::new(false),
             wake_at: AtomicU64::new(0),
         }
     }
@@ -73,6 +75,12 @@ impl Preparer {
     /// Whether the disk had no room when the log was last prepared.
     pub(crate) fn no_space(&self) -> bool {
         self.no_space.load(Ordering::Relaxed)
+    }
+
+    /// Whether the file system rejected the last allocation although it reported free space, as
+    /// it does when a user quota is exceeded.
+    pub(crate) fn denied(&self) -> bool {
+        self.denied.load(Ordering::Relaxed)
     }
 
     /// Bytes prepared in the segment after the active one. 0 while appends could still need room in
@@ -155,6 +163,10 @@ impl Preparer {
             }
             let ahead = self.ahead(&mut pace, shared.end());
             let outcome = self.prepare(shared, opened_at, ahead);
+            let denied = matches!(&outcome, Err(error @ Error::Io { source, .. })
+                if error.is_no_space() && source.raw_os_error().is_some());
+            self.denied.store(denied, Ordering::Relaxed);
+            shared.measure_space();
             match outcome {
                 Ok(()) => self.no_space.store(false, Ordering::Relaxed),
                 // Nothing is lost: an append that finds no room fails by itself. The thread tries

@@ -87,6 +87,7 @@ impl CommitLog {
             .sync_dir(dir)
             .map_err(Error::io("flush", dir))
             .map_err(poison)?;
+        shared.measure_space();
         tracing::info!(
             position = base.position,
             first = base.next_index,

@@ -10,6 +10,7 @@ use proptest::prelude::*;
 use raftmq_proto::message::record::{self, NewRecord};
 
 use super::*;
+use crate::budget::WriteClass;
 use crate::disk::{Fault, MemoryDisk, Operation, RealDisk};
 use crate::entry::{EntryKind, NewEntry, verify};
 
@@ -596,14 +597,15 @@ fn some_room_is_left_to_others() {
     });
     let log = open(&disk, &options(1 << 20, 256 << 10, FlushMode::Sync)).unwrap();
     wait_until(|| log.stats().no_space);
-    assert!(!log.has_room(1));
+    assert!(log.admit(WriteClass::Send, 0, 1).is_err());
+    assert!(log.has_room(52 << 20) && !log.has_room(53 << 20));
     assert!(log.space().unwrap().used_ratio() > 0.9);
     disk.set_space(crate::disk::DiskSpace {
         total: 1 << 30,
         available: 1 << 29,
     });
     append(&log, 1, &[10]).unwrap();
-    wait_until(|| log.has_room(100 << 10));
+    wait_until(|| log.admit(WriteClass::Send, 0, 100 << 10).is_ok());
 }
 
 /// Messages are refused while `set_full` says that the disk is full, or while it is. Operations may
@@ -613,24 +615,27 @@ fn a_full_disk_says_so_by_name() {
     let disk = MemoryDisk::new();
     let log = open(&disk, &options(1 << 20, 256 << 10, FlushMode::Sync)).unwrap();
     wait_until(|| log.stats().prepared_bytes >= 256 << 10);
-    assert!(log.full().is_none() && log.takes_messages(1).is_ok());
+    assert!(log.full().is_none() && log.admit(WriteClass::Send, 0, 1).is_ok());
     log.set_full(Some("91 % used, limit 90 %".into()));
     assert_eq!(&*log.full().unwrap(), "91 % used, limit 90 %");
-    assert_eq!(log.takes_messages(1).unwrap_err(), log.full().unwrap());
+    assert_eq!(
+        log.admit(WriteClass::Send, 0, 1).unwrap_err(),
+        log.full().unwrap()
+    );
     assert!(log.has_room(1 << 30));
     log.set_full(None);
-    assert!(log.full().is_none() && log.takes_messages(1).is_ok());
+    assert!(log.full().is_none() && log.admit(WriteClass::Send, 0, 1).is_ok());
     disk.set_space(crate::disk::DiskSpace {
         total: 1 << 30,
         available: 60 << 20,
     });
     append(&log, 1, &[1000; 100]).unwrap();
     wait_until(|| log.full().is_some());
-    let why = log.takes_messages(1 << 20).unwrap_err();
-    for part in [DIR, "62914560 of 1073741824 bytes"] {
+    let why = log.admit(WriteClass::Send, 0, 1 << 20).unwrap_err();
+    for part in [DIR, "of 1073741824 bytes", "67108864 are reserved"] {
         assert!(why.contains(part), "{part} in {why}");
     }
-    assert!(log.takes_messages(10).is_ok());
+    assert!(log.admit(WriteClass::Reclaim, 0, 10).is_ok());
 }
 
 fn wait_until(mut what: impl FnMut() -> bool) {

@@ -13,6 +13,7 @@ use raftmq_proto::message::record::{RECORD_MIN, RecordRef};
 use raftmq_proto::message::{properties, sys_flag, tags_code};
 use raftmq_proto::table;
 
+use crate::budget::PENDING_OVERHEAD;
 use crate::entry::{EntryKind, LogId, StoredEntry, u32_at};
 use crate::error::{Error, Result};
 
@@ -214,6 +215,23 @@ impl<'a> RowWrite<'a> {
 pub(super) struct Changes {
     pub(super) arrivals: Vec<Arrival>,
     pub(super) topics: bool,
+    /// Number of writes to rows of pending records.
+    pub(super) pending_writes: u64,
+    /// Bytes charged for new pending records.
+    pub(super) pending_bytes: u64,
+}
+
+impl Changes {
+    fn count_pending(&mut self, writes: &[RowWrite<'_>], records: &[ParsedRecord<'_>]) {
+        let rows = || writes.iter().filter(|row| row.table >= table::RECORDS_FROM);
+        let count = rows().count() as u64;
+        self.pending_writes += count;
+        // A step that also deletes a row replaces one pending record with another.
+        if count > 0 && rows().all(|row| row.is_new) {
+            let sizes = records.iter().map(|record| u64::from(record.unit.size));
+            self.pending_bytes += sizes.sum::<u64>() + count * PENDING_OVERHEAD;
+        }
+    }
 }
 
 /// One call of apply, with the tables locked.
@@ -288,6 +306,7 @@ impl Call<'_> {
             let is_added = self.record(record);
             debug_assert!(is_added, "a step is applied as a whole");
         }
+        self.changes.count_pending(&writes, records);
         for write in writes {
             self.write(&write);
         }

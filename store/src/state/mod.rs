@@ -296,6 +296,12 @@ impl State {
                 .store(tables.meta.applied_end, Ordering::Release);
             changes
         };
+        if changes.pending_writes > 0 {
+            inner.log.update_budget(|budget| {
+                budget.pending_changes += changes.pending_writes;
+                budget.pending_bytes += changes.pending_bytes;
+            });
+        }
         if let Some(last) = entries.last() {
             inner.log.set_committed(last.id.index);
         }

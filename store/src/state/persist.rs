@@ -150,6 +150,11 @@ impl State {
     pub fn persisted(&self) -> Option<LogId> {
         self.inner.persisted.read().applied
     }
+
+    /// Position after the entry that [`persisted`](Self::persisted) returns.
+    pub fn persisted_position(&self) -> u64 {
+        self.inner.persisted.read().applied_end
+    }
 }
 
 impl Inner {

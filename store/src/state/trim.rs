@@ -8,6 +8,7 @@
 //! RocketMQ: `ConsumeQueue.correctMinOffset`, `CleanConsumeQueueService`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::error::Result;
 
@@ -38,6 +39,23 @@ impl State {
     /// Position at which the log begins for readers: what is below has been trimmed.
     pub fn log_start(&self) -> u64 {
         self.tables().meta.log_start
+    }
+
+    /// Applies a trim that another member has applied, as far as this one has applied the log.
+    /// This is for a follower without the space to append the entries up to the trim.
+    ///
+    /// Rows may name trimmed records until it has caught up. That is safe: the committed entries
+    /// before the trim relocate or delete those rows, and it cannot lead without applying them.
+    pub fn adopt_trim(&self, position: u64) {
+        let inner = &self.inner;
+        let last_applied = self.applied_position().saturating_sub(1);
+        let position = inner.log.segment_start(position.min(last_applied));
+        let mut tables = inner.tables.write();
+        if position > tables.meta.log_start {
+            tables.trim_to(position);
+            tables.dirty.any = true;
+            inner.log_start.store(position, Ordering::Release);
+        }
     }
 
     /// After a trim, looks up the minimum offsets of at most `queues` queues; true when none is
