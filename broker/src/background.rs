@@ -14,6 +14,7 @@ use crate::leader::preferred::Preferred;
 use crate::leader::system_topics::SystemTopics;
 use crate::leader::{self, LeaderService};
 use crate::processors::Processors;
+use crate::retention::relocate::Relocator;
 use crate::runtime::spawn;
 use crate::system;
 use crate::time::now_ms;
@@ -42,6 +43,7 @@ impl Processors {
             spawn(self.sweep(group)),
             spawn(Arc::clone(&self.stats).run_sharing(group.clone())),
             spawn(Arc::clone(&self.retention).run()),
+            spawn(Arc::clone(&self.retention).run_accounting()),
             spawn(leader::run(group.clone(), services)),
         ]
     }
@@ -76,6 +78,12 @@ impl Processors {
             Arc::clone(&self.offsets) as _,
             Arc::clone(&self.timers) as _,
             Arc::clone(&self.transactions) as _,
+            Arc::new(Relocator {
+                retention: Arc::clone(&self.retention),
+                timers: Arc::clone(&self.timers),
+                claims: Arc::clone(&self.transactions.claims),
+                accept_loss: node.raft.vote_despite_loss,
+            }),
         ];
         let preferred = Preferred::new(group.clone(), node.preferred_leaders.clone());
         services.extend(preferred.map(|preferred| Arc::new(preferred) as _));

@@ -1,7 +1,7 @@
 //! What a conf means for the store and the Raft group of a member.
 
 use raftmq_raft::{GroupOptions, Peer};
-use raftmq_store::{FlushMode, StateOptions, StoreOptions};
+use raftmq_store::{FlushMode, StateOptions, StoreOptions, budget};
 
 use crate::config::{FlushDisk, GroupConfig, NodeConfig};
 
@@ -14,6 +14,7 @@ pub fn store_options(group: &GroupConfig, node: &NodeConfig) -> StoreOptions {
     StoreOptions {
         commit_log_dir: Some(node.store.commit_log.clone()),
         segment_bytes: group.segment_bytes,
+        disk_bytes_min: budget::disk_bytes_min(group.segment_bytes, node.retention.options.warning),
         flush,
         state: StateOptions {
             key_index: node.store.key_index,

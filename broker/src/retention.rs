@@ -2,7 +2,11 @@
 //!
 //! Each member watches its own disks. Only the leader proposes a trim, so that all members trim at the same position; a
 //! follower that needs space asks the leader. [`raftmq_store::retention`] decides which segments may go. A member removes
-//! the files once it has applied and persisted the trim.
+//! the files once it has applied and persisted the trim. Pending records are [relocated](relocate) first.
+
+mod accounting;
+mod amplification;
+pub(crate) mod relocate;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,10 +14,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raftmq_proto::table;
 use raftmq_raft::{Group, is_future};
 use raftmq_store::disk::DiskSpace;
 use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
 use raftmq_store::{CommitLog, SegmentInfo, Store};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::config::retention::RetentionSettings;
@@ -22,8 +28,8 @@ use crate::time::local_hour;
 
 /// Rounds that an operator's request lasts (RocketMQ: `MAX_MANUAL_DELETE_FILE_TIMES`).
 const MANUAL_ROUNDS: u32 = 20;
-/// How soon a shorter `cleanResourceInterval` counts.
-const LOOK_AT_SETTINGS: Duration = Duration::from_secs(1);
+/// How soon changes of the settings and of free space are noticed.
+const TICK: Duration = Duration::from_millis(250);
 /// The hour with which a follower plans, which is no hour of the day: only the leader has expired segments removed at the hours of
 /// `deleteWhen`. A follower asks for a trim only when its disk needs space.
 const NO_HOUR: u8 = u8::MAX;
@@ -38,6 +44,14 @@ pub(crate) struct Retention {
     nothing_to_trim: Mutex<bool>,
     /// Why sends are refused, while a disk is too full.
     full: Mutex<Option<Arc<str>>>,
+    /// The last requested trim, until it is applied: it may have to wait for a relocation.
+    requested: Mutex<Option<Trim>>,
+    /// Whether the pending bytes have been counted since the start.
+    counted: watch::Sender<bool>,
+    /// The start of the log when the last relocation failed, and why it did.
+    obstacle: Mutex<Option<(u64, String)>>,
+    /// Why pending messages prevent a trim that the disk needs.
+    pinned: Mutex<Option<String>>,
 }
 
 /// The last time this member had the log trimmed.
@@ -56,6 +70,10 @@ impl Retention {
             last: Mutex::new(None),
             nothing_to_trim: Mutex::new(false),
             full: Mutex::new(None),
+            requested: Mutex::new(None),
+            counted: watch::Sender::new(false),
+            obstacle: Mutex::new(None),
+            pinned: Mutex::new(None),
         }
     }
 
@@ -72,6 +90,11 @@ impl Retention {
     /// The last trim that this member brought about.
     pub(crate) fn last(&self) -> Option<LastTrim> {
         self.last.lock().clone()
+    }
+
+    /// Why pending messages prevent a trim that the disk needs, if they do.
+    pub(crate) fn pinned(&self) -> Option<String> {
+        self.pinned.lock().clone()
     }
 
     /// Runs until it is dropped.
@@ -95,12 +118,27 @@ impl Retention {
     }
 
     /// Waits until the next look at the disks. A shorter `cleanResourceInterval` counts at once, other
-    /// changed settings from the next look on.
+    /// changed settings from the next look on. A small disk can fill within one interval, so low
+    /// space ends the wait.
     async fn pause(&self) {
         let began = Instant::now();
         while let Some(left) = self.config.period.checked_sub(began.elapsed()) {
-            sleep(left.min(LOOK_AT_SETTINGS)).await;
+            sleep(left.min(TICK)).await;
+            if self.full.lock().is_some() || self.needs_cleaning().await {
+                return;
+            }
         }
+    }
+
+    async fn needs_cleaning(&self) -> bool {
+        let options = self.options();
+        let space = blocking(&self.group, |store| store.log.space()).await;
+        space.is_ok_and(|space| space.used_ratio() > options.forcibly_above.min(options.warning))
+    }
+
+    fn options(&self) -> RetentionOptions {
+        let budget = self.group.store().log.budget();
+        budget.cleaning_options(self.config.options.clone())
     }
 
     /// Looks at the disks and the log, and decides which segments this member would have trimmed now.
@@ -115,58 +153,122 @@ impl Retention {
             hour: if leads { local_hour(now_ms) } else { NO_HOUR },
             is_manual: manual,
             log_start: store.state.log_start(),
-            keep_from: store.state.oldest_needed()?.unwrap_or(u64::MAX),
+            keep_from: u64::MAX,
         };
+        // Listed before the disks are measured: a purge in between must not cause a longer trim.
+        let mut segments = ages(&store.log, now_ms)?;
+        if store.log.full().is_some() && store.log.last_before(round.log_start).is_err() {
+            // The log cannot be cut at a corrupt entry, so only a longer trim frees these segments.
+            segments.retain(|segment| segment.start >= round.log_start);
+        }
         let disks = Disks {
             log: store.log.space().ok(),
             state: store.space().ok(),
         };
-        self.tell_whether_full(full_text(store, &disks, &self.config.options));
-        let segments = ages(&store.log, now_ms)?;
+        let options = self.options();
+        let wants_room = retention::wants_room(&disks, &options);
+        let mut trim = retention::plan(&segments, &round, &disks, &options);
+        let keep_from = store.state.oldest_needed()?.unwrap_or(u64::MAX);
+        let is_pinned = trim
+            .as_ref()
+            .is_some_and(|trim| trim.position() > keep_from);
+        if is_pinned && store.state.feature_level() < table::FEATURE_LEVEL_RELOCATION {
+            trim = retention::plan(&segments, &Round { keep_from, ..round }, &disks, &options);
+        }
+        // The leader also reports an obstacle to a trim that a quorum of followers needs.
+        let is_urgent = (is_pinned && wants_room) || (leads && store.log.quorum_full());
+        self.report_pinned(Some(keep_from).filter(|at| is_urgent && *at != u64::MAX));
+        self.tell_whether_full(full_text(store, &disks, &options));
         Ok(Look {
             leads,
             manual,
-            trim: retention::plan(&segments, &round, &disks, &self.config.options),
-            wants_room: retention::wants_room(&disks, &self.config.options),
+            trim,
+            wants_room,
         })
+    }
+
+    /// Records and logs why the pending message at `position` stays, if a reason is known.
+    fn report_pinned(&self, position: Option<u64>) {
+        let state = &self.group.store().state;
+        let (level, needed) = (state.feature_level(), table::FEATURE_LEVEL_RELOCATION);
+        let obstacle = self.obstacle.lock().clone();
+        let why = match obstacle.filter(|(start, _)| *start == state.log_start()) {
+            _ if level < needed => Some(format!(
+                "relocating them needs feature level {needed} and the group has {level}; upgrade \
+                 and start all members, without raftFeatureLevelMax"
+            )),
+            obstacle => obstacle.map(|(_, why)| why),
+        };
+        let text = position.zip(why).map(|(position, why)| {
+            format!("pending messages pin the commit log at position {position}: {why}")
+        });
+        let mut pinned = self.pinned.lock();
+        if let (None, Some(text)) = (&*pinned, &text) {
+            tracing::warn!("{text}");
+        }
+        *pinned = text;
     }
 
     async fn act(&self, look: Look) {
         self.say_if_helpless(look.wants_room && look.trim.is_none());
+        self.record_trim();
         let Some(trim) = look.trim else {
             return;
         };
-        tracing::info!(
-            cause = ?trim.cause,
-            position = trim.position(),
-            segments = trim.ends.len(),
-            bytes = trim.bytes,
-            leads = look.leads,
-            "the beginning of the log is to go"
-        );
+        let before = self.requested.lock().replace(trim.clone());
+        if before.as_ref() != Some(&trim) {
+            tracing::info!(
+                cause = ?trim.cause,
+                position = trim.position(),
+                segments = trim.ends.len(),
+                bytes = trim.bytes,
+                leads = look.leads,
+                "the beginning of the log is to go"
+            );
+        }
         // One segment at a time: a file system that removes many large files at once delays everything else that uses it.
         for end in &trim.ends {
             // A follower asks the leader for the trim, as the follower's disk may be smaller or fuller than the leader's.
             if let Err(error) = self.group.trim(*end).await {
                 // The next round starts from what has been applied.
                 tracing::info!(%error, position = end, "log not trimmed yet");
+                sleep(4 * TICK).await;
                 return;
             }
             sleep(self.config.pause).await;
         }
+        self.record_trim();
+    }
+
+    /// Makes the requested trim the last one, once it is applied.
+    fn record_trim(&self) {
+        let start = self.group.store().state.log_start();
+        let Some(trim) = self
+            .requested
+            .lock()
+            .take_if(|trim| trim.position() <= start)
+        else {
+            return;
+        };
         let at_ms = self.group.clock().now_ms();
         *self.last.lock() = Some(LastTrim { at_ms, trim });
     }
 
     fn tell_whether_full(&self, why: Option<Arc<str>>) {
+        let log = &self.group.store().log;
+        log.set_full(match (why, self.pinned()) {
+            (Some(why), Some(pinned)) => Some(format!("{why}; {pinned}").into()),
+            (why, _) => why,
+        });
+        // Also covers a small disk, which reaches its reserve below the warning ratio.
+        let why = log.full();
         let mut known = self.full.lock();
         match (&*known, &why) {
             (None, Some(why)) => tracing::error!("sends are refused: {why}"),
             (Some(_), None) => tracing::info!("the disk has room again, sends are accepted"),
             _ => {}
         }
-        *known = why.clone();
-        self.group.store().log.set_full(why);
+        *known = why;
     }
 
     fn say_if_helpless(&self, is_helpless: bool) {
@@ -186,6 +288,16 @@ struct Look {
     manual: bool,
     trim: Option<Trim>,
     wants_room: bool,
+}
+
+/// Runs a store operation that may wait for the disk.
+async fn blocking<T: Send + 'static>(
+    group: &Group,
+    work: impl FnOnce(&Store) -> raftmq_store::Result<T> + Send + 'static,
+) -> raftmq_store::Result<T> {
+    let store = group.store().clone();
+    let done = crate::runtime::spawn_blocking(move || work(&store)).await;
+    done.unwrap_or(Err(raftmq_store::Error::Closed))
 }
 
 /// The segments of the log, as [`retention::plan`] takes them.

@@ -179,7 +179,18 @@ impl Admin {
         let store = self.group.store();
         let (log, scrub) = (store.log.stats(), self.group.scrub_stats());
         let trouble = *self.group.disk_trouble().borrow();
+        let budget = store.log.budget();
         table.extend([
+            ("pendingBytes", budget.pending_bytes.to_string()),
+            (
+                "pendingBytesMax",
+                budget.pending_max.min(budget.disk_bytes).to_string(),
+            ),
+            ("pendingFull", budget.pending_full().unwrap_or_default()),
+            (
+                "retentionPinned",
+                self.retention.pinned().unwrap_or_default(),
+            ),
             ("retentionLastTrim", self.last_trim_text()),
             (
                 "retentionManualRounds",

@@ -13,6 +13,7 @@ use raftmq_proto::header::ConsumerSendMsgBackRequestHeader;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{id, name, properties, sys_flag};
 use raftmq_raft::Step;
+use raftmq_store::pending::with_size;
 
 use super::SendProcessor;
 use super::checks::{self, Lookup, group_not_exist};
@@ -88,13 +89,14 @@ impl SendProcessor {
             copy.wait_in(topic, queue_id);
             copy.properties
                 .set(properties::DELAY, &at.level.to_string());
-            let unique_key = record.property(properties::UNIQ_KEY).unwrap_or_default();
-            step.writes.push(at.row(0, unique_key));
             due = Some(at);
         }
         let messages = copy.messages(self.stamp.store_host);
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         let (stored_in, bytes) = (Arc::clone(&messages.topic), messages.records.len());
+        let unique_key = record.property(properties::UNIQ_KEY).unwrap_or_default();
+        step.writes
+            .extend(due.map(|due| with_size(due.row(0, unique_key), bytes)));
         step.messages.push(messages);
         let outcome = match is_dead {
             // A dead-letter message has no row, so it is proposed without a step: members of older versions do not know steps.

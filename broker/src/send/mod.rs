@@ -24,6 +24,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{SendMessageRequestHeader, SendMessageResponseHeader};
 use raftmq_proto::message::{id, name, properties};
 use raftmq_raft::{Group, Messages, ProposeError, QuorumState, Step, Stored};
+use raftmq_store::pending::with_size;
 
 use crate::dispatch::Dispatch;
 use crate::lookup::GroupLookup;
@@ -207,7 +208,7 @@ impl SendProcessor {
         let recall_handle = due.filter(can_recall);
         let recall_handle =
             recall_handle.map(|due| self.timers.recall_handle(real_topic, due.at_ms, key));
-        let writes = waits.map(|waits| vec![waits.row(key)]);
+        let writes = waits.map(|waits| vec![with_size(waits.row(key), messages.records.len())]);
         let waiting = Waiting {
             pending,
             topic: Arc::clone(&messages.topic),

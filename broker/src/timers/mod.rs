@@ -26,7 +26,7 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::table;
 use raftmq_raft::{Group, Messages, ProposeError, Step};
 use raftmq_store::State;
-use tokio::sync::{Notify, RwLock};
+use tokio::sync::{Notify, RwLock, RwLockWriteGuard};
 use tokio::time::timeout;
 
 use crate::config::later::DelayConfig;
@@ -56,7 +56,7 @@ pub(crate) struct Timers {
     pub(crate) store_host: SocketAddr,
     pub(crate) stats: Arc<Stats>,
     /// Locked for writing by deliveries, for reading by recalls: a message is never recalled while it is being delivered.
-    delivering: RwLock<()>,
+    delivering: Arc<RwLock<()>>,
     /// Until when the delivery task sleeps, in ms since 1970.
     sleeps_until: AtomicI64,
     /// The earliest time at which a message is due that was stored since the rows were last read, in ms since 1970.
@@ -89,11 +89,16 @@ impl Timers {
             broker_name,
             store_host,
             stats,
-            delivering: RwLock::new(()),
+            delivering: Arc::default(),
             sleeps_until: AtomicI64::new(i64::MAX),
             first_new: AtomicI64::new(i64::MAX),
             earlier: Notify::new(),
         }
+    }
+
+    /// Excludes deliveries and recalls, and waits for the outcome of those in flight.
+    pub(crate) async fn lock_rows(&self) -> RwLockWriteGuard<'_, ()> {
+        self.delivering.write().await
     }
 
     /// Notes that a message was stored that is due at `due_ms`.

@@ -13,6 +13,7 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::table;
 use raftmq_raft::Step;
 use raftmq_store::State;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Timers;
@@ -93,9 +94,9 @@ impl Timers {
         if handle.broker_name != self.broker_name {
             return illegal("the handle is of another broker");
         }
-        // While the recall holds this lock, no message is being delivered.
-        let waiting = timeout(OUTCOME_WITHIN, self.delivering.read()).await;
-        let _waiting = waiting.map_err(|_elapsed| {
+        // While the recall holds this lock, no message is being delivered or relocated.
+        let waiting = timeout(OUTCOME_WITHIN, self.delivering.clone().read_owned()).await;
+        let lock = waiting.map_err(|_elapsed| {
             Refusal::busy("messages are on their way to their queues; nothing was done, try again")
         })?;
         let role = *self.group.role().borrow();
@@ -122,8 +123,21 @@ impl Timers {
                 writes: vec![Write::delete(table::TIMERS, key)],
                 ..Step::default()
             };
-            let applied = self.group.propose(step, OUTCOME_WITHIN).await;
+            let (tell, outcome) = oneshot::channel();
+            // The lock outlasts a timeout: until the step is applied, others still see the row.
+            let done = move |outcome| drop((lock, tell.send(outcome)));
+            self.group.submit(step, Box::new(done));
+            let applied = self.group.outcome(outcome, OUTCOME_WITHIN).await;
             applied.map_err(|error| refusal_of(&error))?;
+        } else if self
+            .group
+            .store()
+            .state
+            .applied()
+            .is_some_and(|id| id.term != role.term)
+        {
+            // A new leader may have relocated the message during the search.
+            return Err(Refusal::not_leader("another member leads"));
         } else if may_be_delivered {
             return Err(Refusal::error(
                 "outcome unknown: the message is not pending, and a clock correction may have \

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use raftmq_proto::body::{TopicConfig, perm};
 use raftmq_proto::code::request;
-use raftmq_proto::command::Write;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::CheckTransactionStateRequestHeader;
 use raftmq_proto::message::record::{self, RecordRef};
@@ -16,8 +15,9 @@ use raftmq_proto::message::{id, name, properties};
 use raftmq_proto::table;
 use raftmq_raft::{Step, is_future};
 use raftmq_store::State;
+use raftmq_store::pending::PendingRow;
 
-use super::{Claim, Transactions, key};
+use super::{Claim, Transactions};
 use crate::leader::{LeaderService, Leadership};
 use crate::metadata_writer::Change;
 use crate::pending_request::{PendingRequest, Refusal};
@@ -26,6 +26,8 @@ use crate::stored::MessageCopy;
 
 /// Open transactions that are read at a time.
 const CHUNK: usize = 256;
+/// Bytes after which a chunk is full: relocated half messages are read into memory.
+const CHUNK_BYTES: usize = 8 * 1024 * 1024;
 /// How long the other members may take to ask their producers.
 const OTHERS_WITHIN: Duration = Duration::from_secs(1);
 
@@ -37,6 +39,7 @@ pub(super) fn value(checks: u32) -> [u8; 4] {
 /// An open transaction.
 struct Open {
     half: u64,
+    row: PendingRow,
     checks: u32,
     record: Bytes,
     claim: Claim,
@@ -121,8 +124,7 @@ impl Transactions {
         if open.is_empty() {
             return Vec::new();
         }
-        let count =
-            |open: &Open| Write::put(table::TRANSACTIONS, key(open.half), value(open.checks + 1));
+        let count = |open: &Open| open.row.update(value(open.checks + 1));
         let step = Step {
             writes: open.iter().map(count).collect(),
             ..Step::default()
@@ -207,7 +209,7 @@ impl Transactions {
                 .and_then(|copy| copy.messages(self.store_host).ok());
             let step = Step {
                 messages: messages.into_iter().collect(),
-                writes: vec![Write::delete(table::TRANSACTIONS, key(open.half))],
+                writes: vec![open.row.delete()],
                 ..Step::default()
             };
             match leadership.apply(step).await {
@@ -237,27 +239,34 @@ fn read(
             return (Vec::new(), None);
         }
     };
-    let next = rows.last().filter(|_| rows.len() == CHUNK);
-    let next = next.map(|(key, _)| [key, &[0][..]].concat());
-    let open = rows.iter().filter_map(|(key, _)| {
-        let half = table::record_of(key)?;
+    let open = |half| {
         let claim = claim(half)?;
-        // The transaction may have ended before it was claimed, so its row is read again.
-        let value = state.row(table::TRANSACTIONS, key).ok()??;
-        let checks = value
+        // The transaction may have ended or moved before it was claimed, so its row is read again.
+        let row = state.open_transaction(half).ok()??;
+        let checks = row
+            .value
             .first_chunk()
             .map_or(0, |checks| u32::from_be_bytes(*checks));
-        let record = state.record_at(half);
+        let record = row.record(state);
         let record =
             record.inspect_err(|error| tracing::warn!(%error, "a half message cannot be read"));
         Some(Open {
             half,
+            row,
             checks,
             record: record.ok()?,
             claim,
         })
-    });
-    (open.collect(), next)
+    };
+    let (table, mut chunk, mut bytes) = (table::TRANSACTIONS, Vec::new(), 0);
+    for (nth, (key, value)) in (1..).zip(rows) {
+        let half = PendingRow { table, key, value }.origin();
+        chunk.extend(open(half).inspect(|open| bytes += open.record.len()));
+        if nth == CHUNK || bytes >= CHUNK_BYTES {
+            return (chunk, Some(table::record_key(&[], half + 1)));
+        }
+    }
+    (chunk, None)
 }
 
 /// The question about a half message, and the producer group that can answer it.

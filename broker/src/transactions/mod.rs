@@ -30,6 +30,7 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties, sys_flag};
 use raftmq_proto::table;
 use raftmq_raft::{Group, Step};
+use raftmq_store::pending::with_size;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
@@ -60,7 +61,7 @@ pub(crate) struct Transactions {
     pub(crate) claims: Arc<Claims>,
 }
 
-/// Transactions whose rows are being changed, by the physical offset of their half messages.
+/// Transactions whose rows are being changed, by the original position of their half messages.
 #[derive(Default)]
 pub(crate) struct Claims {
     halves: Mutex<HashSet<u64>>,
@@ -68,14 +69,14 @@ pub(crate) struct Claims {
 }
 
 /// Frees a transaction when it is dropped.
-struct Claim {
+pub(crate) struct Claim {
     claims: Arc<Claims>,
     half: u64,
 }
 
 impl Claims {
     /// Claims a transaction, unless another task has.
-    fn try_claim(self: &Arc<Self>, half: u64) -> Option<Claim> {
+    pub(crate) fn try_claim(self: &Arc<Self>, half: u64) -> Option<Claim> {
         let claims = Arc::clone(self);
         let is_free = self.halves.lock().insert(half);
         is_free.then(|| Claim { claims, half })
@@ -108,11 +109,6 @@ pub(crate) fn row(record: u32) -> Write {
 /// The row of a transaction about which producers were already asked `checks` times.
 pub fn checked_row(record: u32, checks: u32) -> Write {
     Write::put_for(record, table::TRANSACTIONS, [], check::value(checks))
-}
-
-/// Key of a transaction's row.
-fn key(half: u64) -> Vec<u8> {
-    table::record_key(&[], half)
 }
 
 impl Transactions {
@@ -149,7 +145,12 @@ impl Transactions {
             return Err(Refusal::not_leader("another member leads"));
         }
         let state = &self.group.store().state;
-        let bytes = state.record_at(half);
+        let row = state.open_transaction(half);
+        let row = row.map_err(|error| Refusal::error(error.to_string()))?;
+        let bytes = match &row {
+            Some(row) => row.record(state),
+            None => state.record_at(half),
+        };
         let bytes = bytes.map_err(|_gone| not_found("there is no message (any more)"))?;
         let record =
             RecordRef::parse(&bytes).map_err(|_malformed| not_found("there is no message"))?;
@@ -162,16 +163,10 @@ impl Transactions {
             self.config.timeout,
             self.group.clock().now_ms(),
         )?;
-        let row = state.row(table::TRANSACTIONS, &key(half));
-        if row
-            .map_err(|error| Refusal::error(error.to_string()))?
-            .is_none()
-        {
-            return Err(not_found("a transaction has ended already"));
-        }
+        let row = row.ok_or_else(|| not_found("a transaction has ended already"))?;
         let mut step = Step {
             term: Some(role.term),
-            writes: vec![Write::delete(table::TRANSACTIONS, key(half))],
+            writes: vec![row.delete()],
             ..Step::default()
         };
         let mut due = None;
@@ -221,11 +216,13 @@ impl Transactions {
         if let Some(due) = due {
             let (topic, queue_id) = due.place();
             copy.wait_in(topic, queue_id);
-            let unique_key = half_message.property(properties::UNIQ_KEY);
-            step.writes.push(due.row(0, unique_key.unwrap_or_default()));
         }
         let messages = copy.messages(self.store_host);
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
+        let unique_key = half_message.property(properties::UNIQ_KEY);
+        let row = due.map(|due| due.row(0, unique_key.unwrap_or_default()));
+        step.writes
+            .extend(row.map(|row| with_size(row, messages.records.len())));
         step.messages.push(messages);
         Ok(due)
     }

@@ -19,6 +19,23 @@ const DISK_HIGH: f64 = 0.85;
 /// moment.
 const ENTRIES_BEHIND_MAX: u64 = 10_000;
 
+/// Keys of the runtime information in which a member describes a problem, and the remedies.
+const REPORTED: [(&str, &str); 3] = [
+    (
+        "storeFull",
+        "free space, enlarge the disk, or shorten fileReservedTime; sends resume automatically",
+    ),
+    (
+        "retentionPinned",
+        "remove the cause named above, or enlarge the disks; the log is then trimmed automatically",
+    ),
+    (
+        "pendingFull",
+        "new ones are rejected: wait for deliveries, recall timers, end transactions, or enlarge \
+         the disks",
+    ),
+];
+
 pub(super) const COMMAND: Command = Command {
     name: "doctor",
     class: "DoctorCommand",
@@ -141,6 +158,15 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
                 ),
                 "make room, add disk, or keep messages for a shorter time: fileReservedTime",
             ));
+        }
+        for (key, remedy) in REPORTED {
+            // Above `DISK_HIGH` the full disk already has its finding.
+            if !text(key).is_empty() && (key != "storeFull" || disk <= DISK_HIGH) {
+                findings.push(finding(
+                    format!("{name} at {address}: {}", text(key)),
+                    remedy,
+                ));
+            }
         }
         let version = text("brokerVersionDesc").to_owned();
         versions.entry(version).or_default().insert(address);
