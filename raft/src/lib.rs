@@ -39,6 +39,7 @@ mod prompt_election;
 mod proposer;
 mod quorum_state;
 mod read_index;
+mod recovery;
 mod role;
 mod seed;
 #[cfg(feature = "sim")]

@@ -84,15 +84,12 @@ pub struct GroupOptions {
     /// Most client requests being forwarded at once, in each direction (`raftForwardMax`). Default
     /// 4,096; a long poll counts for as long as the leader holds it.
     pub forward_max: usize,
-    /// How long the very first start waits for all members before a majority forms the group.
-    /// Default 10 s.
-    pub form_patience: Duration,
     /// This member has to be added to its group by an operator before it takes part (`raftJoin`):
     /// without a log it neither forms a group nor votes. Default false.
     pub join: bool,
-    /// Vote and stand for election although this member may lack entries it acknowledged
-    /// (`raftVoteDespiteLoss`). For an operator who accepts that these entries are lost; default
-    /// false.
+    /// Acknowledge, vote and form a group without waiting for absent members, although this member
+    /// may have lost its vote or entries (`raftVoteDespiteLoss`). For an operator who accepts that
+    /// acknowledged entries may be lost; default false.
     pub vote_despite_loss: bool,
     /// The highest feature level that this member allows its group (`raftFeatureLevelMax`). As long
     /// as it is the level of the previous version, the group can go back to that version. Default:
@@ -133,7 +130,6 @@ impl GroupOptions {
             queue_bytes_max: 64 * 1024 * 1024,
             appends_in_flight: 2,
             forward_max: 4096,
-            form_patience: Duration::from_secs(10),
             join: false,
             vote_despite_loss: false,
             feature_level_max: table::FEATURE_LEVEL_NEWEST,

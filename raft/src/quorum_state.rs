@@ -72,7 +72,25 @@ impl fmt::Display for QuorumLoss {
             let what = "may lack acknowledged entries and cannot vote";
             write!(f, "of which {} {what}, ", list(&self.recovering))?;
         }
-        write!(f, "and {} are needed", self.voters.len() / 2 + 1)
+        write!(f, "and {} are needed", self.voters.len() / 2 + 1)?;
+        let absent = &self.voters - &self.answering;
+        if self.recovering.is_empty() || absent.is_empty() {
+            return Ok(());
+        }
+        write!(
+            f,
+            "; a member whose store is new or lost data waits for the other voters: start {}",
+            list(&absent)
+        )?;
+        // The override cannot replace a majority.
+        if self.answering.len() > self.voters.len() / 2 {
+            write!(
+                f,
+                ", or restart {} with raftVoteDespiteLoss=true, which may lose acknowledged messages",
+                list(&self.recovering)
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -163,10 +181,7 @@ impl Watch {
                 }
             }
         };
-        let own = (
-            self.id,
-            *self.voter_state.borrow() == VoterState::Recovering,
-        );
+        let own = (self.id, self.voter_state.borrow().abstains());
         let answers = answers.into_iter().map(|(id, of)| (id, of.abstains));
         let answers: BTreeMap<u64, bool> = answers.chain([own]).collect();
         let recovering = answers.iter().filter(|(_, recovering)| **recovering);
@@ -250,7 +265,9 @@ mod tests {
         let text = loss.to_string();
         assert!(
             text.ends_with(
-                "only n1, n2 can be reached from here, of which n2 may lack acknowledged entries and cannot vote, and 2 are needed"
+                "only n1, n2 can be reached from here, of which n2 may lack acknowledged entries and cannot vote, and 2 are needed; \
+                a member whose store is new or lost data waits for the other voters: start n0, or \
+                restart n2 with raftVoteDespiteLoss=true, which may lose acknowledged messages"
             ),
             "{text}"
         );

@@ -27,6 +27,8 @@ pub trait World: Send + Sync {
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Connection>>;
     /// How long a piece of work that waits for the disk is going to take.
     fn disk_latency(&self) -> Duration;
+    /// Whether term recovery is disabled, to show that the simulation detects its absence.
+    fn skips_term_recovery(&self) -> bool;
 }
 
 static WORLD: OnceLock<Box<dyn World>> = OnceLock::new();
@@ -38,6 +40,10 @@ pub fn install(world: impl World + 'static) {
 
 fn world() -> &'static dyn World {
     &**WORLD.get().expect("a simulation installs its world first")
+}
+
+pub(crate) fn skips_term_recovery() -> bool {
+    world().skips_term_recovery()
 }
 
 /// Both directions of a connection.

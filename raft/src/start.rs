@@ -27,13 +27,14 @@ use crate::prompt_election::PromptElection;
 use crate::proposer::Proposer;
 use crate::quorum_state::{self, QuorumState};
 use crate::read_index::Confirm;
+use crate::recovery::{VotingRecovery, warn_of_override};
 use crate::role::Role;
 use crate::state_machine::StateMachine;
 use crate::transfer::{self, Transfer};
 use crate::types::Raft;
 use crate::upkeep::{ScrubStats, Scrubber, Upkeep};
-use crate::vote_keeper::VoteKeeper;
-use crate::voter_state::{VoterState, VotingRecovery};
+use crate::vote_keeper::{VoteKeeper, spent_vote};
+use crate::voter_state::VoterState;
 
 /// Requests one connection may have under way beside forwarded ones.
 const STREAMS_SPARE: usize = 64;
@@ -72,11 +73,20 @@ pub(crate) async fn start(
         let membership = decode_membership(&body).map_err(|error| storage(&error))?;
         connect_members(&links, &membership);
     }
-    let voter_state = VoterState::at_start(&options, &store, &vote);
+    let voter_state = VoterState::at_start(&store, &vote);
     if voter_state == VoterState::Recovering {
         // Saved before anything that may take long: if this start is interrupted, the next one
         // still has to know that this member must not vote.
         vote.set_recovering(true).map_err(|error| storage(&error))?;
+    }
+    // Seeding brings entries of later terms than the vote. No earlier leader may overwrite them.
+    let log_term = store.log.last().map_or(0, |last| last.term);
+    if vote.vote().is_some() && vote.term() < log_term {
+        vote.set_vote(spent_vote(log_term))
+            .map_err(|error| storage(&error))?;
+    }
+    if options.vote_despite_loss {
+        tokio::spawn(warn_of_override(options.group.clone(), options.self_id));
     }
     store.loss_recorded().map_err(|error| storage(&error))?;
     let network = Network {
@@ -84,6 +94,7 @@ pub(crate) async fn start(
         links: links.clone(),
         appends_in_flight: options.appends_in_flight,
         raft: Arc::new(OnceLock::new()),
+        election: Arc::default(),
     };
     let (voter_state_tx, voter_state_rx) = watch::channel(voter_state);
     let heard = Arc::new(Mutex::new(Instant::now()));
@@ -102,8 +113,13 @@ pub(crate) async fn start(
     let streams_max = u32::try_from(options.forward_max + STREAMS_SPARE).unwrap_or(u32::MAX);
     let proposer_set = Arc::new(OnceLock::new());
     let clock = GroupClock::new();
+    let request_waits = Arc::new(Notify::new());
     let server = ServerParts {
         clock: clock.clone(),
+        links: links.clone(),
+        vote: vote.clone(),
+        vote_despite_loss: options.vote_despite_loss,
+        request_waits: request_waits.clone(),
         raft: network.raft.clone(),
         proposer: proposer_set.clone(),
         identity,
@@ -162,7 +178,7 @@ pub(crate) async fn start(
         }
     };
     // Determined again, because the repair may have truncated the log.
-    let voter_state = VoterState::at_start(&options, &store, &vote);
+    let voter_state = VoterState::at_start(&store, &vote);
     voter_state_tx.send_replace(voter_state);
     network.raft.get_or_init(|| raft.clone());
     raft.runtime_config()
@@ -250,6 +266,7 @@ pub(crate) async fn start(
         network: network.clone(),
         repair_source: repair_source.clone(),
         heard: heard.clone(),
+        request_waits,
         vote,
         voter_state: voter_state_tx,
     };

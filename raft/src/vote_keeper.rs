@@ -8,6 +8,12 @@ use raftmq_store::{Error, VoteFile};
 use crate::encoding::{SavedVote, decode_vote, encode_vote};
 use crate::types::Vote;
 
+/// A vote in `term` for a member that does not exist. Its holder follows the leader of that term,
+/// grants no vote in it, and rejects lower terms.
+pub(crate) fn spent_vote(term: u64) -> Vote {
+    Vote::new(term, u64::MAX)
+}
+
 /// The owner of the vote file.
 pub(crate) struct VoteKeeper {
     file: Arc<VoteFile>,
@@ -17,9 +23,8 @@ pub(crate) struct VoteKeeper {
 }
 
 impl VoteKeeper {
-    /// Loads the vote. A damaged vote file does not stop the member: it goes on without a vote, and
-    /// does not vote until it has caught up with a living leader. The term of that leader is no
-    /// older than any earlier vote of this member that still counts.
+    /// Loads the vote. A damaged vote file does not stop the member: it starts without a vote, and
+    /// recovers its term from the other members.
     pub(crate) fn open(file: Arc<VoteFile>) -> raftmq_store::Result<Self> {
         let loaded = match file.load() {
             Ok(None) => Ok(SavedVote::default()),
@@ -46,6 +51,11 @@ impl VoteKeeper {
 
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.saved.read().vote
+    }
+
+    /// The term of the saved vote; 0 without one.
+    pub(crate) fn term(&self) -> u64 {
+        self.vote().map_or(0, |vote| vote.leader_id.term)
     }
 
     /// Durable on return.

@@ -88,14 +88,10 @@ where
     /// holds more entries.
     pub(super) async fn open(
         link: &Link,
-        hello: pb::Hello,
+        hello: pb::AppendRequest,
         in_flight_max: usize,
         input: S,
     ) -> Result<Self, Status> {
-        let hello = pb::AppendRequest {
-            hello: Some(hello),
-            ..pb::AppendRequest::default()
-        };
         let requests = Requests {
             input: input.fuse(),
             held: None,

@@ -7,15 +7,18 @@ use futures::future::{BoxFuture, Either};
 use futures::stream::{self, BoxStream};
 use futures::{Future, Stream, StreamExt};
 use openraft::OptionalSend;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ReplicationClosed;
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
     RaftNetworkFactory,
 };
 use openraft::raft::SnapshotResponse;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::append::Replies;
+use super::election_window::ElectionWindow;
 use super::forward::cause;
 use super::link::Link;
 use super::{Identity, Lane, Links, wire};
@@ -48,6 +51,7 @@ pub(crate) struct Network {
     pub(crate) appends_in_flight: usize,
     /// Set once the Raft core exists.
     pub(crate) raft: Arc<OnceLock<Raft>>,
+    pub(crate) election: Arc<ElectionWindow>,
 }
 
 impl Network {
@@ -140,6 +144,7 @@ impl Network {
             identity: self.identity.clone(),
             appends_in_flight: self.appends_in_flight,
             raft: self.raft.clone(),
+            election: self.election.clone(),
             lane,
             link: self.links.link(member, lane),
             control: self.links.link(member, Lane::Control),
@@ -164,6 +169,7 @@ pub(crate) struct Peer {
     identity: Arc<Identity>,
     appends_in_flight: usize,
     raft: Arc<OnceLock<Raft>>,
+    election: Arc<ElectionWindow>,
     lane: Lane,
     link: Arc<Link>,
     control: Arc<Link>,
@@ -193,6 +199,20 @@ fn failed(identity: &Identity, link: &Link, address: &str, status: &Status) -> U
 type Results<'s> = BoxStream<'s, Result<StreamAppendResult, RPCError>>;
 
 impl Peer {
+    /// The first message of a stream of entries.
+    fn stream_hello(&self) -> pb::AppendRequest {
+        let leader_address = self.raft.get().and_then(|raft| {
+            let metrics = raft.server_metrics();
+            let membership = metrics.borrow_watched().membership_config.clone();
+            Some(membership.get_node(&self.identity.id())?.addr.clone())
+        });
+        pb::AppendRequest {
+            hello: Some(self.identity.hello(self.link.member())),
+            leader_address,
+            ..pb::AppendRequest::default()
+        }
+    }
+
     async fn heartbeat(
         &self,
         request: &AppendEntriesRequest,
@@ -281,7 +301,7 @@ impl NetStreamAppend<Types> for Peer {
                 return Ok(stream::once(std::future::ready(result)).boxed());
             }
             peer.link.due().await;
-            let hello = peer.identity.hello(peer.link.member());
+            let hello = peer.stream_hello();
             let address = peer.link.address();
             let replies = Replies::open(&peer.link, hello, peer.appends_in_flight, input)
                 .await
@@ -312,8 +332,12 @@ impl NetVote<Types> for Peer {
     async fn vote(
         &mut self,
         rpc: VoteRequest,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse, RPCError> {
+        let term = rpc.vote.leader_id.term;
+        let deadline = self
+            .election
+            .deadline(term, Instant::now(), option.hard_ttl());
         let hello = self.identity.hello(self.control.member());
         self.control(async {
             let reply = self
@@ -321,6 +345,9 @@ impl NetVote<Types> for Peer {
                 .client()?
                 .vote(wire::to_vote(hello, &rpc))
                 .await?;
+            if Instant::now() > deadline {
+                return Err(Status::deadline_exceeded("the vote arrived too late"));
+            }
             wire::from_vote_reply(reply.into_inner())
         })
         .await

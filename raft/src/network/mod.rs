@@ -16,6 +16,7 @@
 mod accept;
 mod append;
 mod client;
+mod election_window;
 mod forward;
 mod frames;
 mod identity;

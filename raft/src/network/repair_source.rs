@@ -101,7 +101,7 @@ impl RepairSource {
         let mut reply = pb::SurveyReply {
             last: log.last().or_else(|| log.purged()).map(id),
             recovering: voter_state != VoterState::Full,
-            abstains: voter_state == VoterState::Recovering,
+            abstains: voter_state.abstains(),
             applied: self.store.state.applied().map(id),
             first_index: log.first_index(),
             disk_trouble: self.in_trouble(),

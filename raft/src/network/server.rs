@@ -24,7 +24,7 @@ use super::frames::{self, Frames, PREFACE};
 use super::repair_source::RepairSource;
 use super::tcp::{Connection, Listener};
 use super::{
-    CONNECTION_WINDOW_BYTES, Forwarder, Identity, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
+    CONNECTION_WINDOW_BYTES, Forwarder, Identity, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Links,
     MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, wire,
 };
 use crate::clock::{GroupClock, now_ms};
@@ -37,11 +37,12 @@ use crate::types::{
     AppendEntriesRequest, Raft, RaftState, StreamAppendError, Vote, VoteRequest, VoteResponse,
     log_id, store_log_id,
 };
+use crate::vote_keeper::VoteKeeper;
 use crate::voter_state::VoterState;
 
 /// How long a peer may take to send the first message of a stream.
 pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a vote request waits until this member knows whether the group is new.
+/// How long a request waits for this member to leave [`VoterState::Undecided`].
 const DECIDE_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a connection stays open after a refusal. Closing it while it has unread requests would
 /// discard the refusal before the other member reads it.
@@ -50,6 +51,8 @@ const REFUSAL_TIME: Duration = Duration::from_secs(1);
 const HELLO_BYTES_MAX: usize = 4096;
 /// Connections that wait for gRPC's server to take them.
 const CALLS_MAX: usize = 16;
+/// Known members above which no address is taken from a request; far more than a group has.
+const LEARNED_MEMBERS_MAX: usize = 64;
 
 /// The parts of this member that the server needs.
 pub(crate) struct ServerParts {
@@ -63,6 +66,12 @@ pub(crate) struct ServerParts {
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) repair_source: Arc<RepairSource>,
     pub(crate) voter_state: watch::Receiver<VoterState>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) vote: Arc<VoteKeeper>,
+    /// `raftVoteDespiteLoss`.
+    pub(crate) vote_despite_loss: bool,
+    /// Notified when a request waits for this member to leave [`VoterState::Undecided`].
+    pub(crate) request_waits: Arc<Notify>,
     /// When a leader was last heard.
     pub(crate) heard: Arc<Mutex<Instant>>,
     /// The newest leader that was heard.
@@ -135,12 +144,30 @@ impl Service {
         Ok(request)
     }
 
-    /// The Raft core, once this member takes part in the group.
-    fn raft(&self) -> Result<&Raft, Status> {
-        self.parts
-            .raft
-            .get()
-            .ok_or_else(|| Status::unavailable("this member does not take part in the group yet"))
+    /// The Raft core, once this member knows which terms to reject. Every request of a leader or
+    /// candidate gets the core here, so none is acknowledged earlier: no append, and no heartbeat
+    /// for a lease or ReadIndex. Waits briefly, as recovery takes one round trip if all members run.
+    async fn raft(&self) -> Result<&Raft, Status> {
+        let starting = || Status::unavailable("this member does not take part in the group yet");
+        let raft = self.parts.raft.get().ok_or_else(starting)?;
+        if self.undecided() {
+            self.parts.request_waits.notify_one();
+            let mut voter_state = self.parts.voter_state.clone();
+            let decided = voter_state.wait_for(|state| *state != VoterState::Undecided);
+            if !matches!(
+                tokio::time::timeout(DECIDE_TIMEOUT, decided).await,
+                Ok(Ok(_))
+            ) {
+                return Err(Status::unavailable(
+                    "its store is new or has lost its vote, and too few voters have responded to it",
+                ));
+            }
+        }
+        Ok(raft)
+    }
+
+    fn undecided(&self) -> bool {
+        *self.parts.voter_state.borrow() == VoterState::Undecided
     }
 
     /// Whether this member may lack entries it acknowledged.
@@ -149,15 +176,9 @@ impl Service {
     }
 
     /// The answer to a candidate that this member must not vote for, because it may lack entries
-    /// that it acknowledged; `None` if it may. Waits a moment if this member does not know yet
-    /// whether the group is new: it finds out within a round trip once the others run.
-    async fn abstention(&self, raft: &Raft, request: &VoteRequest) -> Option<VoteResponse> {
-        let mut voter_state = self.parts.voter_state.clone();
-        let decided = voter_state.wait_for(|voter_state| *voter_state != VoterState::Undecided);
-        let voter_state = match tokio::time::timeout(DECIDE_TIMEOUT, decided).await {
-            Ok(Ok(voter_state)) => *voter_state,
-            Ok(Err(_)) | Err(_) => VoterState::Undecided,
-        };
+    /// that it acknowledged; `None` if it may.
+    fn abstention(&self, raft: &Raft, request: &VoteRequest) -> Option<VoteResponse> {
+        let voter_state = *self.parts.voter_state.borrow();
         if voter_state.votes_for(request.last_log_id.as_ref().map(store_log_id)) {
             return None;
         }
@@ -167,7 +188,7 @@ impl Service {
     }
 
     /// Appends the entries that a leader sends after its hello, and returns the answers. A refusal is the last one.
-    fn append<S>(
+    async fn append<S>(
         &self,
         first: &pb::AppendRequest,
         remote: Option<SocketAddr>,
@@ -178,9 +199,16 @@ impl Service {
     {
         self.parts.identity.check(first.hello.as_ref(), remote)?;
         let from = first.hello.as_ref().map_or(0, |hello| hello.from);
+        // The config of a wiped member may name none of today's members.
+        if let Some(address) = &first.leader_address
+            && self.undecided()
+            && self.parts.links.others().len() < LEARNED_MEMBERS_MAX
+        {
+            self.parts.links.learn(from, address);
+        }
 
         let failure = Arc::new(Mutex::new(None));
-        let raft = self.raft()?;
+        let raft = self.raft().await?;
         // Only leaders send entries.
         *self.parts.heard.lock() = Instant::now();
         let until = EndOfStream {
@@ -195,9 +223,12 @@ impl Service {
             until,
         ));
         let voter_state = self.parts.voter_state.clone();
+        // With the override, a wiped member may have taken its group for new. The leader still has
+        // to accept that its log became shorter.
+        let overridden = self.parts.vote_despite_loss;
         let replies = results.map(move |result| match result {
             Ok(result) => {
-                let recovering = *voter_state.borrow() != VoterState::Full;
+                let recovering = overridden || *voter_state.borrow() != VoterState::Full;
                 Ok(wire::to_append_reply(&result, recovering))
             }
             Err(fatal) => Err(stopped(fatal)),
@@ -255,7 +286,7 @@ impl Service {
             let message = inbound.next().await?;
             Ok(message.map(|message| (message, inbound)))
         });
-        self.append(&first, remote, Box::pin(requests))
+        self.append(&first, remote, Box::pin(requests)).await
     }
 }
 
@@ -317,7 +348,7 @@ impl pb::raft_server::Raft for Service {
             .await
             .map_err(|_elapsed| Status::deadline_exceeded("no hello"))??
             .ok_or_else(|| Status::invalid_argument("no hello"))?;
-        Ok(Response::new(self.append(&first, remote, inbound)?))
+        Ok(Response::new(self.append(&first, remote, inbound).await?))
     }
 
     /// A heartbeat only renews the leader's lease, for which it is enough that the Raft core has
@@ -328,6 +359,7 @@ impl pb::raft_server::Raft for Service {
         request: Request<pb::HeartbeatRequest>,
     ) -> Result<Response<pb::AppendReply>, Status> {
         let request = wire::from_heartbeat(self.admit(request)?)?;
+        let raft = self.raft().await?;
         *self.parts.heard.lock() = Instant::now();
         let (leader, previous) = (request.vote, request.prev_log_id);
         self.parts.newest.send_if_modified(|known| {
@@ -338,7 +370,6 @@ impl pb::raft_server::Raft for Service {
             newer
         });
 
-        let raft = self.raft()?;
         let answered = pin!(raft.append_entries(request));
         // The core takes messages in order: once it answers this request, it has seen the
         // heartbeat. It refuses a heartbeat at once, so a refusal comes before this answer.
@@ -366,7 +397,7 @@ impl pb::raft_server::Raft for Service {
         };
         Ok(Response::new(wire::to_append_reply(
             &result,
-            self.recovering(),
+            self.recovering() || self.parts.vote_despite_loss,
         )))
     }
 
@@ -375,8 +406,8 @@ impl pb::raft_server::Raft for Service {
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
         let request = wire::from_vote(self.admit(request)?)?;
-        let raft = self.raft()?;
-        let response = match self.abstention(raft, &request).await {
+        let raft = self.raft().await?;
+        let response = match self.abstention(raft, &request) {
             Some(abstention) => abstention,
             None => raft.vote(request).await.map_err(stopped)?,
         };
@@ -388,8 +419,8 @@ impl pb::raft_server::Raft for Service {
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
         let request = wire::from_vote(self.admit(request)?)?;
-        let raft = self.raft()?;
-        let response = match self.abstention(raft, &request).await {
+        let raft = self.raft().await?;
+        let response = match self.abstention(raft, &request) {
             Some(abstention) => abstention,
             None => raft.pre_vote(request).await.map_err(stopped)?,
         };
@@ -401,8 +432,12 @@ impl pb::raft_server::Raft for Service {
         request: Request<pb::TransferLeaderRequest>,
     ) -> Result<Response<pb::TransferLeaderReply>, Status> {
         let request = wire::from_transfer(self.admit(request)?)?;
-        let response = self
-            .raft()?
+        let raft = self.raft().await?;
+        // The target votes for itself, and it may have lost its state since the leader checked it.
+        if *request.to_node_id() == self.parts.identity.id() && self.recovering() {
+            return Err(Status::unavailable("this member has not caught up"));
+        }
+        let response = raft
             .handle_transfer_leader(request)
             .await
             .map_err(stopped)?;
@@ -418,6 +453,7 @@ impl pb::raft_server::Raft for Service {
         let raft = self.parts.raft.get();
         let reply = self.parts.repair_source.survey(voter_state, raft);
         Ok(Response::new(pb::SurveyReply {
+            saved_term: Some(self.parts.vote.term()),
             wall_ms: Some(now_ms()),
             group_ms: self.parts.clock.agreed_ms(),
             ..reply
@@ -444,7 +480,7 @@ impl pb::raft_server::Raft for Service {
     ) -> Result<Response<pb::ReseedReply>, Status> {
         let message = self.admit(request)?;
         let leader = wire::from_ballot(message.leader)?;
-        let known = self.raft()?.server_metrics().borrow_watched().vote;
+        let known = self.raft().await?.server_metrics().borrow_watched().vote;
         if known > leader {
             return Ok(Response::new(pb::ReseedReply {
                 have: false,
@@ -466,9 +502,6 @@ impl pb::raft_server::Raft for Service {
         request: Request<pb::SeedBeginRequest>,
     ) -> Result<Response<pb::SeedPlan>, Status> {
         let message = self.admit(request)?;
-        if self.recovering() {
-            return Err(Status::unavailable("this member is not up to date itself"));
-        }
         let plan = self.parts.repair_source.begin_seed(message.seed).await?;
         Ok(Response::new(plan))
     }

@@ -63,6 +63,7 @@ pub(crate) fn to_append(request: &AppendEntriesRequest) -> pb::AppendRequest {
     debug_assert_eq!(entries.len(), request.entries.len());
     pb::AppendRequest {
         hello: None,
+        leader_address: None,
         leader: Some(to_ballot(&request.vote)),
         previous: request.prev_log_id.as_ref().map(to_log_id),
         commit: request.leader_commit.as_ref().map(to_log_id),
@@ -289,6 +290,7 @@ mod tests {
     fn request(term: u64, previous: Option<(u64, u64)>, entries: Vec<Bytes>) -> pb::AppendRequest {
         pb::AppendRequest {
             hello: None,
+            leader_address: None,
             leader: Some(pb::Ballot {
                 term,
                 candidate: 0,

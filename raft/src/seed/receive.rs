@@ -130,6 +130,7 @@ fn network(options: &GroupOptions) -> Network {
         links: Arc::new(Links::new(options.self_id, configured)),
         appends_in_flight: options.appends_in_flight,
         raft: Arc::new(OnceLock::new()),
+        election: Arc::default(),
     }
 }
 
@@ -233,7 +234,7 @@ impl Receiver {
     }
 
     async fn attempt(&mut self) -> Result<(), Stop> {
-        let source = self.source().await?;
+        let (source, may_replace_log) = self.source().await?;
         let link = self.network.bulk(source);
         let begun = self.folder.begun()?;
         let request = pb::SeedBeginRequest {
@@ -253,6 +254,12 @@ impl Receiver {
         let own = self
             .folder
             .own_log(goal.applied, plan.applied_crc, goal.base.next_index);
+        if own == OwnLog::Other && !may_replace_log {
+            return Err(Stop::Again(format!(
+                "n{source} is recovering and may have fewer entries than this member: start the \
+                 other members, or set raftVoteDespiteLoss=true to replace this member's log"
+            )));
+        }
         if own == OwnLog::EndsBefore {
             self.folder.drop_own_log()?;
         }
@@ -270,8 +277,9 @@ impl Receiver {
     }
 
     /// The member to fetch from: one that is up to date and has a sound disk, if possible a
-    /// follower, as the leader has enough to do.
-    async fn source(&self) -> Result<u64, Stop> {
+    /// follower, as the leader has enough to do. Also returns whether its log may replace entries
+    /// that only this member might have.
+    async fn source(&self) -> Result<(u64, bool), Stop> {
         let answers = self.network.survey_others().await;
         // The configuration need not name today's members.
         let newest = answers.iter().max_by_key(|(_, reply)| {
@@ -283,8 +291,18 @@ impl Receiver {
                 self.network.links.learn(node.id, &node.address);
             }
         }
-        choose(answers, self.silent)
-            .ok_or_else(|| Stop::Again("no other member with a complete store answers".to_owned()))
+        // After a power cut with ASYNC_FLUSH all others are recovering, and elect no leader until
+        // this member runs. Whatever one of them has applied was committed, so it can be the source.
+        let applied = |(id, reply): &(u64, pb::SurveyReply)| Some((reply.applied?.index, *id));
+        let furthest = answers.iter().filter_map(applied).max();
+        let all_responded = answers.len() == self.network.links.others().len();
+        match (choose(answers, self.silent), furthest) {
+            (Some(complete), _) => Ok((complete, true)),
+            (None, Some((_, id))) => Ok((id, all_responded || self.options.vote_despite_loss)),
+            (None, None) => Err(Stop::Again(
+                "no other member with a complete store answers".to_owned(),
+            )),
+        }
     }
 
     fn check(&self, plan: &pb::SeedPlan) -> Result<Goal, Stop> {

@@ -8,4 +8,5 @@ mod network;
 mod replication;
 mod seed;
 mod support;
+mod term_recovery;
 mod voter_state;

@@ -193,7 +193,7 @@ async fn operations_are_applied_everywhere() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_groups_member_is_refused() {
     let mut cluster = Cluster::new("right", 3);
-    cluster.tune = |options| options.form_patience = Duration::ZERO;
+    cluster.tune = |options| options.vote_despite_loss = true;
     cluster.start(0).await;
     cluster.start(1).await;
     let mut stranger = Cluster::new("wrong", 3);
@@ -228,7 +228,7 @@ async fn another_groups_store_is_refused() {
         other.kill(id);
     }
     let mut cluster = Cluster::new("twin", 3);
-    cluster.tune = |options| options.form_patience = Duration::ZERO;
+    cluster.tune = |options| options.vote_despite_loss = true;
     cluster.start(0).await;
     cluster.start(1).await;
     cluster.store("t", 0, b"ours").await;

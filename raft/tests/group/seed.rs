@@ -81,6 +81,27 @@ async fn a_wiped_member_is_seeded_and_does_not_vote_before() {
     caught_up(&mut cluster).await;
 }
 
+/// After a power cut with ASYNC_FLUSH the others elect no leader until the seeded member runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn seeding_continues_while_all_others_are_recovering() {
+    let mut cluster = trimmed("outage").await;
+    for id in 0..3 {
+        cluster.put_down(id).await;
+    }
+    fs::remove_dir_all(cluster.folder(2)).unwrap();
+    let store = open_store(&cluster.options(2), cluster.folder(2)).await;
+    store.want_seed("it was interrupted").unwrap();
+    drop(store);
+    for id in 0..2 {
+        fs::write(cluster.folder(id).join("abort"), "an earlier boot\nasync\n").unwrap();
+        cluster.start(id).await;
+        assert!(cluster.group(id).recovering());
+    }
+    let seeded = tokio::time::timeout(Duration::from_secs(60), cluster.start(2));
+    seeded.await.expect("seeding from a recovering member");
+    caught_up(&mut cluster).await;
+}
+
 /// The others still have the whole log, which the leader could send. If it is long, the member is
 /// seeded nevertheless.
 #[tokio::test(flavor = "multi_thread")]

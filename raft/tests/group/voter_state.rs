@@ -51,6 +51,7 @@ async fn a_wiped_follower_is_filled_again() {
         "the wiped member caused an election"
     );
     cluster.assert_equal().await;
+    cluster.start_all().await;
     // With its vote the other two are a quorum again.
     cluster.kill(leader);
     assert_eq!(

@@ -83,6 +83,7 @@ struct Net {
     /// A running hash over all that was delivered.
     digest: u64,
     delivered: u64,
+    skips_term_recovery: bool,
 }
 
 /// A connection and the side that writes; the client's is 0.
@@ -147,7 +148,13 @@ impl Network {
             reached: BTreeSet::new(),
             digest: 0xCBF2_9CE4_8422_2325,
             delivered: 0,
+            skips_term_recovery: false,
         })))
+    }
+
+    /// Disables term recovery in all members.
+    pub fn skip_term_recovery(&self) {
+        self.0.lock().skips_term_recovery = true;
     }
 
     /// When something happens next.
@@ -447,6 +454,10 @@ impl Net {
 
 /// The network as the members use it.
 impl World for Network {
+    fn skips_term_recovery(&self) -> bool {
+        self.0.lock().skips_term_recovery
+    }
+
     fn listen(&self, address: SocketAddr) -> io::Result<mpsc::UnboundedReceiver<Connection>> {
         let node = node_at(address).ok_or(io::ErrorKind::AddrNotAvailable)?;
         let (sender, receiver) = mpsc::unbounded_channel();

@@ -1,0 +1,265 @@
+//! The task that takes a member through the [`VoterState`]s after a start.
+
+mod census;
+mod term;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{InitializeError, RaftError};
+use parking_lot::Mutex;
+use raftmq_store::{LogId, Store};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use self::census::Census;
+use crate::encoding::newest_membership;
+use crate::network::{Network, RepairSource};
+use crate::options::GroupOptions;
+use crate::types::{Raft, RaftState, Types};
+use crate::vote_keeper::VoteKeeper;
+use crate::voter_state::VoterState;
+
+/// How long a member leaves it to each member with a lower id to form the group, before it does so itself.
+const FORM_AFTER: Duration = Duration::from_millis(300);
+/// Time between two rounds of questions to the other members.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// Time without a leader after which a recovering member asks whether the others are a quorum, and
+/// the time between two such rounds.
+const UNLED: Duration = Duration::from_secs(3);
+const COUNT_AGAIN: Duration = Duration::from_millis(500);
+/// Interval between warnings about `raftVoteDespiteLoss`.
+const OVERRIDE_WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// Warns for as long as the member runs: the override also applies to the next loss.
+pub(crate) async fn warn_of_override(group: String, member: u64) {
+    loop {
+        tracing::warn!(%group, member,
+            "raftVoteDespiteLoss=true is set: losing this member's disk can lose acknowledged \
+            messages. Once the group has recovered, remove it from the config file and restart");
+        tokio::time::sleep(OVERRIDE_WARN_EVERY).await;
+    }
+}
+
+/// The task that finds out after a start whether this member may vote, and lets it vote once it may.
+pub(crate) struct VotingRecovery {
+    pub(crate) options: GroupOptions,
+    pub(crate) raft: Raft,
+    pub(crate) store: Store,
+    pub(crate) network: Network,
+    pub(crate) repair_source: Arc<RepairSource>,
+    /// When a leader was last heard.
+    pub(crate) heard: Arc<Mutex<Instant>>,
+    /// Notified when a Raft request waits for this member to leave [`VoterState::Undecided`].
+    pub(crate) request_waits: Arc<Notify>,
+    pub(crate) vote: Arc<VoteKeeper>,
+    pub(crate) voter_state: watch::Sender<VoterState>,
+}
+
+impl VotingRecovery {
+    /// Runs until this member may vote. Here and below, `None` means that the Raft core has stopped
+    /// or the store is poisoned, which is reported elsewhere.
+    pub(crate) async fn run(self) -> Option<()> {
+        let mut state = *self.voter_state.borrow();
+        if state == VoterState::Undecided {
+            state = self.decide().await?;
+            self.set(state);
+        }
+        if state != VoterState::Full {
+            return self.recover().await;
+        }
+        self.form().await;
+        Some(())
+    }
+
+    /// Finds out whether the group is new and which term it is in, and saves both.
+    async fn decide(&self) -> Option<VoterState> {
+        if self.options.join && self.store.log.last().is_none() {
+            tracing::info!(group = %self.options.group, member = self.options.self_id,
+                "this member waits to be added to its group (raftJoin)");
+        }
+        let census = self.conclusive_census().await?;
+        let exists = census.group_exists();
+        // Before the floor: with a vote, a log and no mark, a restart would make this member vote.
+        if self.vote.recovering() != exists {
+            let vote = self.vote.clone();
+            save(move || vote.set_recovering(exists)).await?;
+        }
+        if let (None, Some(floor)) = (self.vote.vote(), census.floor()) {
+            self.save_floor(floor).await?;
+        }
+        Some(match exists {
+            true => VoterState::Recovering,
+            false => VoterState::Full,
+        })
+    }
+
+    fn set(&self, voter_state: VoterState) {
+        let stands = voter_state.votes_for(self.store.log.last()) && !self.repair_source.leaving();
+        self.raft.runtime_config().elect(stands);
+        self.voter_state.send_replace(voter_state);
+    }
+
+    /// Writes the first entry if no member has. Any member may do it, since all write the same one;
+    /// doing it one after the other saves a split vote.
+    async fn form(&self) {
+        let options = &self.options;
+        let before = options
+            .peers
+            .iter()
+            .filter(|peer| peer.id < options.self_id)
+            .count();
+        for _ in 0..before {
+            match self.raft.is_initialized().await {
+                Ok(false) => tokio::time::sleep(FORM_AFTER).await,
+                Ok(true) | Err(_) => return,
+            }
+        }
+        match self.raft.initialize(options.nodes()).await {
+            Ok(()) => tracing::info!(group = %options.group, member = options.self_id,
+                members = options.peers.len(), "formed the group"),
+            // This member has a log or has voted already.
+            Err(RaftError::APIError(InitializeError::<Types>::NotAllowed(_))) => {}
+            Err(error) => tracing::error!(group = %options.group, member = options.self_id,
+                %error, "cannot form the group"),
+        }
+    }
+
+    async fn recover(&self) -> Option<()> {
+        let options = &self.options;
+        if options.vote_despite_loss {
+            self.set(VoterState::Salvaging { floor: None });
+        } else if self.store.log.last().is_some() {
+            tracing::warn!(group = %options.group, member = options.self_id,
+                "this member may lack entries it acknowledged: it does not vote until it has caught up");
+        } else if !options.join {
+            // Also at the first start of a group, if the others were sooner.
+            tracing::info!(group = %options.group, member = options.self_id,
+                "the group has entries and this member has none: it votes once it has caught up");
+        }
+        let mut metrics = self.raft.metrics();
+        let mut asked = Instant::now();
+        let mut target = None;
+        let mut next_query = Instant::now();
+        loop {
+            if target.is_none()
+                && Instant::now() >= next_query
+                && let Some(leader) = self.leader()
+            {
+                target = self.log_end_of(leader).await;
+                next_query = Instant::now() + ASK_AGAIN;
+            }
+            if target.is_some() && self.store.state.applied() >= target && self.caught_up() {
+                break;
+            }
+            // The vote does not tell whether there is a leader: it still names the last one when
+            // that is gone, or was this member.
+            let unled = self.heard.lock().elapsed();
+            if unled >= UNLED && asked.elapsed() >= COUNT_AGAIN && !options.vote_despite_loss {
+                self.salvage().await?;
+                asked = Instant::now();
+            }
+            tokio::select! {
+                changed = metrics.changed() => changed.ok()?,
+                () = tokio::time::sleep(ASK_AGAIN) => {}
+            }
+        }
+        let (log, vote) = (self.store.log.clone(), self.vote.clone());
+        save(move || log.flush().and_then(|()| vote.set_recovering(false))).await?;
+        self.set(VoterState::Full);
+        tracing::info!(group = %options.group, member = options.self_id,
+            "this member has caught up and votes again");
+        Some(())
+    }
+
+    fn leader(&self) -> Option<u64> {
+        self.raft.server_metrics().borrow_watched().current_leader
+    }
+
+    /// The last entry of the leader's log, if it still leads. Its commit index would not do as the
+    /// target: a request may carry an old one, and the leader may yet commit later entries on the
+    /// strength of acknowledgements that this member sent before the loss.
+    async fn log_end_of(&self, leader: u64) -> Option<LogId> {
+        let reply = match leader == self.options.self_id {
+            true => self
+                .repair_source
+                .survey(VoterState::Recovering, Some(&self.raft)),
+            false => self.network.survey(leader).await?,
+        };
+        census::last(&reply).filter(|_| reply.leads && reply.term >= self.vote.term())
+    }
+
+    /// True once an entry of the present leader's own term is applied here: the leader had every
+    /// committed entry before it wrote that one.
+    fn caught_up(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let Some(committed) = &metrics.cluster_committed else {
+            return false;
+        };
+        metrics.vote.committed
+            && committed.leader_id.term == metrics.vote.leader_id.term
+            && metrics.last_applied.as_ref() >= Some(committed)
+    }
+
+    /// Lets this member vote again, but only for candidates with the longest log, if the members
+    /// that have lost nothing are no quorum.
+    async fn salvage(&self) -> Option<()> {
+        let census = self.census().await?;
+        let floor = census.longest_log();
+        let voter_state = VoterState::Salvaging { floor };
+        let knows_voters = census.has_membership || !self.options.join;
+        if knows_voters && census.needs_salvage() && *self.voter_state.borrow() != voter_state {
+            tracing::error!(group = %self.options.group, member = self.options.self_id,
+                longest = ?floor, "too few members have kept all they acknowledged: going on with \
+                the longest log there is, entries may be lost");
+            self.set(voter_state);
+        }
+        Some(())
+    }
+
+    /// Surveys the members of the newest membership that any member knows. This member may have
+    /// lost membership entries, and its config may be outdated.
+    async fn census(&self) -> Option<Census> {
+        let own = |state: &RaftState| {
+            let stored = state.membership_state.effective();
+            stored.log_id().map(|at| (at, stored.membership().clone()))
+        };
+        let mut newest = self.raft.with_raft_state(own).await.ok()?;
+        let links = &self.network.links;
+        let replies = loop {
+            let asked = links.others();
+            let replies = self.network.survey_others().await;
+            let reported = newest_membership(replies.iter().map(|(_, reply)| reply));
+            newest = reported.into_iter().chain(newest).max_by_key(|(at, _)| *at);
+            for (id, node) in newest.iter().flat_map(|(_, members)| members.nodes()) {
+                links.learn(*id, &node.addr);
+            }
+            if links.others() == asked {
+                break replies;
+            }
+        };
+        Some(Census {
+            self_id: self.options.self_id,
+            last: self.store.log.last().or_else(|| self.store.log.purged()),
+            has_membership: newest.is_some(),
+            configs: match newest {
+                Some((_, membership)) => membership.get_joint_config().clone(),
+                None => vec![
+                    links
+                        .others()
+                        .into_iter()
+                        .chain([self.options.self_id])
+                        .collect(),
+                ],
+            },
+            replies: replies.into_iter().collect(),
+        })
+    }
+}
+
+/// Runs a write that waits for the disk. A failure poisons the store, which stops this member.
+async fn save(work: impl FnOnce() -> raftmq_store::Result<()> + Send + 'static) -> Option<()> {
+    crate::blocking::spawn_blocking(work).await.ok()?.ok()
+}
