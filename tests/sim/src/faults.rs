@@ -27,6 +27,10 @@ pub enum Kind {
     SlowDisk,
     Pause,
     Clock,
+    /// A member loses its whole store, or its vote file.
+    LoseState,
+    /// A pause that outlasts elections. For a leader it is combined with a loss of state.
+    LongPause,
     /// A member is added, promoted, removed or replaced. Only where members change.
     Members,
 }
@@ -120,7 +124,7 @@ impl Plan {
             && !variant.outages
             && !variant.messages_only
             && !flaw.is_some_and(Flaw::is_in_members);
-        Plan {
+        let mut plan = Plan {
             machines: MEMBERS + if variant.members_change { SPARE } else { 0 },
             trouble: random.range(2, 8) * SECOND,
             every: random.range(100, 1500) * MS,
@@ -141,7 +145,17 @@ impl Plan {
             padding: *random.pick(&[50, 500, 4000]),
             timers: !variant.messages_only,
             trim_every: (may_trim && random.percent(60)).then(|| random.range(200, 1500) * MS),
+        };
+        let loses_state = flaw.is_none() && !variant.messages_only && random.percent(40);
+        if loses_state || flaw == Some(Flaw::NoTermRecovery) {
+            let weight = plan.kinds.len().div_ceil(3);
+            plan.kinds
+                .extend([Kind::LoseState, Kind::LongPause].repeat(weight));
+            plan.trouble += 2 * SECOND;
+            // Only runs without trims have wipes.
+            plan.trim_every = plan.trim_every.filter(|_| random.percent(40));
         }
+        plan
     }
 }
 

@@ -6,7 +6,7 @@
 //!   raftmq-sim 0..2000    many, each in a process of its own
 //!   … --members-change    members come and go meanwhile
 //!   … --outages           all lose power at once although they flush late: messages may be lost, the group may not
-//!   … --messages-only     no message waits for its time, and the log is not trimmed
+//!   … --messages-only     no message waits for its time, no trims, no lost stores or votes
 //! ```
 //!
 //! A seed decides everything, so it can be seen again. Each has a process of its own, as hash maps

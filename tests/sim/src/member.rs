@@ -40,6 +40,8 @@ pub struct Member {
     pub skew: i64,
     /// Stopped as by SIGSTOP; the clock goes on.
     pub paused: bool,
+    /// It has lost data, or is a founding member, and has not been seen to vote since.
+    pub recovering: bool,
     /// When it next has something to do.
     pub wakes: Option<Nanos>,
     /// The next disk fault, and the number of disk operations until it happens.
@@ -105,6 +107,7 @@ impl Member {
             lives: 0,
             skew: 0,
             paused: false,
+            recovering: id < MEMBERS,
             wakes: None,
             disk_fault: Arc::default(),
             fault: Arc::default(),
@@ -229,6 +232,7 @@ impl Member {
         };
         self.wakes = None;
         self.paused = false;
+        self.recovering |= power && self.settings.async_flush;
         if let Some(life) = self.life.take() {
             life.alive.store(false, Ordering::Relaxed);
             life.started.lock().take();
@@ -241,6 +245,24 @@ impl Member {
             drop(runtime);
             drop(group);
             drop(store);
+        }
+    }
+
+    /// Replaces the disk of a stopped member with an empty one.
+    pub fn wipe(&mut self) {
+        self.recovering = true;
+        self.disk = MemoryDisk::new();
+        std::fs::remove_dir_all(&self.folder).expect("the state's directory");
+        std::fs::create_dir_all(self.folder.join("commitlog")).expect("a directory for the state");
+    }
+
+    /// Removes the vote file of a stopped member, if it has one.
+    pub fn remove_vote(&mut self) {
+        self.recovering = true;
+        if self.disk.remove(&self.folder.join("vote")).is_ok() {
+            self.disk
+                .sync_dir(&self.folder)
+                .expect("a disk without faults");
         }
     }
 

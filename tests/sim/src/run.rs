@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
     --outages, --messages-only, --flaw \
-    lying-disk|forgetful|two-leaders|forged|\
+    lying-disk|forgetful|no-term-recovery|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming";
 const MEMBERS_CHANGE: &str = "--members-change";
@@ -31,6 +31,8 @@ pub enum Flaw {
     LyingDisk,
     /// Members that have forgotten what they acknowledged vote at once.
     Forgetful,
+    /// Members that have lost their vote acknowledge a leader of any term.
+    NoTermRecovery,
     /// A follower is shown as a leader of its term.
     TwoLeaders,
     /// A member is shown with other entries than it has, of the same terms.
@@ -77,9 +79,10 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 14] = [
+    const ALL: [Flaw; 15] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
+        Flaw::NoTermRecovery,
         Flaw::TwoLeaders,
         Flaw::Forged,
         Flaw::Overruled,
@@ -98,6 +101,7 @@ impl Flaw {
         match self {
             Flaw::LyingDisk => "lying-disk",
             Flaw::Forgetful => "forgetful",
+            Flaw::NoTermRecovery => "no-term-recovery",
             Flaw::TwoLeaders => "two-leaders",
             Flaw::Forged => "forged",
             Flaw::Overruled => "overruled",
@@ -137,8 +141,8 @@ pub struct Variant {
     /// With ASYNC_FLUSH all machines lose power at once, now and then. Acknowledged messages may be lost then, and nothing else
     /// may go wrong.
     pub outages: bool,
-    /// No message waits for its time, and the log is not trimmed. Some seeds of `tests/seeds.rs` need this to show the same
-    /// faults.
+    /// No message waits for its time, the log is not trimmed, and no store or vote is lost. Some
+    /// seeds of `tests/seeds.rs` need this to show the same faults.
     pub messages_only: bool,
 }
 

@@ -34,6 +34,15 @@ fn members_that_vote_without_what_they_acknowledged() {
     breaks("forgetful", &["leader_completeness"]);
 }
 
+/// The deposed leader commits other entries at indexes that its successor has committed.
+#[test]
+fn wiped_members_that_acknowledge_a_deposed_leader() {
+    breaks(
+        "no-term-recovery",
+        &["state_machine_order", "no_acknowledged_loss"],
+    );
+}
+
 /// Leaders that do not deliver waiting messages as they should, and a log that is trimmed too far.
 #[test]
 fn steps_that_are_none() {

@@ -102,6 +102,7 @@ impl Simulation {
         if let Some(reason) = group.restart_wanted().borrow().clone() {
             return liveness::broken(format!("n{id} wants to be started again: {reason}"));
         }
+        member.recovering &= group.recovering();
         let marks = group.watermarks();
         let log = &life.store.log;
         let role = *group.role().borrow();

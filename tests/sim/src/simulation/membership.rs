@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use raftmq_raft::{MemberChange, MemberRole, MemberStatus};
 
 use super::{Said, Simulation};
+use crate::faults::Kind;
 use crate::member::Member;
 use crate::net::address;
 use crate::random::Random;
@@ -25,9 +26,15 @@ impl Simulation {
         };
         let (mut random, machines) = (self.random.fork(), self.plan.machines);
         let said = self.said.clone();
+        let loses_state = self.plan.kinds.contains(&Kind::LoseState);
         self.ask(leader, move |group, alive| async move {
             let members = group.member_status().await;
             let change = step(&mut random, &members, machines);
+            // A single voter does not survive the loss of its disk, and removals may overlap.
+            let voters = members.iter().filter(|it| it.role != MemberRole::Learner);
+            if loses_state && voters.count() <= 3 && matches!(change, MemberChange::Remove { .. }) {
+                return;
+            }
             let outcome = group.change_members(change.clone()).await;
             tracing::info!(?change, ?outcome, "members were to be changed");
             if outcome.is_ok() && alive.load(Ordering::Relaxed) {

@@ -3,6 +3,7 @@
 mod life;
 mod membership;
 mod process;
+mod state_loss;
 mod traffic;
 mod trim;
 mod trouble;
@@ -57,6 +58,7 @@ enum Due {
     Read,
     Trim,
     Fault,
+    ResumeDeposed(usize),
     Mend(Mend),
     Heal,
 }
@@ -108,6 +110,9 @@ impl Simulation {
         };
         let disk = DiskLatency(plan.disk.0, plan.disk.1);
         let network = Network::new(random.fork(), plan.machines, link, disk);
+        if plan.flaw == Some(Flaw::NoTermRecovery) {
+            network.skip_term_recovery();
+        }
         raftmq_raft::sim::install(network.clone());
         let settings = Settings {
             segment_bytes: plan.segment_bytes,
@@ -294,6 +299,7 @@ impl Simulation {
                 }
                 Ok(())
             }
+            Due::ResumeDeposed(member) => self.resume_deposed(member),
             Due::Heal => self.heal(),
         }
     }

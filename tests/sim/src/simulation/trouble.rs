@@ -101,10 +101,7 @@ impl Simulation {
             Kind::Isolate => {
                 self.note(format_args!("n{id} is isolated"));
                 self.count("partitions");
-                for other in (0..self.plan.machines).filter(|other| *other != id) {
-                    self.cut(id, other, until);
-                    self.cut(other, id, until);
-                }
+                self.isolate(id, until);
             }
             Kind::OneWay => {
                 self.note(format_args!("n{id} does not reach n{other}"));
@@ -138,10 +135,19 @@ impl Simulation {
                 self.note(format_args!("n{id}: its clock is off by {jump} ns"));
                 self.members[id].skew = jump;
             }
+            Kind::LoseState => self.lose_state(id)?,
+            Kind::LongPause if is_up && !self.members[id].paused => self.long_pause(id),
             Kind::Members => self.change_members(),
             _ => {}
         }
         self.check_members(false)
+    }
+
+    pub(super) fn isolate(&mut self, id: usize, until: Nanos) {
+        for other in (0..self.plan.machines).filter(|other| *other != id) {
+            self.cut(id, other, until);
+            self.cut(other, id, until);
+        }
     }
 
     fn cut(&mut self, from: usize, to: usize, until: Nanos) {
