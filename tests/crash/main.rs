@@ -3,3 +3,4 @@
 mod damaged;
 mod killed;
 mod paused;
+mod wiped;
