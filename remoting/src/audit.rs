@@ -1,11 +1,18 @@
 //! A line in the log for each request that changes something: the sender's address, the request, and its outcome.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
+use std::time::Instant;
 
 use raftmq_proto::code::request::{self, *};
+use raftmq_proto::code::response;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::IS_PROGRESS_FIELD;
 
+use crate::LogLimit;
+
+/// Header fields of a request that are logged.
+const FIELDS_SHOWN_MAX: usize = 16;
 /// Characters of a request's body that are logged: most configuration changes fit.
 const BODY_SHOWN_MAX: usize = 500;
 /// Characters that are logged of the name and of the value of a header field.
@@ -44,13 +51,24 @@ const CHANGES: [i32; 27] = [
 
 /// Logs a request of `client` and its answer, if it is one that changes something.
 pub fn audit(client: SocketAddr, request: &RemotingCommand, answer: &RemotingCommand) {
-    if is_change(request) {
+    // Separate limits, so that a flood of rejected requests cannot hide a change that was made.
+    static SUCCEEDED: LogLimit = LogLimit::new(10_000);
+    static FAILED: LogLimit = LogLimit::new(100);
+    let limit = match answer.code {
+        response::SUCCESS => &SUCCEEDED,
+        _ => &FAILED,
+    };
+    if is_change(request)
+        && let Some(suppressed) = limit.admit(Instant::now())
+    {
+        let shorten = |text: &String| text.chars().take(BODY_SHOWN_MAX).collect::<String>();
         tracing::info!(
             %client,
             request = request::name(request.code),
             what = what(request),
             answer = answer.code,
-            remark = answer.remark,
+            remark = answer.remark.as_ref().map(shorten),
+            suppressed = NonZeroU64::new(suppressed),
             "audit"
         );
     }
@@ -69,7 +87,7 @@ fn is_change(request: &RemotingCommand) -> bool {
 /// The fields of a request and the beginning of its body. The log escapes line ends and control characters.
 fn what(request: &RemotingCommand) -> String {
     let mut text = String::new();
-    for (name, value) in request.ext_fields.iter() {
+    for (name, value) in request.ext_fields.iter().take(FIELDS_SHOWN_MAX) {
         push(&mut text, name, FIELD_SHOWN_MAX);
         text.push('=');
         push(&mut text, value, FIELD_SHOWN_MAX);

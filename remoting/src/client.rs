@@ -249,6 +249,8 @@ impl Pool {
             frame_max: options.frame_max,
             write_queue_bytes_max: options.write_queue_bytes_max,
             write_stall: options.write_stall,
+            read_stall: options.idle,
+            budget: crate::Budget::unlimited(),
         }
     }
 }

@@ -11,28 +11,28 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand, RequestMeta};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use crate::Handler;
+use crate::budget::Budget;
 use crate::error::ClientError;
-use crate::frames::{self, Next};
+use crate::frames::Next;
+use crate::input::{Input, READ_MIN};
+use crate::pace::TooSlow;
 use crate::pending::{self, Pending};
+use crate::pool::Lease;
 use crate::responder::Responder;
 use crate::server::Stop;
 use crate::write_queue::{self, InFlightShare, WriteQueue, weight};
+use crate::{Handler, log_limited};
 
-/// Smallest read buffer in bytes. The buffer grows while reads fill it.
-const READ_MIN: usize = 8 * 1024;
-
-/// Largest read buffer in bytes, unless a frame is known to be longer.
-const READ_MAX: usize = 256 * 1024;
-
-/// Most room allocated for a frame ahead of its bytes: a peer gets memory for what it sends, not for what it announces.
-const AHEAD_MAX: usize = 1024 * 1024;
+/// Responses up to this size are queued even if the budget is exhausted: a rejection would save
+/// little. Backpressure bounds their number.
+const TINY_RESPONSE: usize = 2 * 1024;
 
 /// Longest frame in bytes of a request that can be parked: parked requests stay in memory for long, and only their number is bounded.
 const HELD_BYTES_MAX: usize = 4 * 1024;
@@ -66,6 +66,8 @@ pub(crate) struct Limits {
     pub(crate) frame_max: usize,
     pub(crate) write_queue_bytes_max: usize,
     pub(crate) write_stall: Duration,
+    pub(crate) read_stall: Duration,
+    pub(crate) budget: &'static Budget,
 }
 
 /// A connection to a peer, on the server or the client side. Clones are handles of the same connection.
@@ -241,9 +243,18 @@ impl Connection {
                 limit,
             });
         }
+        let budget = self.shared.limits.budget;
+        let lease = budget
+            .lease_output(bytes)
+            .map_err(|limit| ClientError::TooManyInFlight {
+                peer: self.peer().to_string(),
+                what: "unsent bytes in this process",
+                value: budget.responses.used() + bytes,
+                limit,
+            })?;
         self.shared
             .queue
-            .push(command, bytes, InFlightShare::default())
+            .push(command, bytes, InFlightShare::default(), lease)
             .map_err(|refused| match refused {
                 write_queue::Refused::Closed => self.closed_error(),
                 write_queue::Refused::Full { bytes, limit } => ClientError::TooManyInFlight {
@@ -256,21 +267,27 @@ impl Connection {
     }
 
     /// Queues an answer. Until it is written, both its own bytes and the share of its request count against the in-flight bound.
-    pub(crate) fn push_answer(&self, mut answer: RemotingCommand, mut share: InFlightShare) {
+    /// `mapped` bytes of it are not on the heap.
+    pub(crate) fn push_answer(
+        &self,
+        mut answer: RemotingCommand,
+        mut share: InFlightShare,
+        mapped: usize,
+    ) {
         let mut bytes = weight(&answer);
-        let frame_max = self.shared.limits.frame_max;
-        if bytes > frame_max {
-            warn!(peer = %self.peer(), code = answer.code, bytes, frame_max, "answer exceeds the frame limit");
-            let text =
-                format!("the answer has about {bytes} bytes, the frame limit is {frame_max}");
-            let (opaque, serialize, flag) = (answer.opaque, answer.serialize, answer.flag);
-            answer = RemotingCommand::failure(response::SYSTEM_ERROR, text);
-            (answer.opaque, answer.serialize, answer.flag) = (opaque, serialize, flag);
-            bytes = weight(&answer);
-        }
+        let lease = self
+            .admit_answer(&answer, bytes, mapped)
+            .unwrap_or_else(|(code, reason)| {
+                log_limited!(warn, peer = %self.peer(), reason, "response not sent");
+                let (opaque, serialize, flag) = (answer.opaque, answer.serialize, answer.flag);
+                answer = RemotingCommand::failure(code, reason);
+                (answer.opaque, answer.serialize, answer.flag) = (opaque, serialize, flag);
+                bytes = weight(&answer);
+                self.shared.limits.budget.responses.force(bytes)
+            });
         self.shared.in_flight.bytes.fetch_add(bytes, SeqCst);
         share.bytes += bytes;
-        match self.shared.queue.push(answer, bytes, share) {
+        match self.shared.queue.push(answer, bytes, share, lease) {
             Ok(()) => {}
             Err(write_queue::Refused::Closed) => self.release(share),
             Err(write_queue::Refused::Full { bytes, limit }) => {
@@ -278,6 +295,36 @@ impl Connection {
                 self.close();
             }
         }
+    }
+
+    /// Leases memory for a response, or returns the code and remark to send instead.
+    fn admit_answer(
+        &self,
+        answer: &RemotingCommand,
+        bytes: usize,
+        mapped: usize,
+    ) -> Result<Lease, (i32, String)> {
+        let Limits {
+            frame_max, budget, ..
+        } = self.shared.limits;
+        if bytes > frame_max {
+            let text =
+                format!("the answer has about {bytes} bytes, the frame limit is {frame_max}");
+            return Err((response::SYSTEM_ERROR, text));
+        }
+        let heap = bytes - mapped + size_of_val(answer.body.chunks());
+        // Dropping the acknowledgement of a large batch would make the producer store it again.
+        let is_ack = answer.code == response::SUCCESS && answer.body.is_empty();
+        if heap <= TINY_RESPONSE || is_ack {
+            return Ok(budget.responses.force(heap));
+        }
+        budget.lease_output(heap).map_err(|limit| {
+            let text = format!(
+                "the request was processed, but its response of {heap} bytes was dropped: unsent \
+                 responses may take {limit} bytes on this server; try again"
+            );
+            (response::SYSTEM_BUSY, text)
+        })
     }
 
     /// Takes a share off the requests in flight, and wakes the reader if it waits for that.
@@ -312,7 +359,11 @@ impl Connection {
 
     /// Removes a parked request that is about to be answered; false if a stopping server has answered it already.
     pub(crate) fn unhold_one(&self, number: u64) -> bool {
-        self.shared.held.lock().requests.remove(&number).is_some()
+        let requests = &mut self.shared.held.lock().requests;
+        if requests.capacity() > 16 + 8 * requests.len() {
+            requests.shrink_to_fit();
+        }
+        requests.remove(&number).is_some()
     }
 
     /// Answers each parked request with its farewell, or tells the client to ask again (`FLOW_CONTROL`). Newer stock consumers ask again
@@ -328,7 +379,7 @@ impl Connection {
                 }
             };
             answer.reply_to(&parked.request);
-            self.push_answer(answer, InFlightShare::default());
+            self.push_answer(answer, InFlightShare::default(), 0);
         }
     }
 
@@ -349,6 +400,28 @@ impl Connection {
             in_flight.room.notified().await;
         }
         in_flight.wanted.store(false, SeqCst);
+    }
+
+    /// Backpressure: waits until this connection may take another request. The request itself is
+    /// not counted yet, so one always passes, however large it is.
+    async fn until_ready(&self) {
+        let Shared { limits, queue, .. } = &*self.shared;
+        self.until_in_flight(|requests, bytes| {
+            requests < limits.in_flight_max
+                && bytes < limits.in_flight_bytes_max
+                && (!limits.budget.is_output_congested() || queue.is_empty())
+        })
+        .await;
+    }
+
+    fn report_failure(&self, direction: &str, error: &io::Error) {
+        let peer = self.peer();
+        if error.get_ref().is_some_and(|cause| cause.is::<TooSlow>()) {
+            self.shared.limits.budget.evictions.fetch_add(1, SeqCst);
+            log_limited!(warn, %peer, direction, %error, "closing a slow connection");
+        } else {
+            debug!(%peer, direction, %error, "closing a broken connection");
+        }
     }
 
     fn touch(&self) {
@@ -383,30 +456,29 @@ impl Connection {
     ///
     /// After a notice from `stop`, the connection is served until the peer is silent, at most for the time in the notice. Then nothing
     /// more is read, requests in flight get `drain` to be answered, and the connection closes.
-    pub(crate) async fn run<R, W>(
+    pub(crate) async fn run(
         &self,
-        (mut read, mut write): (R, W),
+        (mut read, mut write): (OwnedReadHalf, OwnedWriteHalf),
         buffer: BytesMut,
         handler: Arc<dyn Handler>,
         stop: Stop,
         drain: Duration,
-    ) where
-        R: AsyncRead + Unpin,
-        W: AsyncWrite + Unpin + Send + 'static,
-    {
+    ) {
         let writer = self.clone();
         let writer = tokio::spawn(async move {
             let stall = writer.shared.limits.write_stall;
+            let is_scarce = || writer.shared.limits.budget.is_output_congested();
             let written = |share| {
                 writer.touch();
                 writer.release(share);
             };
+            let queue = &writer.shared.queue;
             let result = tokio::select! {
-                result = writer.shared.queue.drain_into(&mut write, stall, written) => result,
+                result = queue.drain_into(&mut write, stall, is_scarce, written) => result,
                 () = writer.shared.closed.cancelled() => Ok(()),
             };
             if let Err(error) = result {
-                debug!(peer = %writer.peer(), %error, "closing a connection that cannot be written to");
+                writer.report_failure("write", &error);
             }
             writer.close();
         });
@@ -431,9 +503,7 @@ impl Connection {
             End::Idle => {
                 debug!(peer = %self.peer(), idle = ?self.shared.limits.idle, "closing an idle connection")
             }
-            End::Failed(error) => {
-                debug!(peer = %self.peer(), %error, "closing a broken connection")
-            }
+            End::Failed(error) => self.report_failure("read", &error),
             End::Malformed(error) => {
                 debug!(peer = %self.peer(), %error, "closing a connection with malformed input")
             }
@@ -443,10 +513,10 @@ impl Connection {
         }
     }
 
-    async fn read_frames<R: AsyncRead + Unpin>(
+    async fn read_frames(
         &self,
-        read: &mut R,
-        mut buffer: BytesMut,
+        read: &mut OwnedReadHalf,
+        buffer: BytesMut,
         handler: &Arc<dyn Handler>,
         stop: Stop,
     ) -> End {
@@ -457,76 +527,69 @@ impl Connection {
         let stopped = stop.next();
         tokio::pin!(stopped);
         let mut leave_by: Option<(Instant, Duration)> = None;
-        let mut room = READ_MIN;
+        let limits = &self.shared.limits;
+        let mut input = Input::new(buffer, limits.budget, limits.read_stall);
         loop {
-            let (count, offered) = {
-                let progress = async {
-                    let missing = self.take_frames(&mut buffer, handler).await?;
-                    reserve(&mut buffer, missing, room);
-                    let offered = buffer.capacity() - buffer.len();
-                    let count = read.read_buf(&mut buffer).await.map_err(End::Failed)?;
-                    Ok::<_, End>((count, offered))
-                };
-                tokio::pin!(progress);
-                loop {
-                    tokio::select! {
-                        biased;
-                        progress = &mut progress => match progress {
-                            Ok((0, _)) => return End::Closed,
-                            Ok(progress) => break progress,
-                            Err(end) => return end,
-                        },
-                        () = &mut closed => return End::Closed,
-                        (notice, later) = &mut stopped => {
-                            stopped.set(later.next());
-                            let deadline = Instant::now() + notice.within;
-                            let deadline = leave_by.map_or(deadline, |(known, _)| known.min(deadline));
-                            leave_by = Some((deadline, notice.within));
-                            self.shared.replaced.store(notice.replaced, SeqCst);
-                            idle.as_mut().reset(self.quiet_at(deadline, notice.within));
-                        }
-                        // The timer is not moved at every read: when it fires, it may find that it fired too early.
-                        () = &mut idle => {
-                            let (at, end) = match leave_by {
-                                None => (self.idle_at(), End::Idle),
-                                Some((deadline, within)) => {
-                                    (self.quiet_at(deadline, within), End::Stopped)
-                                }
-                            };
-                            if at <= Instant::now() {
-                                return end;
+            let progress = async {
+                let missing = self.take_frames(&mut input, handler).await?;
+                if input.needs_reservation(missing) {
+                    self.until_ready().await;
+                    input.reserve(missing).await;
+                }
+                input.read(read, missing).await.map_err(End::Failed)
+            };
+            tokio::pin!(progress);
+            loop {
+                tokio::select! {
+                    biased;
+                    progress = &mut progress => match progress {
+                        Ok(0) => return End::Closed,
+                        Ok(_) => break,
+                        Err(end) => return end,
+                    },
+                    () = &mut closed => return End::Closed,
+                    (notice, later) = &mut stopped => {
+                        stopped.set(later.next());
+                        let deadline = Instant::now() + notice.within;
+                        let deadline = leave_by.map_or(deadline, |(known, _)| known.min(deadline));
+                        leave_by = Some((deadline, notice.within));
+                        self.shared.replaced.store(notice.replaced, SeqCst);
+                        idle.as_mut().reset(self.quiet_at(deadline, notice.within));
+                    }
+                    // The timer is not moved at every read: when it fires, it may find that it fired too early.
+                    () = &mut idle => {
+                        let (at, end) = match leave_by {
+                            None => (self.idle_at(), End::Idle),
+                            Some((deadline, within)) => {
+                                (self.quiet_at(deadline, within), End::Stopped)
                             }
-                            idle.as_mut().reset(at);
+                        };
+                        if at <= Instant::now() {
+                            return end;
                         }
+                        idle.as_mut().reset(at);
                     }
                 }
-            };
+            }
             self.touch();
-            room = if count >= offered {
-                (room * 2).min(READ_MAX)
-            } else if count < room / 4 {
-                (room / 2).max(READ_MIN)
-            } else {
-                room
-            };
         }
     }
 
     /// Handles all whole frames of the buffer; returns how many bytes the next one lacks.
     async fn take_frames(
         &self,
-        buffer: &mut BytesMut,
+        input: &mut Input,
         handler: &Arc<dyn Handler>,
     ) -> Result<usize, End> {
         let limits = &self.shared.limits;
         loop {
-            let frame = match frames::next(buffer, limits.frame_max) {
-                Ok(Next::Frame(frame)) => frame,
-                Ok(Next::Missing(missing)) => return Ok(missing),
+            let (frame, reserved) = match input.next(limits.frame_max) {
+                Ok((Next::Frame(frame), reserved)) => (frame, reserved),
+                Ok((Next::Missing(missing), _)) => return Ok(missing),
                 Err(bad) => return Err(End::Malformed(bad.to_string())),
             };
             let frame_len = frame.len();
-            let command = RemotingCommand::decode(frame)
+            let mut command = RemotingCommand::decode(frame)
                 .map_err(|error| End::Malformed(error.to_string()))?;
             if command.is_response() {
                 let opaque = command.opaque;
@@ -535,11 +598,18 @@ impl Connection {
                 }
                 continue;
             }
-            // The wait comes before the request itself is counted: so one request is always let through, however large it is.
-            self.until_in_flight(|requests, bytes| {
-                requests < limits.in_flight_max && bytes < limits.in_flight_bytes_max
-            })
-            .await;
+            let mut lease = match reserved {
+                Some(lease) => lease,
+                None => {
+                    // One read can bring thousands of requests; other connections get their turn.
+                    tokio::task::coop::consume_budget().await;
+                    self.until_ready().await;
+                    let alone = self.shared.in_flight.requests.load(SeqCst) == 0;
+                    input.admit(&mut command, frame_len, alone).await
+                }
+            };
+            // The decoded header is a copy, and can be larger than its encoding.
+            lease.grow_to(frame_len + weight(&command) - command.body.len());
             let share = InFlightShare {
                 requests: 1,
                 bytes: frame_len,
@@ -549,7 +619,7 @@ impl Connection {
                 .requests
                 .fetch_add(share.requests, SeqCst);
             self.shared.in_flight.bytes.fetch_add(share.bytes, SeqCst);
-            let responder = Responder::new(self.clone(), command.meta(), share);
+            let responder = Responder::new(self.clone(), command.meta(), share, lease);
             if self.shared.replaced.load(SeqCst) && connects_again(&command) {
                 let text = "another member leads: connect again".to_owned();
                 responder.reply(RemotingCommand::failure(response::GO_AWAY, text));
@@ -597,18 +667,6 @@ impl Drop for OpenConnection<'_> {
     fn drop(&mut self) {
         self.connection.close();
         self.handler.closed(self.connection);
-    }
-}
-
-/// Makes room for a read of about `room` bytes, or for the rest of a frame when that is longer.
-fn reserve(buffer: &mut BytesMut, missing: usize, room: usize) {
-    if buffer.is_empty() && buffer.capacity() > 4 * room {
-        // The buffer grew in a busy time or for a large frame: an idle connection should not keep that memory.
-        *buffer = BytesMut::with_capacity(room);
-    }
-    let wanted = missing.clamp(room, room.max(AHEAD_MAX).max(buffer.len()));
-    if buffer.capacity() - buffer.len() < wanted.min(missing.max(room / 2)).min(READ_MAX) {
-        buffer.reserve(wanted);
     }
 }
 

@@ -10,26 +10,32 @@
 //! ```
 //!
 //! Two tasks per connection and none per request. The reader takes as many frames as a read brought; the writer takes
-//! as many commands as are queued and puts them into one vectored write. Bodies are handed through as they are.
+//! as many commands as are queued and puts them into one vectored write. Large bodies are never copied.
 //!
 //! Everything a peer can make grow has a bound: the frame, the number and bytes of requests being worked on (the reader
 //! pauses), held requests, unsent answers (the connection is closed), silence (idle close) and the number of
-//! connections, which leave file descriptors to the store.
+//! connections, which leave file descriptors to the store. All server connections of a process
+//! also share one memory [`Budget`].
 
 mod audit;
+mod budget;
 mod client;
 mod connection;
 mod descriptors;
 mod error;
 mod frames;
+mod input;
 mod log_limit;
+mod pace;
 mod pending;
+mod pool;
 mod preface;
 mod responder;
 mod server;
 mod write_queue;
 
 pub use audit::audit;
+pub use budget::Budget;
 pub use client::{Client, ClientOptions};
 pub use connection::Connection;
 pub use descriptors::raise_limit;
@@ -37,6 +43,7 @@ pub use error::ClientError;
 pub use log_limit::LogLimit;
 pub use responder::Responder;
 pub use server::{Server, ServerOptions, StopNotice, listen};
+pub use write_queue::weight;
 
 use raftmq_proto::frame::RemotingCommand;
 

@@ -4,6 +4,7 @@ use raftmq_proto::code::response;
 use raftmq_proto::frame::{RemotingCommand, RequestMeta};
 
 use crate::connection::{Connection, Parked};
+use crate::pool::Lease;
 use crate::write_queue::InFlightShare;
 
 /// Takes the answer to one request, from any thread, at any time.
@@ -16,17 +17,25 @@ pub struct Responder {
     request: RequestMeta,
     /// What the request takes of the connection's in-flight bound until its answer is written.
     share: InFlightShare,
+    /// The request's part of the memory budget, until it is answered or parked.
+    lease: Option<Lease>,
     /// Number among the connection's parked requests.
     held: Option<u64>,
     answered: bool,
 }
 
 impl Responder {
-    pub(crate) fn new(connection: Connection, request: RequestMeta, share: InFlightShare) -> Self {
+    pub(crate) fn new(
+        connection: Connection,
+        request: RequestMeta,
+        share: InFlightShare,
+        lease: Lease,
+    ) -> Self {
         Self {
             connection,
             request,
             share,
+            lease: Some(lease),
             held: None,
             answered: false,
         }
@@ -35,7 +44,14 @@ impl Responder {
     /// Answers the request: number, header encoding and flags of the answer are set here. After the connection is
     /// closed this does nothing.
     pub fn reply(mut self, answer: RemotingCommand) {
-        self.answer(answer);
+        self.answer(answer, 0);
+    }
+
+    /// As [`reply`](Self::reply), for a body that consists of slices of mapped files. It takes no
+    /// heap memory, so it is not charged to the [`Budget`](crate::Budget).
+    pub fn reply_mapped(mut self, answer: RemotingCommand) {
+        let mapped = answer.body.len();
+        self.answer(answer, mapped);
     }
 
     /// The connection that the request came from.
@@ -57,9 +73,13 @@ impl Responder {
     /// never keep further ones from being read. Parked requests have a bound of their own; those beyond it, and those of more than
     /// 4 KiB, keep counting against the in-flight bound.
     ///
+    /// The request always leaves the [`Budget`](crate::Budget), where it would block other
+    /// connections for its whole duration. The handler must bound the bytes that it parks.
+    ///
     /// When a stopping server closes the connection, it answers the request with `answer_on_close`, or without one tells the peer to
     /// ask again (`FLOW_CONTROL`).
     pub fn hold(&mut self, answer_on_close: Option<RemotingCommand>) {
+        self.lease = None;
         if self.held.is_none() {
             let parked = Parked {
                 request: self.request,
@@ -72,7 +92,7 @@ impl Responder {
         }
     }
 
-    fn answer(&mut self, mut answer: RemotingCommand) {
+    fn answer(&mut self, mut answer: RemotingCommand, mapped: usize) {
         self.answered = true;
         let held = self.held.take();
         if held.is_some_and(|number| !self.connection.unhold_one(number)) {
@@ -82,7 +102,7 @@ impl Responder {
             self.connection.release(self.share);
         } else {
             answer.reply_to(&self.request);
-            self.connection.push_answer(answer, self.share);
+            self.connection.push_answer(answer, self.share, mapped);
         }
     }
 }
@@ -94,7 +114,7 @@ impl Drop for Responder {
                 "request {} was dropped without an answer",
                 self.request.code
             );
-            self.answer(RemotingCommand::failure(response::SYSTEM_ERROR, text));
+            self.answer(RemotingCommand::failure(response::SYSTEM_ERROR, text), 0);
         }
     }
 }

@@ -12,12 +12,15 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument as _, debug, warn};
+use tracing::{Instrument as _, debug};
 
-use crate::Handler;
+use crate::budget::{Budget, CONNECTIONS_MAX};
 use crate::connection::{Connection, Limits, QUIET};
 use crate::descriptors::DescriptorLimit;
+use crate::input::READ_MIN;
+use crate::pool::Lease;
 use crate::preface::{self, Preface};
+use crate::{Handler, log_limited};
 
 /// How long to wait after a failed accept: the usual reason is that the process, or the machine, has no file descriptor left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -45,6 +48,10 @@ pub struct ServerOptions {
     pub write_queue_bytes_max: usize,
     /// A write without progress for this long ends the connection.
     pub write_stall: Duration,
+    /// An incomplete frame without progress for this long ends the connection.
+    pub read_stall: Duration,
+    /// The memory that this server's connections share with those of other servers.
+    pub budget: &'static Budget,
     /// Connections at a time; more are closed as soon as they are accepted, and so are those that would not leave enough file
     /// descriptors to the rest of the process.
     pub connections_max: usize,
@@ -70,7 +77,9 @@ impl ServerOptions {
             // A thousand waiting pulls of the largest usual answer (256 KiB) may complete at once.
             write_queue_bytes_max: 256 * 1024 * 1024,
             write_stall: Duration::from_secs(30),
-            connections_max: 65_536,
+            read_stall: Duration::from_secs(30),
+            budget: Budget::process(),
+            connections_max: CONNECTIONS_MAX,
             drain: Duration::from_secs(3),
             shared: false,
         }
@@ -86,6 +95,8 @@ impl ServerOptions {
             frame_max: self.frame_max,
             write_queue_bytes_max: self.write_queue_bytes_max,
             write_stall: self.write_stall,
+            read_stall: self.read_stall,
+            budget: self.budget,
         }
     }
 }
@@ -279,7 +290,6 @@ pub fn listen(options: &ServerOptions) -> io::Result<std::net::TcpListener> {
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     let limit = shared.options.connections_max;
     let room = DescriptorLimit::now();
-    let mut refusing = false;
     loop {
         let accepted = tokio::select! {
             biased;
@@ -294,7 +304,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                 if shared.stop.borrow().is_some() {
                     return;
                 }
-                warn!(%error, "accept failed");
+                log_limited!(warn, %error, "accept failed");
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
@@ -303,40 +313,46 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             .has(&stream)
             .then(|| ConnectionSlot::take(&shared))
             .flatten();
-        let full = place.is_none();
-        if full && !refusing {
-            warn!(%peer, limit, "refusing connections: too many are open, or too few file descriptors are left");
-        }
-        refusing = full;
-        if let Some(place) = place {
-            shared
-                .tasks
-                .spawn(serve(stream, peer, place).in_current_span());
-        }
+        let Some(place) = place else {
+            log_limited!(warn, %peer, limit,
+                "refusing connections: too many are open, or too few file descriptors are left");
+            continue;
+        };
+        shared
+            .tasks
+            .spawn(serve(stream, peer, place).in_current_span());
     }
 }
 
 /// One of the connections that may be open at a time.
-struct ConnectionSlot(Arc<Shared>);
+struct ConnectionSlot {
+    shared: Arc<Shared>,
+    _process_wide: Lease,
+}
 
 impl ConnectionSlot {
     fn take(shared: &Arc<Shared>) -> Option<Self> {
         let limit = shared.options.connections_max;
+        let all = &shared.options.budget.connections;
+        let lease = all.try_lease(1, all.limit())?;
         let taken = shared
             .connections
             .fetch_update(SeqCst, SeqCst, |n| (n < limit).then_some(n + 1));
-        taken.ok().map(|_| Self(Arc::clone(shared)))
+        taken.ok().map(|_| Self {
+            shared: Arc::clone(shared),
+            _process_wide: lease,
+        })
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.0.connections.fetch_sub(1, SeqCst);
+        self.shared.connections.fetch_sub(1, SeqCst);
     }
 }
 
 async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
-    let ConnectionSlot(shared) = &place;
+    let shared = &place.shared;
     let local = match stream.set_nodelay(true).and_then(|()| stream.local_addr()) {
         Ok(local) => local,
         Err(error) => return debug!(%peer, %error, "connection broke before it began"),
@@ -389,6 +405,9 @@ async fn greet<R: AsyncRead + Unpin>(
                 source = named;
                 proxied = true;
                 buffer.advance(length);
+            }
+            Preface::NeedMore if buffer.len() >= READ_MIN => {
+                return Err("a PROXY header above 4 KiB");
             }
             Preface::NeedMore => match read.read_buf(&mut buffer).await {
                 Ok(0) => return Err("it was closed by the peer"),

@@ -10,6 +10,16 @@ use raftmq_proto::frame::RemotingCommand;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 
+use crate::pace::Pace;
+use crate::pool::Lease;
+
+/// How long a peer may pause reading while memory is scarce. Longer than for reads, because a
+/// socket reports progress only after a good part of its send buffer has drained.
+const WRITE_GRACE: Duration = Duration::from_secs(1);
+
+/// An idle writer keeps buffers for this many commands; what a burst added is freed.
+const IDLE_COMMANDS: usize = 8;
+
 /// Most commands of one batch: enough for one vectored write, and few enough that written answers soon stop counting
 /// against the in-flight bound.
 const BATCH_COMMANDS: usize = 64;
@@ -22,6 +32,9 @@ const SLICES: usize = 2 * BATCH_COMMANDS;
 
 /// What is counted for a command beside its body and fields: its place in the queue and the fixed part of its header.
 const COMMAND_OVERHEAD: usize = 256;
+
+/// What is counted for each header field, apart from its content.
+const FIELD_OVERHEAD: usize = 32;
 
 /// A share of the connection's in-flight bound. It is given back when the command that carries it has been written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,11 +51,11 @@ impl std::ops::AddAssign for InFlightShare {
 }
 
 /// About how many bytes a command takes, in memory and on the wire.
-pub(crate) fn weight(command: &RemotingCommand) -> usize {
+pub fn weight(command: &RemotingCommand) -> usize {
     let fields: usize = command
         .ext_fields
         .iter()
-        .map(|(name, value)| name.len() + value.len())
+        .map(|(name, value)| FIELD_OVERHEAD + name.len() + value.len())
         .sum();
     COMMAND_OVERHEAD + command.remark.as_ref().map_or(0, String::len) + fields + command.body.len()
 }
@@ -65,6 +78,7 @@ struct Queued {
     command: RemotingCommand,
     weight: usize,
     share: InFlightShare,
+    _lease: Lease,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,6 +116,7 @@ impl WriteQueue {
         command: RemotingCommand,
         weight: usize,
         share: InFlightShare,
+        lease: Lease,
     ) -> Result<(), Refused> {
         let mut state = self.state.lock();
         if state.phase != Phase::Open {
@@ -119,10 +134,16 @@ impl WriteQueue {
             command,
             weight,
             share,
+            _lease: lease,
         });
         drop(state);
         self.ready.notify_one();
         Ok(())
+    }
+
+    /// Whether everything has been written.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state.lock().bytes == 0
     }
 
     /// Takes no further commands, and ends the writer once the queued ones are written.
@@ -145,25 +166,36 @@ impl WriteQueue {
         self.ready.notify_one();
     }
 
-    /// Writes what is queued until the queue is finished or closed, or the socket fails. A write that makes no progress
-    /// for `stall` fails: the peer does not read. `written` is called at each progress, and gets the share of a batch once the batch is whole.
+    /// Writes what is queued until the queue is finished or closed, the socket fails, or the peer
+    /// reads too slowly (see [`Pace::transfer`]). `written` is called at each progress, and gets
+    /// the share of a batch once the batch is complete.
     pub(crate) async fn drain_into<W: AsyncWrite + Unpin>(
         &self,
         socket: &mut W,
         stall: Duration,
+        is_scarce: impl Fn() -> bool,
         mut written: impl FnMut(InFlightShare),
     ) -> io::Result<()> {
         let mut batch = Batch::default();
+        let mut pace = Pace::new(WRITE_GRACE, stall);
         loop {
             match self.take(&mut batch) {
                 Taken::Some => {
                     let progress = || written(InFlightShare::default());
-                    batch.write(socket, stall, progress).await?;
+                    batch.write(socket, &mut pace, &is_scarce, progress).await?;
                     self.state.lock().bytes -= batch.weight;
                     written(batch.share);
                     batch.clear();
                 }
-                Taken::Nothing => self.ready.notified().await,
+                Taken::Nothing => {
+                    if batch.heads.capacity() > IDLE_COMMANDS * COMMAND_OVERHEAD
+                        || batch.pieces.capacity() > SLICES
+                    {
+                        batch = Batch::default();
+                    }
+                    self.ready.notified().await;
+                    pace.restart();
+                }
                 Taken::End => return socket.shutdown().await,
             }
         }
@@ -177,11 +209,14 @@ impl WriteQueue {
             };
             batch.weight += next.weight;
             batch.share += next.share;
-            batch.commands.push(next.command);
+            batch.commands.push(next);
         }
         match (batch.commands.is_empty(), state.phase) {
             (false, _) => Taken::Some,
-            (true, Phase::Open) => Taken::Nothing,
+            (true, Phase::Open) => {
+                state.commands.shrink_to(IDLE_COMMANDS);
+                Taken::Nothing
+            }
             (true, Phase::Finishing | Phase::Closed) => Taken::End,
         }
     }
@@ -196,7 +231,7 @@ enum Taken {
 /// Commands that are written together.
 #[derive(Default)]
 struct Batch {
-    commands: Vec<RemotingCommand>,
+    commands: Vec<Queued>,
     weight: usize,
     share: InFlightShare,
     /// Length words and headers of all commands, back to back.
@@ -220,7 +255,7 @@ impl Batch {
     }
 
     fn encode(&mut self) {
-        for command in &self.commands {
+        for Queued { command, .. } in &self.commands {
             let start = self.heads.len();
             command.encode_head(&mut self.heads);
             let end = self.heads.len();
@@ -240,7 +275,8 @@ impl Batch {
     async fn write<W: AsyncWrite + Unpin>(
         &mut self,
         socket: &mut W,
-        stall: Duration,
+        pace: &mut Pace,
+        is_scarce: impl Fn() -> bool,
         mut progress: impl FnMut(),
     ) -> io::Result<()> {
         self.encode();
@@ -258,16 +294,10 @@ impl Batch {
                 first.advance(offset);
             }
             let write = socket.write_vectored(slices.get(..used).unwrap_or_default());
-            let mut count = match tokio::time::timeout(stall, write).await {
-                Ok(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(result) => result?,
-                Err(_elapsed) => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::TimedOut,
-                        "peer does not read",
-                    ));
-                }
-            };
+            let mut count = pace.transfer(write, &is_scarce).await?;
+            if count == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
             count += offset;
             offset = 0;
             while let Some((first, rest)) = pieces.split_first() {
@@ -357,6 +387,10 @@ mod tests {
         }
     }
 
+    fn lease() -> Lease {
+        crate::Budget::unlimited().responses.force(0)
+    }
+
     fn commands() -> Vec<RemotingCommand> {
         (0..200u8)
             .map(|i| {
@@ -386,15 +420,19 @@ mod tests {
                             requests: 1,
                             bytes: 10,
                         },
+                        lease(),
                     )
                     .unwrap();
             }
             queue.finish();
             let (mut socket, mut written) = (Slow::new(step), InFlightShare::default());
             queue
-                .drain_into(&mut socket, Duration::from_secs(5), |share| {
-                    written += share
-                })
+                .drain_into(
+                    &mut socket,
+                    Duration::from_secs(5),
+                    || false,
+                    |share| written += share,
+                )
                 .await
                 .unwrap();
             assert!(socket.got == expected, "step {step}");
@@ -421,19 +459,19 @@ mod tests {
         let queue = WriteQueue::new(100);
         let command = || RemotingCommand::response(0, None);
         queue
-            .push(command(), 1_000, InFlightShare::default())
+            .push(command(), 1_000, InFlightShare::default(), lease())
             .unwrap();
         let full = Refused::Full {
             bytes: 1_000,
             limit: 100,
         };
         assert_eq!(
-            queue.push(command(), 1, InFlightShare::default()),
+            queue.push(command(), 1, InFlightShare::default(), lease()),
             Err(full)
         );
         queue.close();
         assert_eq!(
-            queue.push(command(), 1, InFlightShare::default()),
+            queue.push(command(), 1, InFlightShare::default(), lease()),
             Err(Refused::Closed)
         );
     }
@@ -447,12 +485,15 @@ mod tests {
             requests: 1,
             bytes: 1000,
         };
-        queue.push(answer, 1000, share).unwrap();
+        queue.push(answer, 1000, share, lease()).unwrap();
         queue.finish();
         let (mut socket, mut reports) = (Slow::new(100), Vec::new());
         let written = |share| reports.push(share);
         let stall = Duration::from_secs(5);
-        queue.drain_into(&mut socket, stall, written).await.unwrap();
+        queue
+            .drain_into(&mut socket, stall, || false, written)
+            .await
+            .unwrap();
         assert_eq!(reports.len(), socket.writes);
         // The answer counts until it is whole.
         assert_eq!(reports.pop(), Some(share));
@@ -467,6 +508,7 @@ mod tests {
                 RemotingCommand::response(0, None),
                 1,
                 InFlightShare::default(),
+                lease(),
             )
             .unwrap();
         let mut socket = Slow {
@@ -474,7 +516,7 @@ mod tests {
             ..Slow::new(1)
         };
         let result = queue
-            .drain_into(&mut socket, Duration::from_millis(20), |_| ())
+            .drain_into(&mut socket, Duration::from_millis(20), || false, |_| ())
             .await;
         assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }

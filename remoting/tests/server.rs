@@ -1,6 +1,8 @@
 //! The server as clients see it, well-behaved ones and others, through raw sockets.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "server/budget.rs"]
+mod budget;
 mod common;
 
 use std::time::{Duration, Instant};
