@@ -12,6 +12,7 @@ use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::FORWARDED_FIELD;
 use raftmq_raft::{ForwardError, Group, QuorumLoss, QuorumState, Role, RoleState};
+use raftmq_remoting::{Budget, weight};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::pending_request::{PendingRequest, Refusal};
@@ -30,6 +31,10 @@ const ELECTED_WAIT: Duration = Duration::from_millis(500);
 const REPLACED_WAIT: Duration = Duration::from_secs(1);
 /// Memory for requests that wait for the leader or for its answer, in KiB.
 const ROOM_KIB: usize = 256 * 1024;
+/// Charged per request on top of its size, for its task, in KiB.
+const TASK_KIB: usize = 4;
+/// A pull response up to this size is always relayed.
+const SMALL_RESPONSE: usize = 4 * 1024;
 
 /// Marks the refusal of a forwarded request by a member that does not lead (any more). Nothing was done; or, with the code
 /// `SYSTEM_ERROR`, something may have been done that does no harm when it is done again.
@@ -121,9 +126,9 @@ impl Forwarder {
             return Err(self.lost(&loss));
         }
         if pending.arrived() + LEADER_WAIT <= Instant::now() {
-            return Err(not_reached(leader));
+            return Err(not_reached(leader, None));
         }
-        let kib = u32::try_from(1 + pending.request.body.len() / 1024).unwrap_or(u32::MAX);
+        let kib = u32::try_from(TASK_KIB + weight(&pending.request) / 1024).unwrap_or(u32::MAX);
         let Ok(permit) = Arc::clone(&self.room).try_acquire_many_owned(kib) else {
             return Err(Unanswered::Refused(Refusal::busy(format!(
                 "requests that wait for the leader hold more than {} MiB on this member",
@@ -154,6 +159,7 @@ impl Forwarder {
             }
         }
         let deadline = pending.arrived() + LEADER_WAIT;
+        let mut cause = None;
         loop {
             let known = *role.borrow_and_update();
             if let QuorumState::Lost(loss) = contact.borrow_and_update().clone() {
@@ -163,14 +169,14 @@ impl Forwarder {
                 return Ok(Found::Here);
             }
             if known.leader.is_some_and(|leader| leader != self.self_id)
-                && let Some(answer) = self.ask(pending, search.row).await?
+                && let Some(answer) = self.ask(pending, search.row, &mut cause).await?
             {
                 return Ok(Found::Answer(answer));
             }
             let now = Instant::now();
             // A request that may be held can be held by this member too, without a leader.
             if now >= deadline || search.row.held {
-                return Err(not_reached(known.leader));
+                return Err(not_reached(known.leader, cause));
             }
             // A change of the role or the quorum state ends the wait. The pause is for a leader that is known and cannot be
             // reached yet.
@@ -197,14 +203,19 @@ impl Forwarder {
         }
     }
 
-    /// The leader's answer; `None` if another one has to be looked for.
+    /// The leader's answer; `None` if another one has to be looked for. `cause` is set to why
+    /// forwarding failed.
     async fn ask(
         &self,
         pending: &mut PendingRequest,
         row: Row,
+        cause: &mut Option<ForwardError>,
     ) -> Result<Option<RemotingCommand>, Unanswered> {
         let (request, client) = (pending.request.clone(), pending.client());
         match self.forward(request, client, row.held).await {
+            // A relayed response stays on the heap until the client reads it. When many do not,
+            // this member serves the pull from its own mapped log instead.
+            Ok(reply) if row.held && !can_relay(&reply) => {}
             Ok(mut reply) => {
                 if !reply.ext_fields.remove(NOT_LEADER_FIELD) {
                     return Ok(Some(reply.with_field(FORWARDED_FIELD, "true")));
@@ -228,6 +239,7 @@ impl Forwarder {
             }
             Err(NoReply::NotDone(error)) => {
                 tracing::debug!(%error, "request not forwarded, looking for the leader again");
+                *cause = Some(error);
             }
         }
         Ok(None)
@@ -317,9 +329,15 @@ fn not_leader(leader: Option<u64>) -> Unanswered {
     Unanswered::Refused(Refusal::not_leader(not_leader_text(leader)))
 }
 
-fn not_reached(leader: Option<u64>) -> Unanswered {
+fn can_relay(response: &RemotingCommand) -> bool {
+    let bytes = response.body.len();
+    bytes <= SMALL_RESPONSE || Budget::process().can_spare(bytes)
+}
+
+fn not_reached(leader: Option<u64>, cause: Option<ForwardError>) -> Unanswered {
+    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     Unanswered::NoLeader(Refusal::busy(format!(
-        "{} and was not reached within {} ms; nothing was done, try again",
+        "{} and was not reached within {} ms{cause}; nothing was done, try again",
         not_leader_text(leader),
         LEADER_WAIT.as_millis()
     )))

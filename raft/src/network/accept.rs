@@ -12,18 +12,28 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use super::forward::ForwardServer;
 use super::frames::PREFACE;
+use super::link::FORWARD_WINDOW_BYTES;
 use super::server::{HELLO_TIMEOUT, Service};
 use super::tcp::{Connection, Listener, incoming};
 
 /// Connections at once; each member needs five.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Accepts connections until dropped: serves the plain ones, and hands gRPC connections to `calls`.
+/// What an HTTP/2 client sends first. A SETTINGS frame follows: a header of 9 bytes, which starts
+/// with a 24-bit length, and 6 bytes per setting.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const SETTINGS_AT: usize = HTTP2_PREFACE.len() + 9;
+const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
+
+/// Accepts connections until dropped: serves the plain ones, and hands gRPC connections to
+/// `forwards` or `calls`.
 pub(super) async fn accept(
     listener: Listener,
     service: Arc<Service>,
     calls: mpsc::Sender<io::Result<Accepted>>,
+    forwards: ForwardServer,
 ) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut accepted = std::pin::pin!(incoming(listener));
@@ -34,7 +44,8 @@ pub(super) async fn accept(
                 Some(Ok(stream)) => {
                     // One too many is closed at once.
                     if let Ok(place) = places.clone().try_acquire_owned() {
-                        connections.spawn(sort(stream, place, service.clone(), calls.clone()));
+                        let (service, calls) = (service.clone(), calls.clone());
+                        connections.spawn(sort(stream, place, service, calls, forwards.clone()));
                     }
                 }
                 Some(Err(error)) => {
@@ -67,9 +78,9 @@ async fn sort(
     place: OwnedSemaphorePermit,
     service: Arc<Service>,
     calls: mpsc::Sender<io::Result<Accepted>>,
+    forwards: ForwardServer,
 ) {
-    let mut first = [0; PREFACE.len()];
-    let Ok(Ok(_)) = timeout(HELLO_TIMEOUT, stream.read_exact(&mut first)).await else {
+    let Ok(Ok(first)) = timeout(HELLO_TIMEOUT, read_preface(&mut stream)).await else {
         return;
     };
     if first != PREFACE {
@@ -79,6 +90,9 @@ async fn sort(
             taken: 0,
             _place: place,
         };
+        if is_forwarding(&accepted.first) {
+            return forwards.spawn(accepted);
+        }
         // The receiver is gone when this member stops.
         let _stopping = calls.send(Ok(accepted)).await;
         return;
@@ -88,11 +102,32 @@ async fn sort(
     }
 }
 
+/// Reads as much as tells the kind of a connection: for HTTP/2, up to the end of its settings.
+async fn read_preface(stream: &mut Connection) -> io::Result<Vec<u8>> {
+    let mut first = vec![0; PREFACE.len()];
+    stream.read_exact(&mut first).await?;
+    if HTTP2_PREFACE.starts_with(&first) {
+        first.resize(SETTINGS_AT, 0);
+        stream.read_exact(&mut first[PREFACE.len()..]).await?;
+        if let [0, 0, length, ..] = first[HTTP2_PREFACE.len()..] {
+            first.resize(SETTINGS_AT + usize::from(length), 0);
+            stream.read_exact(&mut first[SETTINGS_AT..]).await?;
+        }
+    }
+    Ok(first)
+}
+
+fn is_forwarding(preface: &[u8]) -> bool {
+    let window = FORWARD_WINDOW_BYTES.to_be_bytes();
+    let mut settings = preface.get(SETTINGS_AT..).unwrap_or_default().chunks(6);
+    settings.any(|setting| setting.strip_prefix(&INITIAL_WINDOW_SIZE) == Some(&window))
+}
+
 /// A gRPC connection, with the bytes that were already read from it and its permit of
 /// [`CONNECTIONS_MAX`].
 pub(super) struct Accepted {
     stream: Connection,
-    first: [u8; PREFACE.len()],
+    first: Vec<u8>,
     /// Bytes of `first` that have been handed on.
     taken: usize,
     _place: OwnedSemaphorePermit,
@@ -150,5 +185,26 @@ impl AsyncWrite for Accepted {
 
     fn is_write_vectored(&self) -> bool {
         self.stream.is_write_vectored()
+    }
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+mod tests {
+    use super::*;
+    use crate::network::{Lane, Links};
+    use crate::pb;
+
+    #[tokio::test]
+    async fn only_the_forward_lane_leaves_the_raft_runtime() {
+        for lane in [Lane::Forward, Lane::Heartbeat, Lane::Control, Lane::Bulk] {
+            let listener = Listener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let links = Links::new(0, [(1, address)].into());
+            let mut client = links.link(1, lane).client().unwrap();
+            tokio::spawn(async move { client.forward(pb::ForwardRequest::default()).await });
+            let preface = async { read_preface(&mut listener.accept().await?.0).await };
+            let preface = timeout(10 * HELLO_TIMEOUT, preface).await.unwrap().unwrap();
+            assert_eq!(is_forwarding(&preface), lane == Lane::Forward, "{lane:?}");
+        }
     }
 }

@@ -1,18 +1,33 @@
 //! A client's request on its way from the member that got it to the leader.
 
+mod budget;
+mod server;
+
 use std::error::Error as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError, oneshot};
-use tonic::{Code, Status};
+use tokio::sync::oneshot;
+use tonic::{Code, Response, Status};
 
 use super::{Identity, Lane, Links};
 use crate::pb;
+pub(super) use budget::charge_until_written;
+use budget::{Limiter, Permit, SMALL_FRAME};
+pub(super) use server::ForwardServer;
 
+/// Bytes of requests that this member forwards at a time. Encoding copies each up to twice.
+const SENDING_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes of other members' requests being processed here, and separately of unsent responses to
+/// them. The latter also bounds what those members are receiving.
+const HANDLING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Tells an exhausted byte budget from too many requests, which have the same gRPC code.
+const OVER_BUDGET: &str = "forwarding budget exhausted";
 /// Bytes of the length word in front of a remoting frame; it is not forwarded.
 const LENGTH_WORD: usize = 4;
 /// Longest time a forwarded request may be held, whatever its sender says.
@@ -56,6 +71,12 @@ pub enum ForwardError {
         /// The limit, here or at the leader.
         limit: usize,
     },
+    /// The request exceeds this member's byte budget for forwarding. It was not processed.
+    #[error("no room to forward {bytes} bytes: {SENDING_BYTES_MAX} may be in flight")]
+    Full {
+        /// Size of the request.
+        bytes: usize,
+    },
     /// The leader refused the request before processing it.
     #[error("leader {leader} refused the request: {cause}")]
     Refused {
@@ -74,33 +95,6 @@ pub enum ForwardError {
     },
 }
 
-/// Limits the requests being forwarded. Those that the leader may hold for a while, such as long
-/// polls, get half of the places, so that short ones find a free place.
-struct Room {
-    all: Semaphore,
-    held: Semaphore,
-}
-
-/// A place in a [`Room`]: a permit of `all` and, for a request that the leader may hold, one of `held`.
-struct Seat<'a>(
-    #[expect(dead_code, reason = "held for its drop")] SemaphorePermit<'a>,
-    #[expect(dead_code, reason = "held for its drop")] Option<SemaphorePermit<'a>>,
-);
-
-impl Room {
-    fn new(limit: usize) -> Room {
-        Room {
-            all: Semaphore::new(limit),
-            held: Semaphore::new(limit.div_ceil(2)),
-        }
-    }
-
-    fn take(&self, held: bool) -> Result<Seat<'_>, TryAcquireError> {
-        let of_held = held.then(|| self.held.try_acquire()).transpose()?;
-        Ok(Seat(self.all.try_acquire()?, of_held))
-    }
-}
-
 /// Both ends of forwarding.
 pub(crate) struct Forwarder {
     identity: Arc<Identity>,
@@ -109,8 +103,11 @@ pub(crate) struct Forwarder {
     /// The broker's runtime: clients' work stays off the Raft core's.
     runtime: Handle,
     limit: usize,
-    sending: Room,
-    handling: Room,
+    sending: Limiter,
+    sending_bytes: Limiter,
+    handling: Limiter,
+    handling_bytes: Limiter,
+    response_bytes: Arc<Limiter>,
 }
 
 impl Forwarder {
@@ -127,8 +124,11 @@ impl Forwarder {
             handler,
             runtime,
             limit,
-            sending: Room::new(limit),
-            handling: Room::new(limit),
+            sending: Limiter::new(limit),
+            sending_bytes: Limiter::new(SENDING_BYTES_MAX),
+            handling: Limiter::new(limit),
+            handling_bytes: Limiter::new(HANDLING_BYTES_MAX),
+            response_bytes: Arc::new(Limiter::new(HANDLING_BYTES_MAX)),
         }
     }
 
@@ -141,8 +141,12 @@ impl Forwarder {
         timeout: Duration,
         held: bool,
     ) -> Result<RemotingCommand, ForwardError> {
-        let Ok(_seat) = self.sending.take(held) else {
+        let Some(_slot) = self.sending.take(1, held) else {
             return Err(ForwardError::Busy { limit: self.limit });
+        };
+        let bytes = payload_len(request);
+        let Some(_bytes) = self.sending_bytes.take_bytes(bytes, held) else {
+            return Err(ForwardError::Full { bytes });
         };
         let link = {
             let _runtime = self.runtime.enter();
@@ -167,6 +171,12 @@ impl Forwarder {
                 link.failed(&address, &status);
                 return Err(match status.code() {
                     _ if never_sent(&status) => unreachable(&status),
+                    Code::ResourceExhausted if status.message().starts_with(OVER_BUDGET) => {
+                        ForwardError::Refused {
+                            leader,
+                            cause: cause(&status),
+                        }
+                    }
                     Code::ResourceExhausted => ForwardError::Busy { limit: self.limit },
                     Code::FailedPrecondition | Code::InvalidArgument => ForwardError::Refused {
                         leader,
@@ -183,7 +193,12 @@ impl Forwarder {
                 return Err(ForwardError::Unknown { leader, cause });
             }
         };
-        RemotingCommand::decode(reply.frame).map_err(|error| ForwardError::Unknown {
+        // A slice would keep tonic's larger receive buffer alive while the client does not read.
+        let frame = match reply.frame.len() <= SMALL_FRAME {
+            true => Bytes::copy_from_slice(&reply.frame),
+            false => reply.frame,
+        };
+        RemotingCommand::decode(frame).map_err(|error| ForwardError::Unknown {
             leader,
             cause: error.to_string(),
         })
@@ -193,25 +208,41 @@ impl Forwarder {
     pub(crate) async fn answer(
         &self,
         request: pb::ForwardRequest,
-    ) -> Result<pb::ForwardReply, Status> {
-        let Ok(_seat) = self.handling.take(request.held) else {
+    ) -> Result<Response<pb::ForwardReply>, Status> {
+        let (bytes, held) = (request.frame.len(), request.held);
+        let Some(_slot) = self.handling.take(1, held) else {
             return Err(Status::resource_exhausted(format!(
                 "{} forwarded requests are being processed already",
                 self.limit
             )));
+        };
+        let Some(request_permit) = self.handling_bytes.take_bytes(bytes, held) else {
+            return Err(Status::resource_exhausted(over_budget("request", bytes)));
         };
         let client: SocketAddr = request.client.parse().map_err(|_unparsable| {
             Status::invalid_argument(format!("{:?} is not a client's address", request.client))
         })?;
         let (reply, answered) = oneshot::channel();
         let handler = self.handler.clone();
+        let response_bytes = self.response_bytes.clone();
         let frame = request.frame;
         self.runtime.spawn(async move {
             match RemotingCommand::decode(frame) {
                 Ok(command) => {
                     let reply = move |answer: RemotingCommand| {
+                        // The handler had the request until now, even if the sender gave up.
+                        drop(request_permit);
+                        let bytes = payload_len(&answer);
+                        // The acknowledgement of a write is never dropped.
+                        let is_ack = answer.code == response::SUCCESS && answer.body.is_empty();
+                        let outcome = match response_bytes.take_bytes(bytes, held) {
+                            Some(permit) => Ok((answer, permit)),
+                            None if is_ack => Ok((answer, Permit::default())),
+                            // The sender then serves a pull from its own log, which needs no copy.
+                            None => Err(Status::internal(over_budget("response", bytes))),
+                        };
                         // This fails if the other member has given up or is gone.
-                        drop(reply.send(Ok(answer)));
+                        drop(reply.send(outcome));
                     };
                     handler.handle(command, client, Box::new(reply));
                 }
@@ -222,9 +253,12 @@ impl Forwarder {
         });
         let hold = Duration::from_millis(u64::from(request.timeout_ms)).min(HOLD_MAX);
         match tokio::time::timeout(hold, answered).await {
-            Ok(Ok(Ok(answer))) => Ok(pb::ForwardReply {
-                frame: answer.encode().slice(LENGTH_WORD..),
-            }),
+            Ok(Ok(Ok((answer, permit)))) => {
+                let frame = answer.encode().slice(LENGTH_WORD..);
+                let mut response = Response::new(pb::ForwardReply { frame });
+                response.extensions_mut().insert(Arc::new(permit));
+                Ok(response)
+            }
             Ok(Ok(Err(status))) => Err(status),
             Ok(Err(_dropped)) => Err(Status::internal(
                 "the request was dropped without an answer",
@@ -232,6 +266,17 @@ impl Forwarder {
             Err(_elapsed) => Err(Status::deadline_exceeded("no answer in time")),
         }
     }
+}
+
+/// The variable part of a command's size.
+fn payload_len(command: &RemotingCommand) -> usize {
+    let fields = command.ext_fields.iter();
+    let fields: usize = fields.map(|(name, value)| name.len() + value.len()).sum();
+    fields + command.remark.as_ref().map_or(0, String::len) + command.body.len()
+}
+
+fn over_budget(what: &str, bytes: usize) -> String {
+    format!("{OVER_BUDGET}: a {what} has {bytes} bytes, all together may have {HANDLING_BYTES_MAX}")
 }
 
 /// True when the failure was met before anything was sent.

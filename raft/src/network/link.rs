@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -20,6 +21,12 @@ use super::{
     STREAM_WINDOW_BYTES,
 };
 use crate::pb::raft_client::RaftClient;
+
+/// The HTTP/2 stream window of [`Lane::Forward`]. It is part of the protocol: it arrives in a
+/// connection's first frame, and tells the other member to serve the connection outside its Raft
+/// runtime. Unlike a new preface, it needs no fallback for older members.
+pub(super) const FORWARD_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+const _: () = assert!(FORWARD_WINDOW_BYTES != STREAM_WINDOW_BYTES);
 
 /// What a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -131,7 +138,8 @@ impl Links {
         let mut links = self.links.lock();
         let link = links.entry((member, lane));
         // The addresses are read under the lock: otherwise the link could miss a newer membership.
-        let link = link.or_insert_with(|| Arc::new(Link::new(member, self.addresses(member))));
+        let link =
+            link.or_insert_with(|| Arc::new(Link::for_lane(member, self.addresses(member), lane)));
         link.clone()
     }
 }
@@ -140,6 +148,8 @@ impl Links {
 /// attempt resolves the host name anew.
 pub(crate) struct Link {
     member: u64,
+    /// The broker's runtime, if this link forwards. A membership change reopens it from a Raft task.
+    forward_runtime: Option<Handle>,
     addresses: RwLock<Vec<String>>,
     current: AtomicUsize,
     channel: RwLock<Option<Channel>>,
@@ -151,8 +161,13 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(member: u64, addresses: Vec<String>) -> Self {
+        Self::for_lane(member, addresses, Lane::Control)
+    }
+
+    fn for_lane(member: u64, addresses: Vec<String>, lane: Lane) -> Self {
         let link = Link {
             member,
+            forward_runtime: (lane == Lane::Forward).then(Handle::current),
             addresses: RwLock::new(addresses),
             current: AtomicUsize::new(0),
             channel: RwLock::new(None),
@@ -195,6 +210,10 @@ impl Link {
             *self.channel.write() = None;
             return;
         }
+        let (_runtime, window) = match &self.forward_runtime {
+            Some(runtime) => (Some(runtime.enter()), FORWARD_WINDOW_BYTES),
+            None => (None, STREAM_WINDOW_BYTES),
+        };
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address()));
         let channel = match endpoint {
             Ok(endpoint) => Some(
@@ -205,7 +224,7 @@ impl Link {
                     // This member cancels the remaining requests of a round once it has enough
                     // answers, so no number of cancelled requests is an error.
                     .http2_max_local_error_reset_streams(None)
-                    .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                    .initial_stream_window_size(window)
                     .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                     .connect_with_connector_lazy(tower::service_fn(async |address| {
                         connect(address).await.map(TokioIo::new)

@@ -18,8 +18,10 @@ use tokio::time::Instant;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
+use tower::util::MapResponseLayer;
 
 use super::accept::{accept, calls};
+use super::forward::{ForwardServer, charge_until_written};
 use super::frames::{self, Frames, PREFACE};
 use super::repair_source::RepairSource;
 use super::tcp::{Connection, Listener};
@@ -92,19 +94,23 @@ pub(crate) async fn serve(
     parts: ServerParts,
 ) -> Result<(), tonic::transport::Error> {
     let streams_max = parts.streams_max;
+    let forwarder = parts.forwarder.clone();
     let service = Arc::new(Service { parts });
     let (tell, accepted) = mpsc::channel(CALLS_MAX);
-    let accept = accept(listener, service.clone(), tell);
-    let service = RaftServer::from_arc(service)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let serve = Server::builder()
+    let server = Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .max_concurrent_streams(streams_max)
-        .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
+        .http2_max_pending_accept_reset_streams(Some(RESETS_MAX));
+    let forwards = ForwardServer::new(server.clone(), forwarder);
+    let accept = accept(listener, service.clone(), tell, forwards);
+    let service = RaftServer::from_arc(service)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let serve = server
+        .layer(MapResponseLayer::new(charge_until_written))
         .add_service(service)
         .serve_with_incoming(calls(accepted));
     let ((), served) = tokio::join!(accept, serve);
@@ -544,10 +550,6 @@ impl pb::raft_server::Raft for Service {
         request: Request<pb::ForwardRequest>,
     ) -> Result<Response<pb::ForwardReply>, Status> {
         let message = self.admit(request)?;
-        self.parts
-            .forwarder
-            .answer(message)
-            .await
-            .map(Response::new)
+        self.parts.forwarder.answer(message).await
     }
 }
