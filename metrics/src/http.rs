@@ -1,9 +1,9 @@
 //! The HTTP server of `/metrics`, `/healthz` and `/readyz`, which are all read-only.
 //!
-//! Each connection gets one answer and is closed after a few seconds at the latest, and only a few are served at once. So a
-//! client that asks too often, or never finishes, can keep other clients from an answer, but costs the server's own work
-//! nothing.
+//! Each connection gets one response and is closed after a few seconds at the latest. Only a few are
+//! open at once, and a new one displaces the oldest, so silent clients cannot fail a health check.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -19,13 +19,13 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Semaphore};
-use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::sync::Mutex;
+use tokio::task::{AbortHandle, JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use crate::Page;
 
-/// Connections served at once; later ones are closed as soon as they are accepted.
+/// Connections served at once.
 const CONNECTIONS_MAX: usize = 32;
 /// Bytes of a request's line and headers.
 const HEADER_BYTES_MAX: usize = 16 * 1024;
@@ -101,7 +101,7 @@ struct Pages {
 }
 
 async fn serve(listener: TcpListener, pages: Arc<Pages>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut open = VecDeque::<AbortHandle>::new();
     // When this task is aborted, the set is dropped, which closes all connections.
     let mut connections = JoinSet::new();
     loop {
@@ -114,13 +114,13 @@ async fn serve(listener: TcpListener, pages: Arc<Pages>) {
             }
         };
         while connections.try_join_next().is_some() {}
-        if let Ok(place) = Arc::clone(&places).try_acquire_owned() {
-            let pages = Arc::clone(&pages);
-            connections.spawn(async move {
-                let _place = place;
-                answer_one(stream, pages).await;
-            });
+        open.retain(|connection| !connection.is_finished());
+        if open.len() == CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
         }
+        open.push_back(connections.spawn(answer_one(stream, Arc::clone(&pages))));
     }
 }
 
@@ -289,14 +289,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_client_does_not_keep_others_from_an_answer_for_long() {
+    async fn silent_clients_do_not_block_health_checks_and_are_closed() {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let exporter = Exporter::start(address, Arc::new(Fixed(Ok(())))).unwrap();
         let mut silent = Vec::new();
         for _ in 0..CONNECTIONS_MAX {
             silent.push(TcpStream::connect(exporter.address()).await.unwrap());
         }
-        assert_eq!(ask(&exporter, "GET /healthz HTTP/1.1\r\n\r\n").await, "");
+        let answer = ask(&exporter, "GET /healthz HTTP/1.1\r\n\r\n").await;
+        assert!(answer.ends_with("ok\n"), "{answer}");
         for stream in &mut silent {
             let mut rest = Vec::new();
             drop(

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raftmq_metrics::{Exporter, Page, Source};
+use raftmq_remoting::Budget;
 
 pub use member::MemberFigures;
 
@@ -47,6 +48,7 @@ impl Source for ProcessFigures {
         let help = "Always 1; the labels say which version this is.";
         let version = env!("CARGO_PKG_VERSION");
         page.gauge("raftmq_build_info", help, &[("version", version)], 1_u32);
+        write_budget(page, Budget::process());
         for (group, figures) in self.members() {
             page.set_common(&[("group", &group)]);
             let is_up = figures.is_some_and(|figures| figures.write(page));
@@ -65,6 +67,26 @@ impl Source for ProcessFigures {
         }
         Ok(())
     }
+}
+
+fn write_budget(page: &mut Page, budget: &Budget) {
+    for (pool, used, limit) in budget.usage() {
+        let labels = [("pool", pool)];
+        let help = "Memory that client connections use.";
+        page.gauge("raftmq_connection_memory_bytes", help, &labels, used);
+        let help = "Memory that client connections may use.";
+        page.gauge("raftmq_connection_memory_limit_bytes", help, &labels, limit);
+    }
+    let (name, help) = (
+        "raftmq_slow_connections_closed_total",
+        "Connections closed for missing a read or write deadline.",
+    );
+    page.counter(name, help, &[], budget.evictions());
+    let (name, help) = (
+        "raftmq_responses_dropped_total",
+        "Frames not sent because the response pool was full.",
+    );
+    page.counter(name, help, &[], budget.rejections());
 }
 
 /// Exposes the figures where the configurations of the process want it: at the first address that one of them sets, or else at the default
