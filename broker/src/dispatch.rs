@@ -235,6 +235,7 @@ impl raftmq_remoting::Handler for Port {
 
     fn closed(&self, connection: &Connection) {
         self.dispatch.clients.closed(connection.id());
+        self.dispatch.pulls.closed(connection.id());
     }
 }
 

@@ -192,6 +192,15 @@ impl PendingRequest {
 
     /// Sends the answer to the client, or to the member that forwarded the request.
     pub(crate) fn answer(self, answer: RemotingCommand) {
+        self.respond(answer, Responder::reply);
+    }
+
+    /// As [`answer`](Self::answer), for a body that consists of slices of the mapped commit log.
+    pub(crate) fn answer_mapped(self, answer: RemotingCommand) {
+        self.respond(answer, Responder::reply_mapped);
+    }
+
+    fn respond(self, answer: RemotingCommand, reply: fn(Responder, RemotingCommand)) {
         match self.way {
             Way::Client(responder, stats) => {
                 let took = (!self.held).then(|| self.arrived.elapsed());
@@ -200,13 +209,13 @@ impl PendingRequest {
                     .answered(self.request.code, answer.code, took);
                 audit(self.client, &self.request, &answer);
                 if !is_taken_for_success(&self.request, &answer) {
-                    return responder.reply(answer);
+                    return reply(responder, answer);
                 }
                 // Until then the request counts as in flight on its connection, which bounds how many wait here.
                 let given_up = tokio::time::sleep_until((self.arrived + GO_GIVES_UP).into());
                 let _task = spawn(async move {
                     given_up.await;
-                    responder.reply(answer);
+                    reply(responder, answer);
                 });
             }
             Way::Peer(mut peer) => {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PullMessageResponseHeader;
+use raftmq_remoting::log_limited;
 
 use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
@@ -24,7 +25,7 @@ impl PullProcessor {
             Ok(reading) => reading,
             Err(error) => {
                 let (topic, queue_id) = (&pull.topic, pull.header.queue_id);
-                tracing::error!(%topic, queue_id, error, "queue not readable");
+                log_limited!(error, %topic, queue_id, error, "queue not readable");
                 return self.wait_for_repair(pull, error);
             }
         };
@@ -102,6 +103,6 @@ impl PullProcessor {
         let answer = RemotingCommand::response(code, Some(reading.status.name().to_owned()))
             .with_header(&answer_header)
             .with_body(reading.records);
-        pending.answer(answer);
+        pending.answer_mapped(answer);
     }
 }

@@ -12,7 +12,7 @@ use raftmq_proto::header::{Header, PullMessageRequestHeader, PullMessageResponse
 use raftmq_proto::message::{name, pull_sys_flag};
 
 use super::expressions::Expressions;
-use crate::filter::Expression;
+use crate::filter::{Expression, LENGTH_MAX};
 use crate::pending_request::Refusal;
 
 /// What forbids a pull (RocketMQ: `ForbiddenType`).
@@ -91,6 +91,21 @@ pub(crate) struct Allowed {
     pub(crate) filter: TagFilter,
     /// The SQL92 expression that a message's properties must satisfy as well.
     pub(crate) expression: Option<Arc<Expression>>,
+    /// Length of the text that the filter was made from.
+    subscription_len: usize,
+}
+
+impl Allowed {
+    /// Estimated memory of the filter in a long poll. An expression is counted for each poll that
+    /// shares it, because any of them can keep it alive after it has left the cache.
+    pub(crate) fn filter_bytes(&self) -> usize {
+        const EXPANSION: usize = 10;
+        const TAG_BYTES: usize = 192;
+        match &self.filter {
+            TagFilter::All => EXPANSION * self.subscription_len,
+            TagFilter::Tags { tags, .. } => self.subscription_len + TAG_BYTES * (2 + tags.len()),
+        }
+    }
 }
 
 /// A consumer's filter on a topic: tags, and an SQL92 expression if there is one.
@@ -145,10 +160,18 @@ pub(crate) fn check(
         )
         .into());
     }
-    let wanted = if pull_sys_flag::has_subscription(header.sys_flag) {
-        filter_of_request(rules, header)?
+    let (wanted, subscription_len) = if pull_sys_flag::has_subscription(header.sys_flag) {
+        let length = header.subscription.as_ref().map_or(0, String::len);
+        (filter_of_request(rules, header)?, length)
     } else {
-        filter_of_group(rules, header, &group, facts.registered)?
+        let registered = facts.registered.as_ref();
+        let length = registered
+            .and_then(|group| group.subscription.as_ref())
+            .map_or(0, |subscription| subscription.sub_string.len());
+        (
+            filter_of_group(rules, header, &group, facts.registered)?,
+            length,
+        )
     };
     // A message in a retry topic matched the group's subscription when it was first delivered, so no filter may withhold it now.
     let (filter, expression) = if name::is_retry_topic(&header.topic) {
@@ -161,6 +184,7 @@ pub(crate) fn check(
         topic,
         filter,
         expression,
+        subscription_len,
     })
 }
 
@@ -227,6 +251,11 @@ fn filter_of_group(
 }
 
 fn parse(expression: &str) -> Result<TagFilter, PullRefusal> {
+    if expression.len() > LENGTH_MAX {
+        let length = expression.len();
+        let text = format!("the tag subscription has {length} bytes, the limit is {LENGTH_MAX}");
+        return Err(Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, text).into());
+    }
     TagFilter::parse(expression).map_err(|error| {
         let text = format!("parse the consumer's subscription failed: {error}");
         Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, text).into()

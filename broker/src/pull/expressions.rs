@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raftmq_proto::body::EXPRESSION_SQL92;
 use raftmq_proto::code::response;
+use raftmq_remoting::log_limited;
 
 use crate::filter::Expression;
 use crate::pending_request::Refusal;
@@ -14,6 +15,10 @@ use crate::pending_request::Refusal;
 /// Most bytes of expression texts in the cache; compiled they take about ten times as much. A text that
 /// would exceed this empties the cache.
 const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Counted per expression on top of its text, which bounds the number of short ones.
+const ENTRY_BYTES: usize = 64;
+/// Characters of an expression that are logged.
+const LOGGED_CHARS_MAX: usize = 500;
 
 /// The expressions of a member's consumers.
 #[derive(Debug)]
@@ -59,20 +64,21 @@ impl Expressions {
             Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, remark)
         })?;
         if let Some(ignored) = compiled.ignored() {
-            tracing::warn!(
-                expression = text,
+            log_limited!(
+                warn,
+                expression = text.chars().take(LOGGED_CHARS_MAX).collect::<String>(),
                 ignored,
                 "a consumer's SQL92 expression is complete before its end: the rest is ignored, as by RocketMQ"
             );
         }
         let compiled = Arc::new(compiled);
         let mut kept = self.kept.lock();
-        if kept.bytes + text.len() > KEPT_BYTES_MAX {
+        if kept.bytes + ENTRY_BYTES + text.len() > KEPT_BYTES_MAX {
             *kept = Kept::default();
         }
         let replaced = kept.compiled.insert(text.into(), Arc::clone(&compiled));
         if replaced.is_none() {
-            kept.bytes += text.len();
+            kept.bytes += ENTRY_BYTES + text.len();
         }
         Ok(compiled)
     }

@@ -1,189 +1,223 @@
 //! Pulls that found no message and wait until one arrives (RocketMQ: `PullRequestHoldService`).
 //!
 //! Pure: the time and the arrived messages are arguments, and the pulls that are to be answered are returned. A pull leaves the table
-//! exactly once: woken, expired, withdrawn or drained.
+//! exactly once.
+//!
+//! The apply task takes this table's lock, so no operation scans the pulls: each costs O(log n) per
+//! message and per removed pull, and removes at most [`BATCH`] pulls.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
 use raftmq_proto::filter::TagFilter;
+use raftmq_store::state::Arrival;
 
-/// Names a held pull.
-pub(crate) type HoldId = u64;
+/// Most pulls that one call removes. After a full batch the caller repeats the call.
+pub(crate) const BATCH: usize = 64;
 
-/// A pull in the table, with whatever is needed to answer it.
-#[derive(Debug)]
-struct Held<T> {
-    id: HoldId,
-    from: u64,
-    filter: TagFilter,
-    deadline: Instant,
-    payload: T,
+/// The table's byte limit is this much per allowed pull, and at least [`BYTES_MIN`].
+const BYTES_PER_PULL: usize = 3 * 1024;
+const BYTES_MIN: usize = 16 * 1024 * 1024;
+
+/// Names a held pull: its connection, and a sequence number.
+pub(crate) type HoldId = (u64, u64);
+const FIRST_ID: HoldId = (0, 0);
+
+/// Topic and queue id.
+pub(crate) type QueueKey = (Arc<str>, i32);
+
+/// An index key under which a pull is found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Interest {
+    AnyMessage,
+    /// Every pull with a tag filter, whatever its tags.
+    Filtered,
+    Tag(i64),
 }
 
-/// All held pulls of a member.
+impl Interest {
+    pub(crate) fn of(filter: &TagFilter) -> Vec<Interest> {
+        match filter {
+            TagFilter::All => vec![Interest::AnyMessage],
+            TagFilter::Tags { codes, .. } => {
+                let tags = codes.iter().copied().map(Interest::Tag);
+                tags.chain([Interest::Filtered]).collect()
+            }
+        }
+    }
+}
+
+/// What a pull waits for, and what it costs.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    /// Id of the client's connection; 0 for a forwarded pull.
+    pub(crate) connection: u64,
+    pub(crate) queue: QueueKey,
+    /// The first queue offset that would be new to the client.
+    pub(crate) from: u64,
+    pub(crate) interests: Vec<Interest>,
+    pub(crate) deadline: Instant,
+    pub(crate) bytes: usize,
+}
+
+/// Why a pull is not held.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "too many long polls: {count} with {bytes} bytes are waiting, the limits are {max} \
+     (pullThreadPoolQueueCapacity) and {bytes_max} bytes"
+)]
+pub(crate) struct Full {
+    count: usize,
+    bytes: usize,
+    max: usize,
+    bytes_max: usize,
+}
+
+/// All held pulls of a member. Invariant: `queues`, `deadlines` and `bytes` cover exactly `pulls`.
 #[derive(Debug)]
 pub(crate) struct HoldTable<T> {
-    queues: HashMap<Arc<str>, HashMap<i32, Vec<Held<T>>>>,
-    deadlines: BTreeMap<(Instant, HoldId), (Arc<str>, i32)>,
-    next_id: HoldId,
+    pulls: BTreeMap<HoldId, (Waiter, T)>,
+    queues: BTreeMap<QueueKey, BTreeSet<(Interest, u64, HoldId)>>,
+    deadlines: BTreeSet<(Instant, HoldId)>,
+    bytes: usize,
+    sequence: u64,
     max: usize,
 }
 
-/// What a pull waits for.
-#[derive(Debug)]
-pub(crate) struct WakeCondition {
-    pub(crate) topic: Arc<str>,
-    pub(crate) queue_id: i32,
-    /// The first queue offset that would be new to the client.
-    pub(crate) from: u64,
-    pub(crate) filter: TagFilter,
-    pub(crate) deadline: Instant,
-}
-
 impl<T> HoldTable<T> {
-    /// An empty table for up to `max` pulls. Each held pull takes a few hundred bytes.
+    /// An empty table for up to `max` pulls.
     pub(crate) fn new(max: usize) -> HoldTable<T> {
         HoldTable {
-            queues: HashMap::new(),
-            deadlines: BTreeMap::new(),
-            next_id: 0,
+            pulls: BTreeMap::new(),
+            queues: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            bytes: 0,
+            sequence: 0,
             max,
         }
     }
 
     /// Number of held pulls.
     pub(crate) fn len(&self) -> usize {
-        self.deadlines.len()
+        self.pulls.len()
     }
 
     /// Adds a pull, or returns it if the table is full.
-    pub(crate) fn insert(&mut self, wanted: WakeCondition, payload: T) -> Result<HoldId, T> {
-        if self.deadlines.len() >= self.max {
-            return Err(payload);
+    pub(crate) fn insert(&mut self, waiter: Waiter, payload: T) -> Result<HoldId, (T, Full)> {
+        let (count, bytes, max) = (self.len(), self.bytes, self.max);
+        let bytes_max = max.saturating_mul(BYTES_PER_PULL).max(BYTES_MIN);
+        if count >= max || bytes + waiter.bytes > bytes_max {
+            let full = Full {
+                count,
+                bytes,
+                max,
+                bytes_max,
+            };
+            return Err((payload, full));
         }
-        self.next_id += 1;
-        let id = self.next_id;
-        let WakeCondition {
-            topic,
-            queue_id,
-            from,
-            filter,
-            deadline,
-        } = wanted;
-        self.deadlines
-            .insert((deadline, id), (Arc::clone(&topic), queue_id));
-        let held = Held {
-            id,
-            from,
-            filter,
-            deadline,
-            payload,
-        };
-        self.queues
-            .entry(topic)
-            .or_default()
-            .entry(queue_id)
-            .or_default()
-            .push(held);
+        self.sequence += 1;
+        let id = (waiter.connection, self.sequence);
+        let index = self.queues.entry(waiter.queue.clone()).or_default();
+        index.extend(waiter.interests.iter().map(|key| (*key, waiter.from, id)));
+        self.deadlines.insert((waiter.deadline, id));
+        self.bytes += waiter.bytes;
+        self.pulls.insert(id, (waiter, payload));
         Ok(id)
     }
 
     /// Removes and returns one pull, if it is still in the table.
-    pub(crate) fn withdraw(&mut self, id: HoldId, topic: &str, queue_id: i32) -> Option<T> {
-        self.take(topic, queue_id, |held| held.id == id).pop()
+    pub(crate) fn withdraw(&mut self, id: HoldId) -> Option<T> {
+        let (waiter, payload) = self.pulls.remove(&id)?;
+        self.bytes -= waiter.bytes;
+        self.deadlines.remove(&(waiter.deadline, id));
+        debug_assert_eq!(self.deadlines.len(), self.pulls.len());
+        if let Some(index) = self.queues.get_mut(&waiter.queue) {
+            for key in waiter.interests {
+                index.remove(&(key, waiter.from, id));
+            }
+            if index.is_empty() {
+                self.queues.remove(&waiter.queue);
+            }
+        }
+        Some(payload)
     }
 
-    /// Removes and returns the pulls that wait for one of the messages that arrived. The first of these has queue offset `first`;
-    /// `tags_codes` has the tag's hash code of each one, in order.
-    pub(crate) fn wake(
-        &mut self,
-        topic: &str,
-        queue_id: i32,
-        first: u64,
-        tags_codes: &[i64],
-    ) -> Vec<T> {
-        self.take(topic, queue_id, |held| {
-            let known = usize::try_from(held.from.saturating_sub(first)).unwrap_or(usize::MAX);
-            tags_codes
-                .iter()
-                .skip(known)
-                .any(|code| held.filter.matches_code(*code))
-        })
-    }
-
-    /// Removes and returns the pulls whose deadline has passed at `now`.
-    pub(crate) fn expire(&mut self, now: Instant) -> Vec<T> {
-        let mut expired = Vec::new();
-        while let Some((&(deadline, id), (topic, queue_id))) = self.deadlines.first_key_value() {
-            if deadline > now {
+    /// Removes a batch of the pulls that wait for one of the new messages, and advances `arrivals`
+    /// past those that wake no more.
+    pub(crate) fn wake(&mut self, arrivals: &mut &[Arrival]) -> Vec<T> {
+        let mut ids = BTreeSet::new();
+        while let Some((arrival, rest)) = arrivals.split_first() {
+            let tags = arrival.tags_codes.iter().copied().map(Interest::Tag);
+            let any = std::iter::once((Interest::AnyMessage, arrival.queue_offset_end));
+            let queue = (Arc::clone(&arrival.topic), arrival.queue_id);
+            self.find(&queue, any.chain(tags.zip(arrival.first + 1..)), &mut ids);
+            if ids.len() == BATCH {
                 break;
             }
-            let (topic, queue_id) = (Arc::clone(topic), *queue_id);
-            expired.extend(self.take(&topic, queue_id, |held| held.id == id));
+            *arrivals = rest;
         }
-        expired
+        self.withdraw_all(ids)
     }
 
-    /// Removes and returns the pulls whose queue has grown beyond the offset they wait for; `end` returns the end of a queue. This is a
-    /// safety net for pulls that [`wake`](Self::wake) left in the table, for example because their filter did not match.
-    pub(crate) fn behind(&mut self, mut end: impl FnMut(&str, i32) -> u64) -> Vec<T> {
-        let mut all = Vec::new();
-        for (topic, queue_id) in self.waited_for() {
-            let end = end(&topic, queue_id);
-            all.extend(self.take(&topic, queue_id, |held| held.from < end));
-        }
-        all
+    /// Removes a batch of the pulls whose deadline has passed at `now`.
+    pub(crate) fn expire(&mut self, now: Instant) -> Vec<T> {
+        let due = self.deadlines.iter().take_while(|(at, _)| *at <= now);
+        self.withdraw_all(due.map(|(_, id)| *id).take(BATCH).collect())
     }
 
-    /// Removes and returns all pulls.
-    pub(crate) fn drain(&mut self) -> Vec<T> {
-        self.deadlines.clear();
-        let queues = std::mem::take(&mut self.queues);
-        queues
-            .into_values()
-            .flat_map(HashMap::into_values)
-            .flatten()
-            .map(|held| held.payload)
-            .collect()
+    /// Removes a batch of the pulls that wait below `end`, whatever their filter.
+    pub(crate) fn behind(&mut self, queue: &QueueKey, end: u64) -> Vec<T> {
+        let mut ids = BTreeSet::new();
+        let all = [(Interest::AnyMessage, end), (Interest::Filtered, end)];
+        self.find(queue, all, &mut ids);
+        self.withdraw_all(ids)
     }
 
-    fn waited_for(&self) -> Vec<(Arc<str>, i32)> {
-        let of_topic = |(topic, queues): (&Arc<str>, &HashMap<i32, Vec<Held<T>>>)| {
-            queues
-                .keys()
-                .map(|queue_id| (Arc::clone(topic), *queue_id))
-                .collect::<Vec<_>>()
+    /// Removes a batch of the pulls of a connection.
+    pub(crate) fn disconnect(&mut self, connection: u64) -> Vec<T> {
+        let own = self.pulls.range((connection, 0)..=(connection, u64::MAX));
+        self.withdraw_all(own.map(|(id, _)| *id).take(BATCH).collect())
+    }
+
+    /// Empties the table in constant time, and returns the old one.
+    pub(crate) fn take(&mut self) -> Self {
+        let old = std::mem::replace(self, Self::new(self.max));
+        self.sequence = old.sequence;
+        old
+    }
+
+    pub(crate) fn into_pulls(self) -> impl Iterator<Item = T> {
+        self.pulls.into_values().map(|(_, payload)| payload)
+    }
+
+    /// The queues that have held pulls.
+    pub(crate) fn queues(&self) -> Vec<QueueKey> {
+        self.queues.keys().cloned().collect()
+    }
+
+    /// Fills a batch with the pulls that have one of the interests and wait below its offset.
+    fn find(
+        &self,
+        queue: &QueueKey,
+        ends: impl IntoIterator<Item = (Interest, u64)>,
+        ids: &mut BTreeSet<HoldId>,
+    ) {
+        let Some(index) = self.queues.get(queue) else {
+            return;
         };
-        self.queues.iter().flat_map(of_topic).collect()
-    }
-
-    fn take(&mut self, topic: &str, queue_id: i32, wanted: impl Fn(&Held<T>) -> bool) -> Vec<T> {
-        let Some(queues) = self.queues.get_mut(topic) else {
-            return Vec::new();
-        };
-        let Some(held) = queues.get_mut(&queue_id) else {
-            return Vec::new();
-        };
-        let mut taken = Vec::new();
-        let mut at = 0;
-        while let Some(candidate) = held.get(at) {
-            if wanted(candidate) {
-                let held = held.swap_remove(at);
-                self.deadlines.remove(&(held.deadline, held.id));
-                taken.push(held.payload);
-            } else {
-                at += 1;
+        for (key, end) in ends {
+            for (_, _, id) in index.range((key, 0, FIRST_ID)..(key, end, FIRST_ID)) {
+                ids.insert(*id);
+                if ids.len() == BATCH {
+                    return;
+                }
             }
         }
-        if held.is_empty() {
-            queues.remove(&queue_id);
-            if queues.is_empty() {
-                self.queues.remove(topic);
-            }
-        }
-        taken
+    }
+
+    fn withdraw_all(&mut self, ids: BTreeSet<HoldId>) -> Vec<T> {
+        ids.into_iter().filter_map(|id| self.withdraw(id)).collect()
     }
 }
 
@@ -195,13 +229,25 @@ mod tests {
 
     use super::*;
 
-    fn wanted(queue_id: i32, from: u64, filter: &str, deadline: Instant) -> WakeCondition {
-        WakeCondition {
-            topic: "T".into(),
-            queue_id,
+    fn wanted(queue_id: i32, from: u64, filter: &str, deadline: Instant) -> Waiter {
+        Waiter {
+            connection: 1,
+            queue: ("T".into(), queue_id),
             from,
-            filter: TagFilter::parse(filter).unwrap(),
+            interests: Interest::of(&TagFilter::parse(filter).unwrap()),
             deadline,
+            bytes: 1,
+        }
+    }
+
+    fn arrival(topic: &str, queue_id: i32, first: u64, tags: &[&str]) -> Arrival {
+        Arrival {
+            topic: topic.into(),
+            queue_id,
+            first,
+            queue_offset_end: first + tags.len() as u64,
+            tags_codes: tags.iter().map(|tag| tags_code(tag)).collect(),
+            bytes: 0,
         }
     }
 
@@ -212,15 +258,15 @@ mod tests {
         table.insert(wanted(0, 5, "*", now), "any from 5").unwrap();
         table.insert(wanted(0, 5, "a || b", now), "a or b").unwrap();
         table.insert(wanted(0, 6, "*", now), "any from 6").unwrap();
+        table.insert(wanted(0, 6, "a", now), "a from 6").unwrap();
         table.insert(wanted(1, 0, "*", now), "other queue").unwrap();
+        let mut wake = |arrival| table.wake(&mut &[arrival][..]);
+        assert_eq!(wake(arrival("T", 0, 4, &["a", "c"])), ["any from 5"]);
+        assert!(wake(arrival("U", 0, 9, &["a"])).is_empty());
         assert_eq!(
-            table.wake("T", 0, 4, &[tags_code("a"), tags_code("c")]),
-            ["any from 5"]
+            wake(arrival("T", 0, 6, &["a", "b"])),
+            ["a or b", "any from 6", "a from 6"]
         );
-        assert_eq!(table.wake("U", 0, 9, &[0]), Vec::<&str>::new());
-        let mut woken = table.wake("T", 0, 6, &[tags_code("a")]);
-        woken.sort_unstable();
-        assert_eq!(woken, ["a or b", "any from 6"]);
         assert_eq!(table.len(), 1);
     }
 
@@ -230,17 +276,47 @@ mod tests {
         let later = now + Duration::from_secs(1);
         let mut table = HoldTable::new(3);
         let first = table.insert(wanted(0, 0, "*", now), 1).unwrap();
-        table.insert(wanted(0, 0, "*", later), 2).unwrap();
+        table.insert(wanted(0, 0, "a", later), 2).unwrap();
         table.insert(wanted(1, 7, "*", later), 3).unwrap();
-        assert_eq!(table.insert(wanted(0, 0, "*", now), 4), Err(4));
+        assert!(table.insert(wanted(0, 0, "*", now), 4).is_err());
         assert_eq!(table.expire(now), [1]);
-        assert_eq!(table.withdraw(first, "T", 0), None);
-        assert_eq!(
-            table.behind(|_, queue_id| if queue_id == 1 { 7 } else { 1 }),
-            [2]
-        );
-        assert_eq!(table.drain(), [3]);
+        assert_eq!(table.withdraw(first), None);
+        assert_eq!(table.behind(&("T".into(), 0), 1), [2]);
+        assert!(table.behind(&("T".into(), 1), 7).is_empty());
+        assert_eq!(Vec::from_iter(table.take().into_pulls()), [3]);
         assert_eq!((table.len(), table.expire(later).len()), (0, 0));
-        assert!(table.queues.is_empty() && table.deadlines.is_empty());
+    }
+
+    #[test]
+    fn bytes_are_bounded_and_freed_on_disconnect() {
+        let mut table = HoldTable::new(10);
+        let large = |connection| Waiter {
+            connection,
+            bytes: BYTES_MIN / 2,
+            ..wanted(0, 0, "*", Instant::now())
+        };
+        table.insert(large(1), 1).unwrap();
+        table.insert(large(2), 2).unwrap();
+        assert!(table.insert(large(3), 3).is_err());
+        assert_eq!(table.disconnect(1), [1]);
+        table.insert(large(3), 3).unwrap();
+    }
+
+    #[test]
+    fn many_pulls_are_woken_in_batches() {
+        let mut table = HoldTable::new(1000);
+        for n in 0..1000 {
+            let filter = if n % 3 == 0 { "*" } else { "a || b" };
+            table
+                .insert(wanted(n % 2, 0, filter, Instant::now()), n)
+                .unwrap();
+        }
+        let arrivals = [0, 1].map(|queue| arrival("T", queue, 0, &["a", "b", "a"]));
+        let mut rest = &arrivals[..];
+        for left in (0..=1000).rev().step_by(BATCH) {
+            assert_eq!(table.wake(&mut rest).len(), BATCH.min(left));
+        }
+        assert!(rest.is_empty() && table.queues.is_empty() && table.deadlines.is_empty());
+        assert_eq!(table.bytes, 0);
     }
 }

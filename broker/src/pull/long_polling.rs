@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use raftmq_proto::code::response;
 use raftmq_proto::message::pull_sys_flag;
 use raftmq_raft::QuorumState;
+use raftmq_remoting::{Connection, log_limited, weight};
 use raftmq_store::state::{ApplyObserver, Arrival};
 
-use super::hold::WakeCondition;
+use super::hold::{BATCH, HoldTable, Interest, Waiter};
 use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
+use crate::pending_request::Refusal;
 
 /// The longest a pull is held, whatever its client asks for: half the idle time of a connection.
 pub(crate) const HOLD_MAX_MS: u64 = 60_000;
@@ -19,8 +21,11 @@ pub(crate) const HOLD_MAX_MS: u64 = 60_000;
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between two looks for queues that have grown without waking a pull.
 const TICKS_BETWEEN_RECHECKS: u32 = 50;
-/// Most woken pulls that one task answers. More of them are split into several tasks, which run in parallel.
-const WOKEN_PER_TASK: usize = 64;
+/// Estimated memory of a long poll apart from its request and filter.
+const POLL_OVERHEAD: usize = 1280;
+
+/// Boxed, so that the table moves only pointers under its lock.
+type Batch = Vec<Box<Pull>>;
 
 impl PullProcessor {
     /// Whether the pull is held. A follower also holds a pull from beyond the end of its queue: the follower may lag behind the leader, and
@@ -47,33 +52,39 @@ impl PullProcessor {
         pull.pending.arrived() + period
     }
 
-    /// Holds a pull; one for which the table has no room is answered at once.
+    /// Holds a pull; one for which the table has no room is rejected. An empty response would make
+    /// its client poll in a busy loop.
     pub(super) fn hold(self: &Arc<Self>, mut pull: Pull) {
         let (topic, queue_id) = (Arc::clone(&pull.topic), pull.header.queue_id);
         let from = u64::try_from(pull.header.queue_offset).unwrap_or(0);
-        let wanted = WakeCondition {
-            topic: Arc::clone(&topic),
-            queue_id,
+        let subscription = pull.header.subscription.as_ref().map_or(0, String::len);
+        let request = weight(&pull.pending.request) + subscription;
+        let connection = pull.pending.connection().cloned();
+        let waiter = Waiter {
+            connection: connection.as_ref().map_or(0, Connection::id),
+            queue: (Arc::clone(&topic), queue_id),
             from,
-            filter: pull.allowed.filter.clone(),
+            interests: Interest::of(&pull.allowed.filter),
             deadline: self.deadline(&pull),
+            bytes: POLL_OVERHEAD + request + pull.allowed.filter_bytes(),
         };
         pull.pending.hold();
-        let inserted = self.holds.lock().insert(wanted, pull);
+        let inserted = self.holds.lock().insert(waiter, Box::new(pull));
         let id = match inserted {
             Ok(id) => id,
-            Err(pull) => {
-                tracing::warn!(
-                    max = self.config.held_max,
-                    "no pull is held any more: pullThreadPoolQueueCapacity"
-                );
-                return self.resume(pull);
+            Err((pull, full)) => {
+                log_limited!(warn, client = %pull.pending.client(), "{full}");
+                let refusal = Refusal::new(response::SYSTEM_BUSY, full.to_string());
+                return pull.pending.refuse(refusal);
             }
         };
+        if let Some(closed) = connection.filter(|connection| !connection.is_open()) {
+            return self.closed(closed.id());
+        }
         // A message that arrived after the queue was read and before the pull was in the table has not woken the pull.
         if self.group.store().state.queue_bounds(&topic, queue_id).max > from {
-            let pull = self.holds.lock().withdraw(id, &topic, queue_id);
-            self.resume_all(Vec::from_iter(pull), true);
+            let pull = self.holds.lock().withdraw(id);
+            self.resume_batch(Vec::from_iter(pull), true);
         }
     }
 
@@ -121,17 +132,18 @@ impl PullProcessor {
         let mut until_recheck = TICKS_BETWEEN_RECHECKS;
         loop {
             ticks.tick().await;
-            let expired = self.holds.lock().expire(Instant::now());
-            self.resume_all(expired, false);
+            let now = Instant::now();
+            self.resume_batches(|holds| holds.expire(now), false).await;
             until_recheck -= 1;
             if until_recheck == 0 {
                 until_recheck = TICKS_BETWEEN_RECHECKS;
                 let state = &self.group.store().state;
-                // Only the ends are looked up, as applying waits for the lock of the table: after a trim, looking for a queue's beginning
-                // reads the database.
-                let end = |topic: &str, queue_id| state.next_offset(topic, queue_id);
-                let woken = self.holds.lock().behind(end);
-                self.resume_all(woken, true);
+                let queues = self.holds.lock().queues();
+                for queue in queues {
+                    let end = state.next_offset(&queue.0, queue.1);
+                    self.resume_batches(|holds| holds.behind(&queue, end), true)
+                        .await;
+                }
             }
         }
     }
@@ -165,22 +177,50 @@ impl PullProcessor {
 
     /// Answers all held pulls.
     pub(crate) fn resume_all_held(self: &Arc<Self>) {
-        let held = self.holds.lock().drain();
-        self.resume_all(held, false);
+        let held = self.holds.lock().take();
+        let mut held = held.into_pulls().peekable();
+        while held.peek().is_some() {
+            self.resume_batch(held.by_ref().take(BATCH).collect(), false);
+        }
     }
 
-    fn resume_all(self: &Arc<Self>, woken: Vec<Pull>, may_hold: bool) {
-        let mut rest = woken;
-        while !rest.is_empty() {
-            let later = rest.split_off(rest.len().min(WOKEN_PER_TASK));
-            let processor = Arc::clone(self);
-            self.runtime.spawn(async move {
-                for pull in rest {
-                    processor.read_again(pull, may_hold);
-                }
-            });
-            rest = later;
+    /// Drops the long polls of a closed connection, which would take the room of live ones.
+    pub(crate) fn closed(&self, connection: u64) {
+        loop {
+            let batch = self.holds.lock().disconnect(connection);
+            if batch.len() < BATCH {
+                return;
+            }
         }
+    }
+
+    /// Resumes pulls until `next` returns a partial batch. Other requests run between batches.
+    async fn resume_batches(
+        self: &Arc<Self>,
+        mut next: impl FnMut(&mut HoldTable<Box<Pull>>) -> Batch,
+        may_hold: bool,
+    ) {
+        loop {
+            let batch = next(&mut self.holds.lock());
+            let is_last = batch.len() < BATCH;
+            self.resume_batch(batch, may_hold);
+            if is_last {
+                return tokio::task::coop::consume_budget().await;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn resume_batch(self: &Arc<Self>, batch: Batch, may_hold: bool) {
+        if batch.is_empty() {
+            return;
+        }
+        let processor = Arc::clone(self);
+        self.runtime.spawn(async move {
+            for pull in batch {
+                processor.read_again(*pull, may_hold);
+            }
+        });
     }
 
     /// Number of held pulls.
@@ -196,23 +236,20 @@ pub(crate) struct Waker {
 }
 
 impl ApplyObserver for Waker {
-    fn arrived(&self, arrivals: &[Arrival]) {
-        let mut woken = Vec::new();
-        {
-            let mut holds = self.pulls.holds.lock();
-            if holds.len() == 0 {
-                return;
-            }
-            for arrival in arrivals {
-                woken.extend(holds.wake(
-                    &arrival.topic,
-                    arrival.queue_id,
-                    arrival.first,
-                    &arrival.tags_codes,
-                ));
-            }
+    fn arrived(&self, mut arrivals: &[Arrival]) {
+        let woken = self.pulls.holds.lock().wake(&mut arrivals);
+        self.pulls.resume_batch(woken, true);
+        if arrivals.is_empty() {
+            return;
         }
-        self.pulls.resume_all(woken, true);
+        // This is a Raft thread: all but the first batch is left to the broker's runtime.
+        let (pulls, rest) = (Arc::clone(&self.pulls), arrivals.to_vec());
+        self.pulls.runtime.spawn(async move {
+            let mut rest = rest.as_slice();
+            pulls
+                .resume_batches(|holds| holds.wake(&mut rest), true)
+                .await;
+        });
     }
 
     fn topics_changed(&self) {

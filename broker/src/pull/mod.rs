@@ -70,7 +70,7 @@ pub(crate) struct PullProcessor {
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) metadata: MetadataWriter,
     pub(crate) stats: Arc<Stats>,
-    pub(crate) holds: Mutex<HoldTable<Pull>>,
+    pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
     pub(crate) recent_bytes: u64,
     /// Whether there is a leader endpoint: broker 0 is then an address that only a leader with a quorum has.
     pub(crate) has_endpoint: bool,
@@ -162,6 +162,10 @@ impl PullProcessor {
         self.runtime.spawn(async move {
             let missing = Change::MissingGroup(made.clone());
             if let Err(refusal) = processor.metadata.apply(vec![missing]).await {
+                // The limit of consumer groups is reached.
+                if refusal.code == response::NO_PERMISSION {
+                    return pending.refuse(refusal);
+                }
                 tracing::debug!(remark = refusal.remark, "group of a pull not made yet");
             }
             processor.start(pending, header, Some(Arc::new(made)), role, false);
@@ -223,7 +227,10 @@ impl PullProcessor {
         {
             return Some(pull.pending);
         }
-        self.save_offset(&pull);
+        if let Err(refusal) = self.save_offset(&pull) {
+            pull.pending.refuse(refusal);
+            return None;
+        }
         match self.read(&pull) {
             Err(_) if may_return => return Some(pull.pending),
             Ok(reading) if may_return && reading.status.needs_leader() => {

@@ -13,19 +13,21 @@ use raftmq_proto::message::pull_sys_flag;
 use raftmq_raft::QuorumState;
 
 use super::{Pull, PullProcessor, Role};
+use crate::pending_request::Refusal;
 
 /// How long the leader may take to save an offset that came with a pull.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl PullProcessor {
     /// Saves the offset that came with a pull, if one did. The leader also notes from where the group pulls.
-    pub(super) fn save_offset(&self, pull: &Pull) {
+    /// Fails only if the offset table is full.
+    pub(super) fn save_offset(&self, pull: &Pull) -> Result<(), Refusal> {
         let Pull { header, .. } = pull;
         if pull.role != Role::Leader {
             if pull_sys_flag::has_commit_offset(header.sys_flag) {
                 self.pass_on_offset(pull);
             }
-            return;
+            return Ok(());
         }
         self.offsets.note_pull(
             &pull.group,
@@ -41,8 +43,12 @@ impl PullProcessor {
                 header.commit_offset,
             )
         {
+            if refusal.code == response::NO_PERMISSION {
+                return Err(refusal);
+            }
             tracing::debug!(remark = refusal.remark, "offset of a pull not saved");
         }
+        Ok(())
     }
 
     /// Forwards an offset that came with a pull to the leader. Without a leader the offset is dropped; the client saves it again.
