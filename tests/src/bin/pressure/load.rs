@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 /// Bytes of a body.
 pub(crate) const BODY: usize = 1024;
 /// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// So many connections that each have so many sends under way.
 #[derive(Debug, Clone, Copy)]
@@ -116,7 +116,7 @@ async fn send(
 }
 
 /// The header of the first answer in some bytes, and what is behind it.
-fn first(bytes: &[u8]) -> Option<(Value, &[u8])> {
+pub(crate) fn first(bytes: &[u8]) -> Option<(Value, &[u8])> {
     let word = |at: usize| {
         let word = bytes.get(at..at + 4)?;
         Some(u32::from_be_bytes(word.try_into().ok()?) as usize)

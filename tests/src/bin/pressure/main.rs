@@ -6,9 +6,12 @@
 //! ```
 //!
 //! The figures depend on the machine. What must hold on every one is checked: no election, no answer but an acknowledgement or
-//! "busy", and memory within [`MEMORY_MAX`].
+//! "busy", no server that dies under a memory cap of [`MEMORY_MAX`], and service for healthy
+//! clients while others misbehave.
 
+mod healthy;
 mod load;
+mod misbehaving;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +20,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Arg, Command, value_parser};
 use raftmq_client::{PullConsumer, Subscription};
-use raftmq_tests::cluster::{Cluster, Options};
+use raftmq_tests::cluster::{Cluster, Options, conf_argument};
 use raftmq_tests::figures::{ms, say};
 use raftmq_tests::leadership::{Leadership, fixed};
 use raftmq_tests::serial::turn;
@@ -34,12 +37,22 @@ const ENOUGH: Load = Load {
 };
 const HOT: &str = "Hot";
 const CALM: &str = "Calm";
-const SCENES: [&str; 4] = ["overload", "connections", "backlog", "hot-topic"];
+const SCENES: [&str; 7] = [
+    "overload",
+    "connections",
+    "backlog",
+    "hot-topic",
+    "slow-readers",
+    "half-frames",
+    "held-pulls",
+];
 
 struct Stage {
     cluster: Cluster,
     /// The leader's address.
     address: String,
+    /// A follower's address.
+    follower: String,
     time: Duration,
 }
 
@@ -58,14 +71,21 @@ fn main() -> Result<()> {
                 .value_parser(value_parser!(u64).range(1..))
                 .default_value("5"),
         )
+        .arg(conf_argument())
         .get_matches();
     let _turn = turn()?;
     let seconds = matches.get_one::<u64>("seconds").copied().unwrap_or(5);
-    let mut cluster = Cluster::start(Options {
+    let options = Options {
         segment_bytes: 1 << 30,
         ..Options::default()
-    })?;
-    for topic in [HOT, CALM] {
+    };
+    let mut cluster = Cluster::start(options.with_arguments(&matches)?)?;
+    let members = cluster.members.iter().map(|member| &member.process);
+    let nameservers = cluster.nameservers.iter().map(|server| &server.process);
+    for process in members.chain(nameservers).flatten() {
+        cap_memory(process.pid())?;
+    }
+    for topic in [HOT, CALM, healthy::TOPIC, misbehaving::TOPIC] {
         cluster.create_topic(topic, 4)?;
         cluster.wait_topic(topic)?;
     }
@@ -73,6 +93,7 @@ fn main() -> Result<()> {
     let leadership = Leadership::watch(fixed(cluster.addresses()));
     let mut stage = Stage {
         address: cluster.members[leader].address(),
+        follower: cluster.members[(leader + 1) % cluster.members.len()].address(),
         cluster,
         time: Duration::from_secs(seconds),
     };
@@ -84,6 +105,9 @@ fn main() -> Result<()> {
                 "overload" => stage.overload().await?,
                 "connections" => stage.connections().await?,
                 "backlog" => stage.backlog().await?,
+                "slow-readers" => stage.slow_readers().await?,
+                "half-frames" => stage.half_frames().await?,
+                "held-pulls" => stage.held_pulls().await?,
                 _ => stage.hot_topic().await?,
             }
         }
@@ -95,6 +119,21 @@ fn main() -> Result<()> {
     stage.cluster.passed()
 }
 
+/// Makes allocations of a child process fail beyond [`MEMORY_MAX`], without a core dump.
+fn cap_memory(pid: u32) -> Result<()> {
+    let pid = i32::try_from(pid)?;
+    for (resource, bytes) in [(libc::RLIMIT_CORE, 0), (libc::RLIMIT_DATA, MEMORY_MAX)] {
+        let limit = libc::rlimit {
+            rlim_cur: bytes,
+            rlim_max: bytes,
+        };
+        // SAFETY: `limit` outlives the call, and the old limit may be null.
+        let result = unsafe { libc::prlimit(pid, resource, &limit, std::ptr::null_mut()) };
+        ensure!(result == 0, "prlimit: {}", std::io::Error::last_os_error());
+    }
+    Ok(())
+}
+
 impl Stage {
     async fn send(&self, what: &str, load: Load, topic: &str) -> Result<Done> {
         let done = load.run(&self.address, topic, self.time).await?;
@@ -102,11 +141,18 @@ impl Stage {
         Ok(done)
     }
 
-    fn tell(&self, what: &str, done: &Done) -> Result<()> {
+    /// Private memory of the largest member. Fails if one is dead.
+    fn memory(&self) -> Result<u64> {
         let mut memory = 0;
         for index in 0..self.cluster.members.len() {
-            memory = memory.max(self.cluster.private_bytes(index)?);
+            let bytes = self.cluster.private_bytes(index);
+            memory = memory.max(bytes.with_context(|| format!("member n{index} is dead"))?);
         }
+        Ok(memory)
+    }
+
+    fn tell(&self, what: &str, done: &Done) -> Result<()> {
+        let memory = self.memory()?;
         let time = |percent| done.acked.percentile(percent).map(ms).unwrap_or_default();
         say(format!(
             "{what:<44} {:>6.0} a second, p50 {}, p99 {}, {} refused, at most {} MiB",
