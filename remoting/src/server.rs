@@ -357,6 +357,8 @@ async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
         Ok(local) => local,
         Err(error) => return debug!(%peer, %error, "connection broke before it began"),
     };
+    #[cfg(target_os = "linux")]
+    limit_unsent(&stream);
     let (mut read, write) = stream.into_split();
     // The client has to send its whole preface within the idle limit, so that a half-open connection does not stay.
     let greeting = tokio::time::timeout(shared.options.idle, greet(&mut read));
@@ -383,6 +385,16 @@ async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
             shared.options.drain,
         )
         .await;
+}
+
+/// Without this the kernel copies and keeps megabytes for each peer that does not read, which count
+/// against a container's memory limit. Bytes in transit are not limited, so long links stay fast.
+#[cfg(target_os = "linux")]
+fn limit_unsent(stream: &TcpStream) {
+    const UNSENT_MAX: u32 = 256 * 1024;
+    if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_MAX) {
+        debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
+    }
 }
 
 /// Reads what may stand before the first frame. Returns the address a proxy gave, and the first bytes of the frames.
