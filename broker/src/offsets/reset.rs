@@ -32,7 +32,6 @@ use crate::limits;
 use crate::metadata_writer::{propose_in_term, refusal_of};
 use crate::pending_request::{Outcome, Refusal, header};
 use crate::runtime::spawn;
-use crate::time::now_ms;
 
 /// How long a change may take.
 const DONE_WITHIN: Duration = Duration::from_secs(4);
@@ -448,7 +447,7 @@ impl Offsets {
         let new = offsets.iter().filter(|(key, _)| !rows.contains_key(key));
         limits::RESETS.grow(rows.used(), new.map(|(key, _)| key.usage()).sum())?;
         drop(rows);
-        let now = now_ms();
+        let now = self.group.clock().now_ms();
         Ok(self.write_rows(offsets.iter().map(|(key, offset)| {
             let value = [offset.to_be_bytes(), now.to_be_bytes()].concat();
             Write::put(table::RESETS, row_key(key), value)
@@ -583,7 +582,10 @@ impl Offsets {
                         self.resets.put(key, offset, None);
                     }
                     Some((key, _, since)) => {
-                        let (age_ms, now) = (now_ms().saturating_sub(since), Instant::now());
+                        let (age_ms, now) = (
+                            self.group.clock().now_ms().saturating_sub(since),
+                            Instant::now(),
+                        );
                         let reset = self.resets.rows.lock().get(&key).copied();
                         if reset.is_some_and(|reset| reset.is_expired(age_ms, now)) {
                             old.push(row);
