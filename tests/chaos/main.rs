@@ -1,5 +1,5 @@
-//! Chaos in short: each fault alone once, then some at a time, from fixed seeds. `cargo run --release --bin chaos` is the
-//! long form.
+//! Chaos in short, from fixed seeds: each fault alone, some at a time, and liveness on small disks.
+//! `cargo run --release --bin chaos` is the long form.
 //!
 //! This process moves into namespaces of its own before it starts any thread, so nothing outside is touched. Where that is not
 //! permitted, the tests are skipped, loudly.
@@ -16,9 +16,40 @@ use raftmq_tests::network;
 use raftmq_tests::serial::turn;
 use raftmq_tests::suite::Suite;
 
-/// Name, seed, whether mixed, rounds.
-const ALL: [(&str, u64, bool, usize); 2] =
-    [("alone", 1, false, Kind::ALL.len()), ("mixed", 2, true, 6)];
+/// The faults that bear most on retention and pending messages.
+const STORAGE: [Kind; 5] = [
+    Kind::KillAll,
+    Kind::Clock,
+    Kind::DiskFull,
+    Kind::Wipe,
+    Kind::MajorityClock,
+];
+
+/// The seeds are chosen for short pauses and these faults. `alone`: the leader's clock, and later a
+/// majority's, is a year ahead. `mixed`: a wipe during a long pause. `small_disks`: a wipe with one
+/// clock a year ahead, then a full disk and a restart with a majority a year behind.
+fn cases() -> [(&'static str, RunOptions); 3] {
+    let options = |seed, kinds: &[Kind], mixed, rounds| RunOptions {
+        original: false,
+        small_disks: false,
+        wishes: ScheduleOptions {
+            seed,
+            kinds: kinds.to_vec(),
+            mixed,
+            members: 3,
+        },
+        length: Length::Rounds(rounds),
+    };
+    let small_disks = RunOptions {
+        small_disks: true,
+        ..options(3_899, &STORAGE, true, 2)
+    };
+    [
+        ("alone", options(2_440, &Kind::ALL, false, Kind::ALL.len())),
+        ("mixed", options(893, &Kind::ALL, true, 6)),
+        ("small_disks", small_disks),
+    ]
+}
 
 fn main() -> ExitCode {
     linearizability::fetch();
@@ -26,17 +57,7 @@ fn main() -> ExitCode {
         .and_then(|()| enter_private_mounts())
         .context("no namespace can be made here");
     let mut suite = Suite::from_args();
-    for (name, seed, mixed, rounds) in ALL {
-        let wanted = RunOptions {
-            original: false,
-            wishes: ScheduleOptions {
-                seed,
-                kinds: Kind::ALL.to_vec(),
-                mixed,
-                members: 3,
-            },
-            length: Length::Rounds(rounds),
-        };
+    for (name, wanted) in cases() {
         suite.run(name, namespaces.as_ref().err(), || {
             let again = || format!("to run it again: cargo run --release --bin chaos -- {wanted}");
             let report = turn().and_then(|_turn| run(&wanted)).with_context(again)?;

@@ -122,6 +122,20 @@ pub fn resize(path: &Path, bytes: u64) -> Result<()> {
     Err(failed).with_context(|| format!("resize the disk at {}", path.display()))
 }
 
+/// Empties a directory. The directory itself stays, as it may be a mount point.
+pub fn wipe(directory: &Path) -> Result<()> {
+    for entry in std::fs::read_dir(directory).context("list a store")? {
+        let path = entry.context("list a store")?.path();
+        let removed = if path.is_dir() {
+            std::fs::remove_dir_all(&path)
+        } else {
+            std::fs::remove_file(&path)
+        };
+        removed.with_context(|| format!("remove {}", path.display()))?;
+    }
+    Ok(())
+}
+
 /// Frees the space that [`fill`] took.
 pub fn relieve(folder: &Path) -> Result<()> {
     std::fs::remove_file(folder.join(BALLAST)).context("remove the ballast")

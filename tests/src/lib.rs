@@ -38,6 +38,7 @@ pub mod linearizability;
 pub mod link;
 pub mod network;
 pub mod original;
+pub mod pending;
 pub mod ports;
 pub mod preload;
 pub mod process;

@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::calls::{self, GroupAddresses, Sent};
 use crate::clock::Nanos;
@@ -185,7 +185,11 @@ impl Subject for Cluster {
 
     /// Any member takes sends, and those that do not lead hand them on once they follow the leader.
     fn require_taking_part(&mut self, member: usize) -> Result<()> {
-        self.probe(member).map(|_| ())
+        self.probe(member)?;
+        let mut connection = Connection::open(&self.members[member].address())?;
+        let recovering = calls::runtime_info(&mut connection, "raftRecovering")?;
+        ensure!(recovering == "false", "it has not recovered its state yet");
+        Ok(())
     }
 
     fn registered(&self, nameserver: usize) -> Result<GroupAddresses> {

@@ -4,6 +4,7 @@
 //! chaos --minutes 10                     all faults, two or three at a time, from a seed of this moment
 //! chaos --minutes 20 --alone             one at a time, so that what each costs shows
 //! chaos --minutes 10 --original          the same for RocketMQ in DLedger mode, from its published jars
+//! chaos --minutes 10 --small-disks       with retention at work, and liveness checks
 //! chaos --seed 7 --faults kill,pause     the faults that follow from seed 7
 //! ```
 
@@ -38,6 +39,7 @@ fn main() -> Result<ExitCode> {
     let original = matches.get_flag("original");
     let wanted = RunOptions {
         original,
+        small_disks: matches.get_flag("small-disks"),
         wishes: ScheduleOptions {
             seed: seed.unwrap_or_else(|| Nanos::now().0 % 1_000_000),
             kinds,
@@ -115,5 +117,12 @@ fn command() -> Command {
             "original",
             "RocketMQ in DLedger mode, from its published jars, instead of ours",
         ))
+        .arg(
+            flag(
+                "small-disks",
+                "Small disks with pending messages; checks liveness after each round",
+            )
+            .conflicts_with("original"),
+        )
         .arg(flag("mixed", "Two or three at a time (default)"))
 }

@@ -88,8 +88,8 @@ impl Progress {
 }
 
 impl GroupProgress {
-    /// Starts one consumer for each queue.
-    pub fn start(members: &Addresses, topic: &str, queues: i32) -> GroupProgress {
+    /// Starts one consumer for each queue. `trims`: whether the log may be trimmed.
+    pub fn start(members: &Addresses, topic: &str, queues: i32, trims: bool) -> GroupProgress {
         let stop = Arc::new(AtomicBool::new(false));
         let threads = (0..queues)
             .map(|queue| {
@@ -97,6 +97,7 @@ impl GroupProgress {
                     members: Arc::clone(members),
                     topic: topic.to_owned(),
                     queue,
+                    trims,
                     stop: Arc::clone(&stop),
                     progress: Progress::default(),
                 };
@@ -135,6 +136,7 @@ struct Consumer {
     members: Addresses,
     topic: String,
     queue: i32,
+    trims: bool,
     stop: Arc<AtomicBool>,
     progress: Progress,
 }
@@ -180,7 +182,9 @@ impl Consumer {
         for _ in 0..PULLS {
             let hold = Duration::from_millis(100);
             let pulled = calls::pull(&mut connection, GROUP, &self.topic, self.queue, at, hold)?;
-            if pulled.code == calls::response::PULL_OFFSET_MOVED {
+            if self.trims && at < pulled.min {
+                at = pulled.min;
+            } else if pulled.code == calls::response::PULL_OFFSET_MOVED {
                 self.complain(format!("{place}: sent from {at} to {}", pulled.next));
             }
             let records = pulled.records()?;

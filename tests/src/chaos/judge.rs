@@ -33,6 +33,8 @@ pub struct Stream {
     pub tail: Option<Tail>,
     /// One producer for each queue, in order.
     pub ordered: bool,
+    /// Whether the log may have been trimmed.
+    pub trims: bool,
 }
 
 /// What was done during the run, once all clients have stopped.
@@ -192,7 +194,7 @@ fn judge_messages(
     say(format!("  {}: {verdict}", stream.topic));
     findings.note(&stream.topic, verdict.require_clean());
     for (queue, held) in &contents.queues {
-        findings.require(held.min == 0, || {
+        findings.require(stream.trims || held.min == 0, || {
             format!("{} queue {queue} begins with {}", stream.topic, held.min)
         });
     }

@@ -6,13 +6,16 @@
 //!                      │
 //!                      ├── clients: producers, producers in order, a consumer group, topics made, readers,
 //!                      │            and the clients of messages that come later
+//!                      ├── liveness: on small disks, checks after each round
 //!                      └─▶ judge ─▶ findings
 //! ```
 
+pub mod clocks;
 pub mod faults;
 pub mod group;
 pub mod judge;
 pub mod later;
+pub mod liveness;
 pub mod ordered;
 pub mod run;
 pub mod schedule;

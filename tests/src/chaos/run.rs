@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::clocks::{self, ClockHistory, GroupTime};
 use super::faults::{FaultInjector, Lasting};
 use super::group::{GROUP, GroupProgress};
 use super::judge::{Findings, Stream, Work, judge};
 use super::later::{self, Later};
+use super::liveness::{self, Liveness};
 use super::ordered::Ordered;
 use super::schedule::{Kind, Planned, Round, Schedule, ScheduleOptions};
 use super::topics::Topics;
@@ -88,9 +90,10 @@ impl fmt::Display for Length {
 /// What to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunOptions {
-    /// RocketMQ's DLedger cluster instead of RaftMQ's. It cannot change its members, and the library of faults does not
-    /// slow its flushes.
+    /// RocketMQ's DLedger cluster instead of RaftMQ's.
     pub original: bool,
+    /// Small disks whose log is trimmed all the time, with the checks of [`liveness`].
+    pub small_disks: bool,
     /// What the schedule is made from.
     pub wishes: ScheduleOptions,
     /// For how long.
@@ -109,6 +112,9 @@ impl fmt::Display for RunOptions {
         let (seed, names) = (self.wishes.seed, names.join(","));
         if self.original {
             f.write_str("--original ")?;
+        }
+        if self.small_disks {
+            f.write_str("--small-disks ")?;
         }
         write!(f, "--seed {seed} {} {mixed} --faults {names}", self.length)
     }
@@ -183,8 +189,7 @@ fn cell(series: &Series) -> String {
 pub fn run(wanted: &RunOptions) -> Result<Report> {
     let mut wishes = wanted.wishes.clone();
     if wanted.original {
-        let unknown = [Kind::Members, Kind::Transfer, Kind::SlowFlush];
-        wishes.kinds.retain(|kind| !unknown.contains(kind));
+        wishes.kinds.retain(|kind| kind.applies_to_original());
     }
     ensure!(!wishes.kinds.is_empty(), "no fault is wanted");
     let mut run = Run::begin(wanted)?;
@@ -194,6 +199,8 @@ pub fn run(wanted: &RunOptions) -> Result<Report> {
             break;
         }
         if let Err(error) = run.round(&round, begin) {
+            let running = run.ground.subject.require_running();
+            run.findings.note("members", running);
             say(&run.report); // what is known so far
             return Err(error);
         }
@@ -219,6 +226,9 @@ struct Run {
     topics: Topics,
     /// `None` with RocketMQ, whose followers do not forward these requests.
     later: Option<Later>,
+    /// `None` unless the disks are small.
+    liveness: Option<Liveness>,
+    clocks: ClockHistory,
     registers: Registers,
     leadership: Leadership,
     findings: Findings,
@@ -238,11 +248,17 @@ impl Run {
             log_bytes_max: 64 << 20,
             ..network.options()
         };
-        // Nothing is trimmed, whatever clocks and disks do.
-        let options = options
-            .with("fileReservedTime", "720")
-            .with("cleanFileForciblyEnable", "false")
-            .with("diskMaxUsedSpaceRatio", "95");
+        let trims = wanted.small_disks;
+        let options = if trims {
+            liveness::options(options)
+        } else {
+            // Nothing is trimmed, whatever clocks and disks do.
+            options
+                .with("fileReservedTime", "876000")
+                .with("cleanFileForciblyEnable", "false")
+                .with("diskMaxUsedSpaceRatio", "95")
+        };
+        let disk_bytes = options.disk_bytes;
         // RaftMQ's followers answer pulls from what they have applied, with or without a leader. RocketMQ's followers are
         // not asked.
         let own_reads = (!wanted.original).to_string();
@@ -251,6 +267,9 @@ impl Run {
         say(subject.name());
         subject.create_topic(TOPIC, QUEUES)?;
         subject.create_topic(ORDERED, ORDERED_QUEUES)?;
+        let liveness = trims
+            .then(|| Liveness::start(subject.as_mut()))
+            .transpose()?;
         let needs_links = kinds.iter().any(|kind| kind.needs_links());
         let links = needs_links.then(Links::new).transpose()?;
         let mut ground = FaultInjector::new(subject, network, links, disk_bytes)?;
@@ -287,17 +306,23 @@ impl Run {
         calls::pull(&mut connection, GROUP, TOPIC, 0, 0, Duration::ZERO)?;
         let later = match wanted.original {
             true => None,
-            false => Some(Later::start(ground.subject.as_mut())?),
+            false => Some(Later::start(ground.subject.as_mut(), trims)?),
         };
+        let tails = [
+            Tail::start_through(&members, TOPIC, &[0; QUEUES as usize]),
+            Tail::start_through(&members, ORDERED, &[0; ORDERED_QUEUES as usize]),
+        ];
+        if trims {
+            tails.iter().for_each(Tail::allow_trims);
+        }
         Ok(Run {
             later,
             workload: Workload::start(&plan, &history)?,
-            tails: [
-                Tail::start_through(&members, TOPIC, &[0; QUEUES as usize]),
-                Tail::start_through(&members, ORDERED, &[0; ORDERED_QUEUES as usize]),
-            ],
+            tails,
+            liveness,
+            clocks: ClockHistory::default(),
             ordered: Ordered::start(&addresses, ORDERED, ORDERED_QUEUES, PACE),
-            group: GroupProgress::start(&members, TOPIC, QUEUES),
+            group: GroupProgress::start(&members, TOPIC, QUEUES, trims),
             topics: Topics::start(&members),
             registers,
             leadership,
@@ -358,6 +383,16 @@ impl Run {
             cost.members.add(members);
             cost.producers.add(producers);
         }
+        let subject = self.ground.subject.as_ref();
+        if self.later.is_some() {
+            clocks::wait_store_time(subject, 0)?;
+        }
+        self.clocks.record(started, GroupTime::during(round));
+        if let Some(liveness) = &mut self.liveness {
+            liveness
+                .check(subject, round)
+                .with_context(|| format!("liveness after round {number}"))?;
+        }
         Ok(())
     }
 
@@ -411,7 +446,7 @@ impl Run {
                 self.ground.subject.require_taking_part(member)
             })?;
         }
-        self.ground.forget_excuses();
+        self.ground.recovered();
         let took = healed.elapsed();
         if took > RECOVERED_WITHIN {
             let late = anyhow::anyhow!("took part {} after the faults", ms(took));
@@ -439,6 +474,10 @@ impl Run {
             "{:7.1} s  the faults are over, judging",
             begin.elapsed().as_secs_f64()
         ));
+        let trims = self.liveness.is_some();
+        if let Some(liveness) = &mut self.liveness {
+            liveness.expire_log(self.ground.subject.as_ref(), &mut self.clocks)?;
+        }
         if let Some(later) = &mut self.later {
             later.stop_clients();
         }
@@ -457,7 +496,6 @@ impl Run {
         if let Some(Some(judged)) = self.findings.note("registers", judged) {
             say(format!("  registers are linearizable: {judged}"));
         }
-        let clocks_off = self.ground.clocks_off;
         let subject = self.ground.subject.as_mut();
         subject.wait_serving()?;
         self.history.with(|sends| {
@@ -478,13 +516,15 @@ impl Run {
                     history: self.history,
                     tail: Some(tail),
                     ordered: false,
+                    trims,
                 },
                 Stream {
                     topic: ORDERED.to_owned(),
                     queues: ORDERED_QUEUES,
                     history: ordered,
                     tail: Some(ordered_tail),
-                    ordered: true,
+                    ordered: !trims, // the check needs each queue from its beginning
+                    trims,
                 },
             ],
             topics,
@@ -493,7 +533,10 @@ impl Run {
         judge(subject, work, &mut self.findings)?;
         // `judge` has restarted all members, so waiting messages have to survive that.
         if let Some(later) = self.later {
-            later.finish(subject, &clocks_off, &mut self.findings)?;
+            later.finish(subject, &self.clocks, &mut self.findings)?;
+        }
+        if let Some(liveness) = self.liveness {
+            self.findings.note("far timers", liveness.finish(subject));
         }
         let running = subject.require_running();
         self.findings.note("members", running);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 
+use super::clocks::YEAR_MS;
 use crate::subject::Replacement;
 
 /// Kinds of faults, as the command line names them.
@@ -44,11 +45,22 @@ pub enum Kind {
     Members,
     /// Leadership is handed over in order.
     Transfer,
+    /// A member is killed and restarts with an empty disk.
+    Wipe,
+    /// A member is killed and restarts without its vote file.
+    LostVote,
+    /// SIGSTOP for longer than request timeouts, then SIGCONT.
+    LongPause,
+    /// The leader is paused and deposed. It resumes while its successor is down and the third
+    /// member has lost its state.
+    StaleLeader,
+    /// The wall clocks of two members, or of all, jump together, and later back.
+    MajorityClock,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Kind; 15] = [
+    pub const ALL: [Kind; 20] = [
         Kind::Kill,
         Kind::KillTwo,
         Kind::KillAll,
@@ -64,6 +76,11 @@ impl Kind {
         Kind::SlowFlush,
         Kind::Members,
         Kind::Transfer,
+        Kind::Wipe,
+        Kind::LostVote,
+        Kind::LongPause,
+        Kind::StaleLeader,
+        Kind::MajorityClock,
     ];
 
     /// As the command line names it.
@@ -84,7 +101,25 @@ impl Kind {
             Kind::SlowFlush => "slow-flush",
             Kind::Members => "members",
             Kind::Transfer => "transfer",
+            Kind::Wipe => "wipe",
+            Kind::LostVote => "lost-vote",
+            Kind::LongPause => "long-pause",
+            Kind::StaleLeader => "stale-leader",
+            Kind::MajorityClock => "majority-clock",
         }
+    }
+
+    /// Whether it can be injected into Apache RocketMQ, too.
+    pub fn applies_to_original(self) -> bool {
+        !matches!(
+            self,
+            Kind::Members
+                | Kind::Transfer
+                | Kind::SlowFlush
+                | Kind::Wipe
+                | Kind::LostVote
+                | Kind::StaleLeader
+        )
     }
 
     /// Whether it needs the proxy on the links between members.
@@ -123,6 +158,15 @@ pub enum Who {
     Follower(usize),
     /// This one.
     Member(usize),
+}
+
+/// The state that a member loses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// Its whole store.
+    Disk,
+    /// Its vote file.
+    Vote,
 }
 
 /// A fault with its choices made.
@@ -188,6 +232,19 @@ pub enum Fault {
     },
     /// See [`Kind::Transfer`]: to the first or second after the leader.
     Transfer(usize),
+    /// See [`Kind::Wipe`] and [`Kind::LostVote`].
+    Lose(Who, Loss),
+    /// See [`Kind::LongPause`].
+    LongPause(Who),
+    /// See [`Kind::StaleLeader`].
+    StaleLeader(Loss),
+    /// See [`Kind::MajorityClock`].
+    MajorityClock {
+        /// The member whose clock stays correct.
+        except: Option<Who>,
+        /// Milliseconds; below zero they jump back.
+        ahead_ms: i64,
+    },
 }
 
 impl Fault {
@@ -209,6 +266,11 @@ impl Fault {
             Fault::SlowFlush { .. } => Kind::SlowFlush,
             Fault::Members { .. } => Kind::Members,
             Fault::Transfer(_) => Kind::Transfer,
+            Fault::Lose(_, Loss::Disk) => Kind::Wipe,
+            Fault::Lose(_, Loss::Vote) => Kind::LostVote,
+            Fault::LongPause(_) => Kind::LongPause,
+            Fault::StaleLeader(_) => Kind::StaleLeader,
+            Fault::MajorityClock { .. } => Kind::MajorityClock,
         }
     }
 }
@@ -234,6 +296,11 @@ pub struct Round {
 }
 
 impl Round {
+    /// Whether it has a fault of this kind.
+    pub fn has(&self, kind: Kind) -> bool {
+        self.faults.iter().any(|one| one.fault.kind() == kind)
+    }
+
     /// Until the last fault has ended.
     pub fn length(&self) -> Duration {
         let ends = self.faults.iter().map(|one| one.after + one.lasting);
@@ -334,9 +401,7 @@ impl Schedule {
             }
             Kind::HalfOpen => (Fault::HalfOpen(who), random.ms(500, 4_000)),
             Kind::Clock => {
-                let far = [300, 5_000, 90_000, 3_600_000, 36_000_000];
-                let sign = if random.below(2) == 0 { 1 } else { -1 };
-                let ahead_ms = sign * far[random.below(far.len())];
+                let ahead_ms = random.jump_ms();
                 (Fault::Clock { who, ahead_ms }, random.ms(500, 3_000))
             }
             Kind::DiskFull => {
@@ -357,6 +422,21 @@ impl Schedule {
             Kind::Transfer => {
                 let to = 1 + random.below(self.wishes.members - 1);
                 (Fault::Transfer(to), Duration::ZERO)
+            }
+            Kind::Wipe => (Fault::Lose(who, Loss::Disk), random.ms(0, 2_000)),
+            Kind::LostVote => (Fault::Lose(who, Loss::Vote), random.ms(0, 2_000)),
+            Kind::LongPause => {
+                let seconds = random.pick(&[6, 6, 12, 12, 40]);
+                (Fault::LongPause(who), Duration::from_secs(seconds))
+            }
+            Kind::StaleLeader => {
+                let loss = random.pick(&[Loss::Disk, Loss::Disk, Loss::Vote]);
+                (Fault::StaleLeader(loss), random.ms(5_000, 8_000))
+            }
+            Kind::MajorityClock => {
+                let (except, ahead_ms) = (random.pick(&[Some(who), None]), random.jump_ms());
+                let fault = Fault::MajorityClock { except, ahead_ms };
+                (fault, random.ms(2_000, 4_000))
             }
         }
     }
@@ -396,6 +476,14 @@ impl Random {
     fn below(&mut self, end: usize) -> usize {
         let drawn = self.next() % end as u64;
         usize::try_from(drawn).expect("below a usize")
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len())]
+    }
+
+    fn jump_ms(&mut self) -> i64 {
+        self.pick(&[1, -1]) * self.pick(&[300, 5_000, 90_000, 36_000_000, YEAR_MS, YEAR_MS])
     }
 
     fn ms(&mut self, from: usize, to: usize) -> Duration {
@@ -451,7 +539,8 @@ mod tests {
             *counts.entry(round.faults.len()).or_insert(0) += 1;
             let begins: Vec<_> = round.faults.iter().map(|planned| planned.after).collect();
             assert!(begins.is_sorted(), "{round:?}");
-            assert!(round.length() < Duration::from_secs(10), "{round:?}");
+            let limit = if round.has(Kind::LongPause) { 44 } else { 12 };
+            assert!(round.length() < Duration::from_secs(limit), "{round:?}");
         }
         assert_eq!(counts.keys().copied().collect::<Vec<_>>(), [2, 3]);
     }

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use crate::binaries::Binaries;
 use crate::calls;
 use crate::clock::Nanos;
-use crate::disk::Disk;
+use crate::disk::{self, Disk};
 use crate::fault::{Flush, Library};
 use crate::figures::say;
 use crate::ports::free_port;
@@ -274,16 +274,7 @@ impl Cluster {
         let log = self.root.join(format!("broker-n{number}.out"));
         let member = &mut self.members[index];
         member.process = None; // kills it
-        // The folder itself may be where a disk is mounted.
-        for entry in std::fs::read_dir(&member.store).context("list a store")? {
-            let path = entry.context("list a store")?.path();
-            let removed = if path.is_dir() {
-                std::fs::remove_dir_all(&path)
-            } else {
-                std::fs::remove_file(&path)
-            };
-            removed.with_context(|| format!("remove {}", path.display()))?;
-        }
+        disk::wipe(&member.store)?;
         (member.number, member.raft_port) = (number, raft_port);
         (member.conf, member.log) = (conf, log);
         let member = &self.members[index];

@@ -105,6 +105,15 @@ impl Options {
             .with("raftElectionTimeoutMaxMs", "1000")
     }
 
+    /// Has expired segments deleted promptly, at any hour.
+    #[must_use]
+    pub fn prompt_retention(self) -> Options {
+        let hours: Vec<String> = (0..24).map(|hour| format!("{hour:02}")).collect();
+        self.with("deleteWhen", &hours.join(";"))
+            .with("cleanResourceInterval", "100")
+            .with("deleteCommitLogFilesInterval", "0")
+    }
+
     /// Adds a line to each member's conf.
     #[must_use]
     pub fn with(mut self, key: &str, value: &str) -> Options {

@@ -80,7 +80,11 @@ impl Consumer {
             let (topic, queue) = (&self.topic, self.queue);
             let pulled = calls::pull(&mut connection, GROUP, topic, queue, self.at, hold)?;
             let seen = Nanos::now();
-            if pulled.code == response::PULL_OFFSET_MOVED {
+            let moved = pulled.code == response::PULL_OFFSET_MOVED;
+            if moved && self.at < pulled.min && self.notes.open().trims {
+                self.notes.open().skipped += usize::try_from(pulled.min - self.at)?;
+                self.at = pulled.min;
+            } else if moved {
                 let (at, next) = (self.at, pulled.next);
                 self.complain(format!("{address}: sent from {at} to {next}"));
                 self.at = next;

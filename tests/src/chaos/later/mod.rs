@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::clocks::ClockHistory;
 use super::judge::Findings;
 use crate::calls;
 use crate::cluster::Options;
@@ -30,9 +31,9 @@ use crate::figures::say;
 use crate::later::{GIVEN_UP_TOPIC, dead_letter_topic, retry_topic};
 use crate::readback::read_topic_of;
 use crate::subject::Subject;
-use crate::wait::{wait_for, wait_ok};
+use crate::wait::wait_ok;
 use crate::wire::Connection;
-use judge::{Index, Span, overlaps};
+use judge::Index;
 use story::{Arrival, Notes, Story};
 
 /// The topic of messages with a delay.
@@ -60,8 +61,6 @@ const CHECKS_MAX: u32 = 3;
 /// How long waiting messages may take to come after the faults have ended.
 const COME_WITHIN: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(250);
-/// In milliseconds; more than any clock was ahead during the run.
-const FAR_AHEAD_MS: i64 = 11 * 3600 * 1000;
 
 /// Adds short delay levels and check intervals to the members' confs.
 pub fn options(options: Options) -> Options {
@@ -85,8 +84,8 @@ pub struct Later {
 }
 
 impl Later {
-    /// Makes the topics and starts all clients.
-    pub fn start(subject: &mut dyn Subject) -> Result<Later> {
+    /// Makes the topics and starts all clients. `trims`: whether the log may be trimmed.
+    pub fn start(subject: &mut dyn Subject, trims: bool) -> Result<Later> {
         subject.create_topic(DELAYED, QUEUES)?;
         subject.create_topic(TRANSACTIONS, QUEUES)?;
         let (addresses, leader) = (subject.addresses(), subject.leader()?);
@@ -94,6 +93,7 @@ impl Later {
         let mut connection = Connection::open(&addresses[leader])?;
         calls::pull(&mut connection, GROUP, DELAYED, 0, 0, Duration::ZERO)?;
         let notes = Notes::default();
+        notes.open().trims = trims;
         let (stop_clients, stop_consumers) = (Arc::default(), Arc::default());
         let (consumers, failed) = consumers::start(&addresses, &notes, &stop_consumers);
         Ok(Later {
@@ -115,49 +115,39 @@ impl Later {
     pub fn finish(
         mut self,
         subject: &dyn Subject,
-        clocks_off: &[Span],
+        history: &ClockHistory,
         findings: &mut Findings,
     ) -> Result<()> {
         self.stop_clients();
-        // Waiting in vain is no error: the judgement below finds what is missing.
-        self.wait(|missing| overlaps(clocks_off, missing));
-        let held = judge::missing(&Index::new(&self.notes.open())).len();
-        if held > 0 {
-            // A leader whose clock was ahead set the due times of these messages by that clock. With all clocks far ahead
-            // these times are over.
-            for member in 0..subject.members() {
-                subject.library()?.set_clock(member, FAR_AHEAD_MS)?;
-            }
-            self.wait(|_| false);
-            for member in 0..subject.members() {
-                subject.library()?.set_clock(member, 0)?;
-            }
-        }
+        findings.note("later messages", self.wait());
         for member in 0..subject.members() {
             let same = wait_ok("what consumers saw", COME_WITHIN, STEP, || {
-                require_same(&subject.addresses()[member], &self.notes.open().arrivals)
+                require_same(&subject.addresses()[member], &self.notes.open())
             });
             findings.note(&format!("later messages through n{member}"), same);
         }
         halt(&self.stop_consumers, &mut self.consumers);
         let story = self.notes.open();
-        say(format!("  {}; {held} held back by clocks", tell(&story)));
-        for finding in judge::check(&story, clocks_off) {
+        say(format!(
+            "  {}; {} trimmed unread",
+            tell(&story),
+            story.skipped
+        ));
+        for finding in judge::check(&story, &history.wrong) {
             findings.note("later messages", Err::<(), _>(anyhow::anyhow!(finding)));
         }
         Ok(())
     }
 
-    /// Waits until only excused messages are missing.
-    fn wait(&self, excused: impl Fn(Span) -> bool) {
-        let come = wait_for("what has to come", COME_WITHIN, STEP, || {
-            let missing = judge::missing(&Index::new(&self.notes.open()));
-            let mut decided = missing.iter().map(|missing| missing.decided);
-            decided.all(&excused).then_some(())
-        });
-        if let Err(error) = come {
-            say(format!("  {error:#}"));
-        }
+    /// Waits until everything has arrived; clock faults excuse no late message.
+    fn wait(&self) -> Result<()> {
+        wait_ok("pending messages", COME_WITHIN, STEP, || {
+            let story = self.notes.open();
+            let missing = judge::missing(&Index::new(&story));
+            let count = missing.len();
+            ensure!(count <= story.skipped, "{count} like {}", missing[0]);
+            Ok(())
+        })
     }
 }
 
@@ -188,15 +178,21 @@ fn topics() -> [(String, i32); 5] {
 }
 
 /// Whether a member holds what consumers saw, where they saw it, and nothing else.
-fn require_same(address: &str, arrivals: &[Arrival]) -> Result<()> {
+fn require_same(address: &str, story: &Story) -> Result<()> {
     for (topic, queues) in topics() {
-        let seen = arrivals.iter().filter(|arrival| arrival.topic == topic);
+        let seen = story
+            .arrivals
+            .iter()
+            .filter(|arrival| arrival.topic == topic);
         let place = |arrival: &Arrival| (arrival.queue, arrival.offset);
-        let seen: BTreeMap<_, _> = seen.map(|arrival| (place(arrival), arrival)).collect();
+        let mut seen: BTreeMap<_, _> = seen.map(|arrival| (place(arrival), arrival)).collect();
         if seen.is_empty() {
             continue; // there may be no such topic
         }
         let contents = read_topic_of(address, &topic, queues)?;
+        if story.trims {
+            seen.retain(|(queue, offset), _| *offset >= contents.queues[queue].min);
+        }
         ensure!(
             contents.len() == seen.len(),
             "{topic}: {} messages are there, {} were seen",

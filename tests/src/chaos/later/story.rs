@@ -128,6 +128,10 @@ pub struct Story {
     pub ends: Vec<End>,
     /// What came to consumers.
     pub arrivals: Vec<Arrival>,
+    /// Messages that were trimmed before a consumer reached them.
+    pub skipped: usize,
+    /// Whether retention is on: the log may be trimmed, and transactions may expire.
+    pub trims: bool,
     /// What no consumer may meet.
     pub complaints: Vec<String>,
 }

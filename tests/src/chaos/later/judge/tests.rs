@@ -161,6 +161,15 @@ fn acknowledged_and_nowhere() {
 }
 
 #[test]
+fn each_trimmed_message_excuses_one_missing_message() {
+    let mut story = delays([delayed(0, done(1000)), delayed(1, done(1000))], &[]);
+    story.skipped = 1;
+    assert_eq!(kinds(&story, RIGHT), ["missing"; 2]);
+    story.skipped = 2;
+    assert_eq!(kinds(&story, RIGHT), Vec::<String>::new());
+}
+
+#[test]
 fn before_it_is_due() {
     let story = delays([delayed(0, done(1000))], &[arrival(0, DELAYED, 1980)]);
     assert_eq!(kinds(&story, RIGHT), ["early"]);

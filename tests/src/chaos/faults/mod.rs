@@ -1,12 +1,13 @@
 //! Has faults happen to a group, and takes them back.
 
+mod loss;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use super::schedule::{Fault, Who};
-use crate::clock::Nanos;
 use crate::cluster::leader_of;
 use crate::disk;
 use crate::fault::Flush;
@@ -40,8 +41,8 @@ pub struct FaultInjector {
     full: BTreeSet<usize>,
     /// A change of members that is half done.
     unfinished: Option<(usize, Replacement)>,
-    /// From when to when a member's clock was off.
-    pub clocks_off: Vec<(Nanos, Nanos)>,
+    /// Whether a member has lost its state, or was replaced, in this round.
+    state_lost: bool,
 }
 
 /// A fault that has begun, and what is needed to end it.
@@ -59,8 +60,8 @@ pub enum Lasting {
     Links(usize),
     /// The links between this member and the others are reset, each time after so long.
     Resets(usize, Duration),
-    /// Its clock is off.
-    Clock(usize),
+    /// Their clocks are off.
+    Clocks(Vec<usize>),
     /// Their disks are full.
     Full(Vec<usize>),
     /// Their flushes are slow.
@@ -86,7 +87,7 @@ impl FaultInjector {
             down: BTreeSet::new(),
             full: BTreeSet::new(),
             unfinished: None,
-            clocks_off: Vec::new(),
+            state_lost: false,
         };
         ground.take_over_links()?;
         Ok(ground)
@@ -106,12 +107,15 @@ impl FaultInjector {
     }
 
     /// The member that a nameserver names as the leader; a send would take longer to find out while faults last.
-    fn leader(&self) -> usize {
+    fn routed_leader(&self) -> Option<usize> {
         let registered = self.subject.registered(0).unwrap_or_default();
         let addresses = self.subject.addresses();
         leader_of(&registered)
             .and_then(|leader| addresses.iter().position(|address| address == leader))
-            .unwrap_or(0)
+    }
+
+    fn leader(&self) -> usize {
+        self.routed_leader().unwrap_or(0)
     }
 
     fn resolve(&self, who: Who) -> usize {
@@ -147,14 +151,9 @@ impl FaultInjector {
                 self.kill(self.others(left).collect())
             }
             Fault::KillAll => self.kill((0..self.subject.members()).collect()),
-            Fault::Pause(who) => {
-                let member = self.resolve(who);
-                if !self.subject.is_running(member) {
-                    return Ok(Lasting::Over);
-                }
-                self.subject.signal(member, libc::SIGSTOP)?;
-                Ok(Lasting::Paused(member))
-            }
+            Fault::Pause(who) | Fault::LongPause(who) => self.pause(self.resolve(who)),
+            Fault::Lose(who, loss) => self.destroy(self.resolve(who), loss),
+            Fault::StaleLeader(loss) => self.stale_leader(loss),
             Fault::Partition(who) => {
                 let member = self.resolve(who);
                 let both = |other| [(member, other), (other, member)];
@@ -180,12 +179,11 @@ impl FaultInjector {
             Fault::Slow { who, delay } => self.set_links(who, Quality::Slow(delay)),
             Fault::HalfOpen(who) => self.set_links(who, Quality::Silent),
             Fault::Reset { who, every } => Ok(Lasting::Resets(self.resolve(who), every)),
-            Fault::Clock { who, ahead_ms } => {
-                let member = self.resolve(who);
-                // The end is not known yet.
-                self.clocks_off.push((Nanos::now(), Nanos(u64::MAX)));
-                self.subject.library()?.set_clock(member, ahead_ms)?;
-                Ok(Lasting::Clock(member))
+            Fault::Clock { who, ahead_ms } => self.set_clocks(vec![self.resolve(who)], ahead_ms),
+            Fault::MajorityClock { except, ahead_ms } => {
+                let except = except.map(|who| self.resolve(who));
+                let members = (0..self.subject.members()).filter(|member| Some(*member) != except);
+                self.set_clocks(members.collect(), ahead_ms)
             }
             Fault::DiskFull(who) => {
                 let members = self.one_or_all(who);
@@ -226,6 +224,21 @@ impl FaultInjector {
         Ok(Lasting::Killed(members))
     }
 
+    fn pause(&mut self, member: usize) -> Result<Lasting> {
+        if !self.subject.is_running(member) {
+            return Ok(Lasting::Over);
+        }
+        self.subject.signal(member, libc::SIGSTOP)?;
+        Ok(Lasting::Paused(member))
+    }
+
+    fn set_clocks(&self, members: Vec<usize>, ahead_ms: i64) -> Result<Lasting> {
+        for member in &members {
+            self.subject.library()?.set_clock(*member, ahead_ms)?;
+        }
+        Ok(Lasting::Clocks(members))
+    }
+
     fn cut(&self, ways: Vec<(usize, usize)>) -> Result<Lasting> {
         for (from, to) in &ways {
             self.network.cut_one_way(*from, *to)?;
@@ -242,8 +255,8 @@ impl FaultInjector {
     }
 
     fn replace(&mut self, who: Who, how: Replacement) -> Result<Lasting> {
-        if self.unfinished.is_some() {
-            return Ok(Lasting::Over); // one change at a time
+        if !self.reserve_loss() {
+            return Ok(Lasting::Over);
         }
         let member = self.resolve(who);
         if how == Replacement::InOneStep {
@@ -319,14 +332,8 @@ impl FaultInjector {
                     self.links()?.set(*member, other, Quality::Well);
                 }
             }
-            Lasting::Clock(member) => {
-                self.subject.library()?.set_clock(*member, 0)?;
-                // A span does not say whose clock was off. If several clocks are off, it does not matter which span ends now:
-                // the others end when the last clock is right.
-                let lasts = |span: &&mut (Nanos, Nanos)| span.1 == Nanos(u64::MAX);
-                if let Some(span) = self.clocks_off.iter_mut().find(lasts) {
-                    span.1 = Nanos::now();
-                }
+            Lasting::Clocks(members) => {
+                self.set_clocks(members.clone(), 0)?;
             }
             Lasting::Full(members) => {
                 let bytes = self
@@ -392,8 +399,10 @@ impl FaultInjector {
         self.subject.wait_serving().context("restart all members")
     }
 
-    /// Forgets whose disks were full: from now on it is an error if these members end.
-    pub fn forget_excuses(&mut self) {
+    /// To be called when all members have recovered. From now on a full disk no longer excuses an
+    /// exit, and another member may lose its state.
+    pub fn recovered(&mut self) {
+        self.state_lost = false;
         self.full.clear();
     }
 
