@@ -14,10 +14,13 @@ use ruzstd::decoding::StreamingDecoder;
 
 const PROGRAMS: [&str; 4] = ["mqbroker", "mqnamesrv", "mqadmin", "quickstart"];
 
-/// The programs of the version that wrote stores of format 1; `None`, said loudly, where they are missing. They are unpacked
+/// The store formats of earlier releases. A format is also the highest feature level of its release.
+pub(crate) const FORMATS: [u64; 2] = [1, 2];
+
+/// The programs of the version that wrote stores of `format`; `None`, said loudly, where they are missing. They are unpacked
 /// once for all checkouts.
-pub(crate) fn programs() -> Result<Option<Binaries>> {
-    let folder = cache()?.join("releases/format-1");
+pub(crate) fn programs(format: u64) -> Result<Option<Binaries>> {
+    let folder = cache()?.join(format!("releases/format-{format}"));
     std::fs::create_dir_all(&folder)
         .with_context(|| format!("create the folder {}", folder.display()))?;
     for name in PROGRAMS {
@@ -25,7 +28,7 @@ pub(crate) fn programs() -> Result<Option<Binaries>> {
         if program.is_file() {
             continue;
         }
-        let Some(packed) = beside_checkout(&format!("releases/format-1/{name}.zst"))? else {
+        let Some(packed) = beside_checkout(&format!("releases/format-{format}/{name}.zst"))? else {
             return Ok(None);
         };
         // Renamed when it is whole: others may look for it meanwhile, and this may be interrupted.
@@ -37,9 +40,9 @@ pub(crate) fn programs() -> Result<Option<Binaries>> {
     Binaries::in_folder(&folder).map(Some)
 }
 
-/// The archive of a store of format 1 that a group of three left; `None`, said loudly, where it is missing.
-pub(crate) fn store() -> Result<Option<PathBuf>> {
-    beside_checkout("fixtures/store-format-1.tar.zst")
+/// The archive of a store of `format` that a group of three left; `None`, said loudly, where it is missing.
+pub(crate) fn store(format: u64) -> Result<Option<PathBuf>> {
+    beside_checkout(&format!("fixtures/store-format-{format}.tar.zst"))
 }
 
 /// Gives each member of a group that has not started yet its store from an archive.

@@ -3,6 +3,8 @@
 
 mod consumers;
 mod earlier;
+mod format_2;
+mod pending;
 mod rolling;
 mod store;
 mod tools;

@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use crate::consumers::Consumers;
 use crate::earlier;
+use crate::pending::PendingLoad;
 
 /// How long a step of an upgrade may take, also on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -24,24 +25,33 @@ const STEP: Duration = Duration::from_millis(20);
 const CLOSE: u64 = 100;
 
 /// The feature level of a group whose members are all of the current version.
-const NEWEST_LEVEL: u64 = 2;
+const NEWEST_LEVEL: u64 = 3;
 /// The key that keeps a group at the feature level of earlier versions, so that these can still be members.
 const LEVEL_MAX: &str = "raftFeatureLevelMax";
 
 /// A consumer group that is away during the upgrade.
 const ABSENT: &str = "Upgrade_Absent";
 
-/// Two groups at once: most of the time a member that stops waits for its clients to go.
 #[test]
-fn groups_change_their_version_under_load() -> Result<()> {
+fn groups_of_format_1_change_their_version_under_load() -> Result<()> {
+    change_version(1)
+}
+
+#[test]
+fn groups_of_format_2_change_their_version_with_pending_messages() -> Result<()> {
+    change_version(2)
+}
+
+/// Two groups at once: most of the time a member that stops waits for its clients to go.
+fn change_version(format: u64) -> Result<()> {
     let _turn = turn()?;
-    let Some(earlier) = earlier::programs()? else {
+    let Some(earlier) = earlier::programs(format)? else {
         return Ok(());
     };
     let current = Binaries::locate()?;
     let (upgraded, taken_back) = std::thread::scope(|both| {
-        let upgraded = both.spawn(|| upgraded(&earlier, current));
-        let taken_back = both.spawn(|| taken_back(&earlier, current));
+        let upgraded = both.spawn(|| upgraded(format, &earlier, current));
+        let taken_back = both.spawn(|| taken_back(format, &earlier, current));
         (upgraded.join(), taken_back.join())
     });
     for (name, done) in [("upgraded", upgraded), ("taken back", taken_back)] {
@@ -53,8 +63,8 @@ fn groups_change_their_version_under_load() -> Result<()> {
 
 /// Members, nameserver and clients begin with the earlier version. The members go to the current one, then the nameserver, and the
 /// group's feature level rises by itself.
-fn upgraded(earlier: &Binaries, current: &Binaries) -> Result<()> {
-    let mut upgrade = Upgrade::begin(options(earlier))?;
+fn upgraded(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()> {
+    let mut upgrade = Upgrade::begin(format, options(earlier))?;
     upgrade.restart_members(current)?;
     upgrade.restart_nameserver(current)?;
     wait_level(&upgrade.trial.cluster, NEWEST_LEVEL)?;
@@ -64,17 +74,17 @@ fn upgraded(earlier: &Binaries, current: &Binaries) -> Result<()> {
 /// As long as the confs keep an upgraded group at the earlier feature level, its members can go back to the earlier version, and
 /// forward again. Clients use the address that follows leadership: members on one machine, of whatever versions, hand it to each
 /// other.
-fn taken_back(earlier: &Binaries, current: &Binaries) -> Result<()> {
+fn taken_back(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()> {
     let options = Options {
         leader_endpoint: Some("127.0.0.1".to_owned()),
-        ..options(earlier).with(LEVEL_MAX, "1")
+        ..options(earlier).with(LEVEL_MAX, &format.to_string())
     };
-    let mut upgrade = Upgrade::begin(options)?;
+    let mut upgrade = Upgrade::begin(format, options)?;
     upgrade.restart_members(current)?;
-    wait_level(&upgrade.trial.cluster, 1)?;
+    wait_level(&upgrade.trial.cluster, format)?;
     upgrade.restart_members(earlier)?;
     upgrade.restart_members(current)?;
-    wait_level(&upgrade.trial.cluster, 1)?;
+    wait_level(&upgrade.trial.cluster, format)?;
     upgrade.trial.cluster.remove_key(LEVEL_MAX)?;
     upgrade.restart_members(current)?;
     wait_level(&upgrade.trial.cluster, NEWEST_LEVEL)?;
@@ -87,7 +97,14 @@ fn taken_back(earlier: &Binaries, current: &Binaries) -> Result<()> {
 #[test]
 fn a_member_that_goes_back_too_late_keeps_its_store() -> Result<()> {
     let _turn = turn()?;
-    let Some(earlier) = earlier::programs()? else {
+    for format in earlier::FORMATS {
+        downgrade_too_late(format).with_context(|| format!("back to format {format}"))?;
+    }
+    Ok(())
+}
+
+fn downgrade_too_late(format: u64) -> Result<()> {
+    let Some(earlier) = earlier::programs(format)? else {
         return Ok(());
     };
     let mut cluster = Cluster::start(Options::default().steady())?;
@@ -101,7 +118,7 @@ fn a_member_that_goes_back_too_late_keeps_its_store() -> Result<()> {
     ensure!(!status.success(), "the earlier version ended with {status}");
     let aside = cluster.members[member].store.join("state.damaged");
     ensure!(!aside.exists(), "{} is there", aside.display());
-    let refused = cluster.said(member, "says format=2");
+    let refused = cluster.said(member, &format!("says format={NEWEST_LEVEL}"));
     ensure!(refused > 0, "n{member} does not say why it refuses");
 
     cluster.members[member].programs = current;
@@ -124,10 +141,12 @@ fn options(programs: &Binaries) -> Options {
 struct Upgrade {
     trial: Trial,
     consumers: Consumers,
+    /// `None` from format 1, which has no delays or transactions.
+    pending: Option<PendingLoad>,
 }
 
 impl Upgrade {
-    fn begin(options: Options) -> Result<Upgrade> {
+    fn begin(format: u64, options: Options) -> Result<Upgrade> {
         // All producers repeat a send whose connection ended, as applications do. Those that try only once would lose sends if the
         // machine stalls while a member stops.
         let load = Load {
@@ -136,7 +155,16 @@ impl Upgrade {
             pace: Duration::from_millis(10),
             ..Load::default()
         };
-        let trial = Trial::begin(options, load)?;
+        let has_pending = format >= 2;
+        let options = if has_pending {
+            PendingLoad::options(options)
+        } else {
+            options
+        };
+        let mut trial = Trial::begin(options, load)?;
+        let pending = has_pending
+            .then(|| PendingLoad::start(&mut trial.cluster))
+            .transpose()?;
         let consumers = Consumers::start(&trial.cluster)?;
         let mut connection = Connection::open(&trial.cluster.members[0].address())?;
         calls::call(&mut connection, &calls::group_request(ABSENT, 16))?;
@@ -148,7 +176,11 @@ impl Upgrade {
             }
             Ok(())
         })?;
-        Ok(Upgrade { trial, consumers })
+        Ok(Upgrade {
+            trial,
+            consumers,
+            pending,
+        })
     }
 
     /// Restarts one member after the other with these programs, as `docs/members.md` says; the leader is the last.
@@ -190,7 +222,14 @@ impl Upgrade {
 
     /// No send may have failed; then everything is judged as after any fault.
     fn finish(self) -> Result<()> {
-        let Upgrade { trial, consumers } = self;
+        let Upgrade {
+            trial,
+            consumers,
+            pending,
+        } = self;
+        if let Some(pending) = pending {
+            pending.finish(&trial.cluster)?;
+        }
         consumers.finish(trial.history(), &trial.cluster)?;
         trial.wait_everybody()?;
         let slowest = trial.require_all_acked()?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls::{self, response};
 use raftmq_tests::cluster::{Cluster, Options};
+use raftmq_tests::record::Record;
 use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
@@ -46,41 +48,10 @@ const ALL_GROUPS: i32 = 201;
 #[test]
 fn a_store_of_format_1_opens_whole() -> Result<()> {
     let _turn = turn()?;
-    let Some(archive) = earlier::store()? else {
+    let Some(archive) = earlier::store(1)? else {
         return Ok(());
     };
-    // The members connect to each other at the addresses in their log. The test holds these ports until the members start,
-    // so that neither another program nor another process of this test gets them.
-    let held = wait_ok("the ports of the store's members", WITHIN, STEP, || {
-        let mut held = Vec::new();
-        for port in RAFT_PORTS {
-            let place = ("127.0.0.1", port);
-            held.push(TcpListener::bind(place).with_context(|| format!("hold port {port}"))?);
-        }
-        Ok(held)
-    })?;
-    let options = Options {
-        segment_bytes: 4 << 20,
-        ..Options::default()
-    };
-    let options = options
-        .steady()
-        .with("maxMessageSize", "65536")
-        .with("fileReservedTime", "876000")
-        .with("slaveReadEnable", "true");
-    let mut cluster = Cluster::prepare(options)?;
-    for (member, port) in cluster.members.iter_mut().zip(RAFT_PORTS) {
-        member.raft_port = port;
-    }
-    cluster.write_confs()?;
-    earlier::put_store(&archive, &cluster)?;
-    let records = verify(&cluster)?;
-    ensure!(
-        records == [RECORDS; 3],
-        "storetool finds {records:?} records"
-    );
-    drop(held);
-
+    let (mut cluster, _) = prepare(&archive, RAFT_PORTS, RECORDS, Options::default())?;
     cluster.launch()?;
     require_registers(&mut cluster)?;
     require_messages(&cluster, ORDERS_EACH)?;
@@ -100,10 +71,51 @@ fn a_store_of_format_1_opens_whole() -> Result<()> {
     cluster.passed()
 }
 
-/// Has `storetool` check each member's store, in which it must find nothing wrong; returns how many records each has.
-fn verify(cluster: &Cluster) -> Result<Vec<u64>> {
+/// Prepares a group with the stores of an archive, each of which must hold so many records.
+/// Also returns the reports of `storetool verify`.
+pub(crate) fn prepare(
+    archive: &Path,
+    ports: [u16; 3],
+    records: u64,
+    options: Options,
+) -> Result<(Cluster, Vec<Value>)> {
+    // The members connect to each other at the addresses in their log. The test holds these ports until the members start,
+    // so that neither another program nor another process of this test gets them.
+    let held = wait_ok("the ports of the store's members", WITHIN, STEP, || {
+        let mut held = Vec::new();
+        for port in ports {
+            let place = ("127.0.0.1", port);
+            held.push(TcpListener::bind(place).with_context(|| format!("hold port {port}"))?);
+        }
+        Ok(held)
+    })?;
+    let options = Options {
+        segment_bytes: 4 << 20,
+        ..options
+    };
+    let options = options
+        .steady()
+        .with("maxMessageSize", "65536")
+        .with("fileReservedTime", "876000")
+        .with("slaveReadEnable", "true");
+    let mut cluster = Cluster::prepare(options)?;
+    for (member, port) in cluster.members.iter_mut().zip(ports) {
+        member.raft_port = port;
+    }
+    cluster.write_confs()?;
+    earlier::put_store(archive, &cluster)?;
+    let reports = verify(&cluster)?;
+    for report in &reports {
+        ensure!(report["records"] == records, "storetool finds {report}");
+    }
+    drop(held);
+    Ok((cluster, reports))
+}
+
+/// Has `storetool` check each member's store, in which it must find nothing wrong; returns its reports.
+pub(crate) fn verify(cluster: &Cluster) -> Result<Vec<Value>> {
     let storetool = Binaries::locate()?.program("storetool")?;
-    let mut records = Vec::new();
+    let mut reports = Vec::new();
     for member in &cluster.members {
         let mut command = Command::new(&storetool);
         command.arg("verify").arg(&member.store).arg("--json");
@@ -111,16 +123,19 @@ fn verify(cluster: &Cluster) -> Result<Vec<u64>> {
         let said = String::from_utf8_lossy(&output.stdout);
         let complaint = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{said} {complaint}");
-        let found: Value = serde_json::from_str(&said).context("the JSON of storetool")?;
-        records.push(found["records"].as_u64().context("no number of records")?);
+        reports.push(serde_json::from_str(&said).context("the JSON of storetool")?);
     }
-    Ok(records)
+    Ok(reports)
 }
 
-/// Topics, groups and offsets are as they were.
-fn require_registers(cluster: &mut Cluster) -> Result<()> {
+/// Requires so many topics and consumer groups; returns a connection to the leader.
+pub(crate) fn require_counts(
+    cluster: &mut Cluster,
+    topic_count: usize,
+    group_count: usize,
+) -> Result<Connection> {
     let topics = cluster.admin(&["topicList"])?;
-    ensure!(topics.lines().count() == TOPICS, "topics: {topics}");
+    ensure!(topics.lines().count() == topic_count, "topics: {topics}");
     let leader = cluster.wait_leader()?;
     let mut connection = Connection::open(&cluster.members[leader].address())?;
     let reply = calls::call(&mut connection, &Request::new(ALL_GROUPS))?;
@@ -128,8 +143,13 @@ fn require_registers(cluster: &mut Cluster) -> Result<()> {
     let count = groups["subscriptionGroupTable"]
         .as_object()
         .map(|all| all.len());
-    ensure!(count == Some(GROUPS), "groups: {groups}");
+    ensure!(count == Some(group_count), "groups: {groups}");
+    Ok(connection)
+}
 
+/// Topics, groups and offsets are as they were.
+fn require_registers(cluster: &mut Cluster) -> Result<()> {
+    let mut connection = require_counts(cluster, TOPICS, GROUPS)?;
     ensure!(!calls::has_topic(&mut connection, "Gone")?, "Gone is back");
     let audit = calls::topic_settings_request("Audit_2024");
     let audit = calls::settings(&mut connection, &audit, response::TOPIC_NOT_EXIST)?;
@@ -154,11 +174,14 @@ fn require_messages(cluster: &Cluster, orders_each: i64) -> Result<()> {
     for member in &cluster.members {
         let address = member.address();
         for queue in 0..3 {
-            let body = |offset| order(queue, offset).into_bytes();
-            require_queue(&address, ORDERS, queue, orders_each, &body)?;
+            let intact =
+                |record: &Record<'_>| record.body == order(queue, record.queue_offset).as_bytes();
+            require_queue(&address, ORDERS, queue, orders_each, &intact)?;
         }
         for queue in 0..4 {
-            require_queue(&address, BENCH, queue, 1_250, &|_| bench_body())?;
+            require_queue(&address, BENCH, queue, 1_250, &|record| {
+                record.body == bench_body()
+            })?;
         }
     }
     Ok(())
@@ -176,13 +199,13 @@ fn bench_body() -> Vec<u8> {
         .collect()
 }
 
-/// A queue holds messages from offset 0 on, so many, with the bodies with which they were sent.
-fn require_queue(
+/// A queue holds messages from offset 0 on, so many, each as it was sent.
+pub(crate) fn require_queue(
     address: &str,
     topic: &str,
     queue: i32,
     count: i64,
-    body: &dyn Fn(i64) -> Vec<u8>,
+    intact: &dyn Fn(&Record<'_>) -> bool,
 ) -> Result<()> {
     let mut connection = Connection::open(address)?;
     let min = calls::min_offset(&mut connection, topic, queue)?;
@@ -201,7 +224,7 @@ fn require_queue(
             pulled.code
         );
         for record in records {
-            let right = record.queue_offset == at && record.body == body(at);
+            let right = record.queue_offset == at && intact(&record);
             ensure!(
                 right && record.body_intact,
                 "{topic} queue {queue} has at {at} at {address}: {record:?}"

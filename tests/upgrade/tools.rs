@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::serial::turn;
+use raftmq_tests::subject::Subject;
 use serde_json::Value;
 
 use crate::earlier;
@@ -13,7 +14,14 @@ const MESSAGES: usize = 300;
 #[test]
 fn earlier_clients_and_tools_work_with_current_members() -> Result<()> {
     let _turn = turn()?;
-    let Some(earlier) = earlier::programs()? else {
+    for format in earlier::FORMATS {
+        run_tools(format).with_context(|| format!("the tools of format {format}"))?;
+    }
+    Ok(())
+}
+
+fn run_tools(format: u64) -> Result<()> {
+    let Some(earlier) = earlier::programs(format)? else {
         return Ok(());
     };
     let mut cluster = Cluster::start(Options::default().steady())?;
@@ -39,6 +47,21 @@ fn earlier_clients_and_tools_work_with_current_members() -> Result<()> {
     let members = status["members"].as_array().context("no members")?;
     let all_answer = members.iter().all(|member| member["answers"] == true);
     ensure!(members.len() == 3 && all_answer, "{status}");
+    if format >= 2 {
+        cluster.tool(
+            &earlier.admin,
+            &["updateTopic", "-c", "RaftCluster", "-t", "ByOldTool"],
+        )?;
+        cluster.wait_topic("ByOldTool")?;
+        let table = cluster.tool(&earlier.admin, &["statsAll"])?;
+        ensure!(table.contains("TopicTest"), "{table}");
+        cluster.tool(
+            &earlier.admin,
+            &["deleteTopic", "-c", "RaftCluster", "-t", "ByOldTool"],
+        )?;
+        let leader = cluster.wait_leader()?;
+        ensure!(!cluster.has_topic(leader, "ByOldTool")?, "not deleted");
+    }
     cluster.passed()
 }
 
