@@ -102,7 +102,12 @@ impl Pending {
     /// Commits a transaction and waits for its delivery.
     pub fn commit(&self) -> Result<()> {
         self.require_copies(0)?;
-        let commit = later::end_request(PRODUCERS, Half::of(&self.sent)?, later::COMMIT);
+        self.commit_as(Half::of(&self.sent)?, false)
+    }
+
+    fn commit_as(&self, half: Half, from_check: bool) -> Result<()> {
+        let commit = later::end_request(PRODUCERS, half, later::COMMIT)
+            .with("fromTransactionCheck", from_check);
         wait_ok("a transaction commit", WITHIN, STEP, || {
             // A repeated commit is rejected, so the delivery decides and not the response.
             let response = Connection::open(&self.address)?.call(&commit, PATIENCE)?;
@@ -110,9 +115,9 @@ impl Pending {
         })
     }
 
-    /// Connects as a producer and waits until the broker checks this transaction.
-    pub fn wait_checked(&self) -> Result<()> {
-        wait_check(&self.address, PRODUCERS, &self.key).map(drop)
+    /// Connects as a producer and commits in response to the broker's check.
+    pub fn commit_when_checked(&self) -> Result<()> {
+        self.commit_as(wait_check(&self.address, PRODUCERS, &self.key)?, true)
     }
 }
 

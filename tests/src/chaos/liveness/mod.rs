@@ -146,8 +146,7 @@ impl Liveness {
         let level = Pending::delayed(&self.address, PROBES, "DELAY", 1)?;
         let timer = Pending::delayed(&self.address, PROBES, "TIMER_DELAY_MS", 200)?;
         let transaction = Pending::transaction(&self.address, PROBES, 0)?;
-        transaction.wait_checked()?;
-        transaction.commit()?;
+        transaction.commit_when_checked()?;
         timer.wait_delivered().context("a timer")?;
         level.wait_delivered().context("a delay level")
     }
