@@ -7,7 +7,8 @@ use crate::history::{Check, place};
 use crate::replay::Replay;
 use crate::violation;
 
-pub fn check(member: usize, replay: &Replay, state: &State) -> Check {
+/// `steady_time`: most clocks were always correct, so group time had no reason to step back.
+pub fn check(member: usize, replay: &Replay, state: &State, steady_time: bool) -> Check {
     for (queue, messages) in replay.queues.iter().enumerate() {
         let (topic, queue_id) = place(queue);
         let bounds = state.queue_bounds(topic, queue_id);
@@ -50,7 +51,7 @@ pub fn check(member: usize, replay: &Replay, state: &State) -> Check {
                     "n{member}: queue {queue} has {unit:?} for {message:?} at {place:?}"
                 );
             }
-            if place.store_time < time {
+            if steady_time && place.store_time < time {
                 return violation!(
                     "dense_offsets",
                     "n{member}: queue {queue}: store time goes back to {} at {place:?}",

@@ -96,6 +96,8 @@ struct Simulation {
     /// Clients want nothing new stored.
     closing: bool,
     proof: Vec<u64>,
+    /// Members whose clock has been wrong at any time.
+    wrong_clocks: BTreeSet<usize>,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -139,6 +141,7 @@ impl Simulation {
             healed: None,
             closing: false,
             proof: Vec::new(),
+            wrong_clocks: BTreeSet::new(),
             counts: BTreeMap::new(),
         }
     }
@@ -376,6 +379,9 @@ impl Simulation {
         delivery_by_row::check(replay)?;
         delivery::check(&self.history)?;
         self.counts.insert("timers", replay.deliveries.len() as u64);
+        // While members change, a single clock may be half of the voters'.
+        let steady_time =
+            self.wrong_clocks.len() <= usize::from(self.plan.machines == crate::MEMBERS);
         let mut equal = Vec::new();
         let belong = self.belonging().unwrap_or_default();
         for member in belong.iter().map(|id| &self.members[*id]) {
@@ -384,7 +390,7 @@ impl Simulation {
             if self.plan.flaw == Some(Flaw::Scribbled) && equal.is_empty() {
                 scribble(&member.disk, log);
             }
-            dense_offsets::check(member.id, replay, state)?;
+            dense_offsets::check(member.id, replay, state, steady_time)?;
             no_acknowledged_loss::check(&self.history, member.id, state)?;
             equal.push((member.id, &member.disk, log, state));
         }

@@ -134,6 +134,7 @@ impl Simulation {
                 let jump = self.random.below(60 * SECOND) as i64 - 30 * SECOND as i64;
                 self.note(format_args!("n{id}: its clock is off by {jump} ns"));
                 self.members[id].skew = jump;
+                self.wrong_clocks.insert(id);
             }
             Kind::LoseState => self.lose_state(id)?,
             Kind::LongPause if is_up && !self.members[id].paused => self.long_pause(id),
