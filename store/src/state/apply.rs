@@ -415,16 +415,14 @@ impl Call<'_> {
                         Arc::from(&*config.topic_name)
                     }
                 };
-                tables.dirty.topics.insert(name.clone());
-                tables.topics.insert(name, Arc::new(config));
-                tables.meta.topic_version.advance(term, time_ms);
+                tables.topics.insert(name.clone(), Arc::new(config));
+                tables.topic_changed(name, term, time_ms);
                 self.changes.topics = true;
             }
             Op::DeleteTopic(delete) => {
                 tables.drop_messages(&delete.topic);
                 if let Some((name, _)) = tables.topics.remove_entry(&*delete.topic) {
-                    tables.dirty.topics.insert(name);
-                    tables.meta.topic_version.advance(term, time_ms);
+                    tables.topic_changed(name, term, time_ms);
                     self.changes.topics = true;
                 }
             }

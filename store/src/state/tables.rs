@@ -1,12 +1,13 @@
 //! The part of the state that is in memory: everything but the bulk of the consume queues and of
 //! the replicated tables, which is in the database.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_proto::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
 
+use super::State;
 use super::queue::{BLOCK_UNITS, Queue, QueueBounds};
 use super::rows::{Meta, TermEnd};
 use super::table::Rows;
@@ -14,10 +15,16 @@ use super::table::Rows;
 pub(crate) type Offsets = BTreeMap<i32, i64>;
 pub(crate) type Namespace = BTreeMap<Arc<str>, Arc<[u8]>>;
 
+/// Length of the topic journal. A reader that is further behind reads all topics.
+const TOPIC_JOURNAL_MAX: usize = 2048;
+
 #[derive(Default)]
 pub(crate) struct Tables {
     pub(crate) meta: Meta,
     pub(crate) topics: HashMap<Arc<str>, Arc<TopicConfig>>,
+    /// The most recently changed topics, oldest first: one name per increment of the topic
+    /// version's counter. Not persisted.
+    pub(crate) topic_journal: VecDeque<Arc<str>>,
     pub(crate) groups: HashMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
     /// By group, then topic.
     pub(crate) offsets: HashMap<Arc<str>, HashMap<Arc<str>, Offsets>>,
@@ -34,7 +41,32 @@ pub(crate) struct Tables {
     pub(crate) dirty: Dirty,
 }
 
+impl State {
+    /// The current topic version, and the existing topics that were created or updated after
+    /// `since`; a topic may be listed twice. `None` if the journal does not reach back that far.
+    pub fn topics_since(&self, since: DataVersion) -> Option<(DataVersion, Vec<Arc<TopicConfig>>)> {
+        let tables = self.tables();
+        let version = tables.meta.topic_version;
+        let behind = usize::try_from(version.counter.checked_sub(since.counter)?).ok()?;
+        let first = tables.topic_journal.len().checked_sub(behind)?;
+        let names = tables.topic_journal.range(first..);
+        let topics = names.filter_map(|name| tables.topics.get(name).cloned());
+        Some((version, topics.collect()))
+    }
+}
+
 impl Tables {
+    /// Records that a topic was created, updated or deleted. Nothing else may advance the topic
+    /// version, or the journal no longer lines up with it.
+    pub(crate) fn topic_changed(&mut self, name: Arc<str>, term: i64, time_ms: i64) {
+        if self.topic_journal.len() == TOPIC_JOURNAL_MAX {
+            self.topic_journal.pop_front();
+        }
+        self.topic_journal.push_back(name.clone());
+        self.dirty.topics.insert(name);
+        self.meta.topic_version.advance(term, time_ms);
+    }
+
     /// Called before an entry of the term `next` is applied: notes where the last term ended, if
     /// that is another one.
     pub(crate) fn note_term(&mut self, next: u64) {
