@@ -176,7 +176,7 @@ fn load(db: &DB, path: &Path) -> Result<Tables> {
                 }
                 Key::Offsets(group, topic) => {
                     let saved = rows::decode_offsets(&value).ok_or_else(unreadable)?;
-                    entry(entry(&mut tables.offsets, group), topic).extend(saved);
+                    tables.offsets_mut(group, topic).extend(saved);
                 }
                 Key::Kv(namespace, key) => {
                     entry(&mut tables.kv, namespace).insert(Arc::from(key), Arc::from(value));

@@ -1,6 +1,5 @@
 //! Reading the state. A reader waits for one call of apply at most.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -100,13 +99,8 @@ impl State {
     /// Groups that have saved an offset for a topic, by name.
     pub fn groups_of_topic(&self, topic: &str) -> Vec<Arc<str>> {
         let tables = self.tables();
-        let groups: BTreeSet<_> = tables
-            .offsets
-            .iter()
-            .filter(|(_, topics)| topics.contains_key(topic))
-            .map(|(group, _)| group.clone())
-            .collect();
-        groups.into_iter().collect()
+        let groups = tables.groups_by_topic.get(topic);
+        groups.into_iter().flatten().cloned().collect()
     }
 
     /// The value of a key.

@@ -1,7 +1,7 @@
 //! The part of the state that is in memory: everything but the bulk of the consume queues and of
 //! the replicated tables, which is in the database.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,6 +28,8 @@ pub(crate) struct Tables {
     pub(crate) groups: HashMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
     /// By group, then topic.
     pub(crate) offsets: HashMap<Arc<str>, HashMap<Arc<str>, Offsets>>,
+    /// Reverse index of `offsets`: by topic, exactly the groups that have an entry for it.
+    pub(crate) groups_by_topic: HashMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// By namespace, then key.
     pub(crate) kv: HashMap<Arc<str>, Namespace>,
     pub(crate) queues: HashMap<Arc<str>, TopicQueues>,
@@ -267,21 +269,42 @@ impl Tables {
                 self.unpersisted_units -= queue.uncut();
             }
         }
-        for (group, topics) in &mut self.offsets {
+        for group in self.groups_by_topic.remove(topic).unwrap_or_default() {
+            let Some(topics) = self.offsets.get_mut(&group) else {
+                continue;
+            };
             if let Some((topic, _)) = topics.remove_entry(topic) {
                 self.dirty.offsets.insert((group.clone(), topic));
             }
+            if topics.is_empty() {
+                self.offsets.remove(&group);
+            }
         }
-        self.offsets.retain(|_, topics| !topics.is_empty());
     }
 
     /// Drops all offsets of a group.
     pub(crate) fn drop_offsets(&mut self, group: &str) {
-        if let Some((group, topics)) = self.offsets.remove_entry(group) {
-            self.dirty
-                .offsets
-                .extend(topics.into_keys().map(|topic| (group.clone(), topic)));
+        let Some((group, topics)) = self.offsets.remove_entry(group) else {
+            return;
+        };
+        for topic in topics.into_keys() {
+            if let Some(groups) = self.groups_by_topic.get_mut(&topic) {
+                groups.remove(&group);
+                if groups.is_empty() {
+                    self.groups_by_topic.remove(&topic);
+                }
+            }
+            self.dirty.offsets.insert((group.clone(), topic));
         }
+    }
+
+    /// A group's offsets in a topic, created and indexed if missing.
+    pub(crate) fn offsets_mut(&mut self, group: &str, topic: &str) -> &mut Offsets {
+        let rows = entry(entry(&mut self.offsets, group), topic);
+        if rows.is_empty() {
+            entry(&mut self.groups_by_topic, topic).insert(group.into());
+        }
+        rows
     }
 
     /// Saves an offset. It never goes back, unless it is `reset`.
@@ -293,8 +316,7 @@ impl Tables {
         offset: i64,
         reset: bool,
     ) {
-        let topics = entry(&mut self.offsets, group);
-        let rows = entry(topics, topic);
+        let rows = self.offsets_mut(group, topic);
         let saved = rows.entry(queue_id).or_insert(offset);
         *saved = if reset { offset } else { offset.max(*saved) };
         let (group, topics) = self.offsets.get_key_value(group).expect("just inserted");
