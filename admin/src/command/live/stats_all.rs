@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::stream::{self, StreamExt as _};
 use raftmq_client::Admin;
 use raftmq_proto::body::{BrokerStatsData, TopicRouteData};
 use raftmq_proto::code::response;
@@ -22,6 +23,9 @@ pub(super) const COMMAND: Command = Command {
     ],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
+
+/// Topics that are queried concurrently.
+const CONCURRENCY: usize = 64;
 
 /// Messages per second over the last minute, and in the last 24 hours.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -104,9 +108,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         )?;
     }
     let (mut told, mut unknown) = (Vec::new(), BTreeSet::new());
-    for topic in topics {
+    let admin = call.admin;
+    let queries = stream::iter(topics).map(|topic| async move { rows(admin, &topic).await });
+    let mut results = queries.buffered(CONCURRENCY);
+    while let Some(result) = results.next().await {
         // A topic that cannot be looked up, such as one without a leader, does not hide the others.
-        let rows = match rows(call.admin, &topic).await {
+        let rows = match result {
             Ok(rows) => rows,
             Err(error) if wanted.is_some() => return Err(error),
             Err(_) => continue,
