@@ -1,7 +1,7 @@
 //! From key texts to checked structs: every default, bound and combination that matters is decided here.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use raftmq_proto::{address, properties_file, table};
@@ -26,14 +26,6 @@ const GIB: i64 = 1024 * MIB;
 const REGION_MAX: usize = 255;
 /// Longest name of a cluster or broker: it is a topic's name too.
 const NAME_MAX: usize = raftmq_proto::message::name::TOPIC_MAX;
-
-/// Keys whose value is the path of a folder.
-const FOLDERS: [&str; 4] = [
-    "storePathRootDir",
-    "storePathCommitLog",
-    "storePathDLedgerCommitLog",
-    "logDir",
-];
 
 /// Reads a configuration from the text of a properties file; `settings` are keys and values of the command line, which override
 /// those of the file.
@@ -190,30 +182,10 @@ fn fill_computed(values: &mut Values, environment: &Environment) {
         });
         values.set("brokerIP1", address);
     }
-    if values.optional("storePathRootDir").is_none() {
-        let home = environment
-            .home
-            .clone()
-            .unwrap_or_else(|| PathBuf::from("."));
-        values.set("storePathRootDir", home.join("store").to_string_lossy());
-    }
-    for key in FOLDERS {
-        if let Some(path) = below_home(values.text(key), environment) {
-            values.set(key, path.to_string_lossy());
-        }
-    }
+    super::directories::resolve(values, environment);
     if !values.is_given("flushDiskType") {
         values.set("flushDiskType", "SYNC_FLUSH");
     }
-}
-
-/// The folder below the user's home that a path such as `~/store` means. RocketMQ's documentation gives its defaults as `$HOME/store`. If the
-/// path was taken literally before, and the member has its store there, it stays there.
-fn below_home(written: &str, environment: &Environment) -> Option<PathBuf> {
-    let mut prefixes = ["~/", "$HOME/", "${HOME}/"].into_iter();
-    let rest = prefixes.find_map(|prefix| written.strip_prefix(prefix))?;
-    let home = environment.home.as_ref()?;
-    (!Path::new(written).exists()).then(|| home.join(rest))
 }
 
 fn listen(values: &mut Values) -> Result<ListenConfig, ConfigError> {

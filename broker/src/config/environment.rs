@@ -8,6 +8,10 @@ use std::path::PathBuf;
 pub struct Environment {
     /// `$HOME`, for the default store folder.
     pub home: Option<PathBuf>,
+    /// The account's home directory, used without `$HOME`.
+    pub account_home: Option<PathBuf>,
+    /// The working directory.
+    pub working_dir: Option<PathBuf>,
     /// `$NAMESRV_ADDR`, used when the file names no nameserver.
     pub namesrv_addr: Option<String>,
     /// The host's name, the default broker name.
@@ -23,7 +27,12 @@ impl Environment {
     pub fn of_process() -> Environment {
         let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
         Environment {
-            home: std::env::var_os("HOME").map(PathBuf::from),
+            home: std::env::var_os("HOME")
+                .filter(|home| !home.is_empty())
+                .map(PathBuf::from),
+            // System accounts often have a home that does not exist, such as /nonexistent.
+            account_home: std::env::home_dir().filter(|home| home.is_dir()),
+            working_dir: std::env::current_dir().ok(),
             namesrv_addr: std::env::var("NAMESRV_ADDR").ok(),
             host_name: host_name
                 .map(|name| name.trim().to_owned())

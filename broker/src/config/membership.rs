@@ -13,6 +13,7 @@ pub(super) fn membership(
     let switched_on = values.flag("enableDLegerCommitLog");
     let listed = values.optional("dLegerPeers").map(str::to_owned);
     let listed = listed.filter(|_| switched_on);
+    check_controller(values, listed.is_some())?;
     check_role(values, listed.is_some())?;
     let Some(list) = listed else {
         let why = if switched_on {
@@ -68,20 +69,10 @@ fn check_role(values: &Values, is_member: bool) -> Result<(), ConfigError> {
         "ASYNC_MASTER" | "SYNC_MASTER" => Ok(()),
         "SLAVE" if is_member => Ok(()),
         "SLAVE" => {
-            let name = values.text("brokerName");
             let id = values.text("brokerId").parse::<u32>().unwrap_or(1).max(1);
-            Err(ConfigError::about(
-                "brokerRole",
-                role,
-                &format!(
-                    ": there are no slaves here. A group has three members that elect their leader; docs/confs.md has the way there. \
-                     This conf is one of them with these lines in place of brokerRole and brokerId, each HOST being a member's:\n\
-                     enableDLegerCommitLog=true\n\
-                     dLegerGroup={name}\n\
-                     dLegerPeers=n0-HOST0:40911;n1-HOST1:40911;n2-HOST2:40911\n\
-                     dLegerSelfId=n{id}"
-                ),
-            ))
+            let steps = migration(values, "brokerRole and brokerId", &format!("n{id}"));
+            let what = format!(": there are no slaves here. {steps}");
+            Err(ConfigError::about("brokerRole", role, &what))
         }
         _ => Err(refused(
             "brokerRole",
@@ -89,6 +80,35 @@ fn check_role(values: &Values, is_member: bool) -> Result<(), ConfigError> {
             "ASYNC_MASTER, SYNC_MASTER or SLAVE",
         )),
     }
+}
+
+/// In controller mode the brokers of one name have no configured role. Here each would lead a
+/// group of its own, with a different log.
+fn check_controller(values: &Values, is_member: bool) -> Result<(), ConfigError> {
+    const KEY: &str = "enableControllerMode";
+    if is_member || !values.flag(KEY) {
+        return Ok(());
+    }
+    let self_id = "n0  # n1 and n2 on the other members";
+    let steps = migration(values, "enableControllerMode and controllerAddr", self_id);
+    let what = format!(
+        ": there is no controller, so brokers of one name would not replicate. For a single \
+         broker, remove this key. {steps}"
+    );
+    Err(ConfigError::about(KEY, "true", &what))
+}
+
+/// How to turn this config into that of a group member.
+fn migration(values: &Values, replaced: &str, self_id: &str) -> String {
+    format!(
+        "A group has three members that elect their leader; docs/confs.md has the migration \
+         steps. Replace {replaced} with these lines, each HOST being a member's:\n\
+         enableDLegerCommitLog=true\n\
+         dLegerGroup={}\n\
+         dLegerPeers=n0-HOST0:40911;n1-HOST1:40911;n2-HOST2:40911\n\
+         dLegerSelfId={self_id}",
+        values.text("brokerName")
+    )
 }
 
 /// The entry of this member in the list.

@@ -7,6 +7,7 @@ pub mod agreement;
 pub mod checked;
 pub mod cli;
 mod conf_file;
+mod directories;
 mod environment;
 pub mod keys;
 pub mod later;

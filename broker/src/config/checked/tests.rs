@@ -279,3 +279,13 @@ fn a_folder_may_be_below_the_home_of_the_user() {
         assert_eq!(node.logging.dir, Some("/home/x/logs".into()));
     }
 }
+
+#[test]
+fn controller_mode_is_rejected_with_migration_steps_that_work() {
+    let conf = "brokerName=b\nbrokerIP1=127.0.0.1\nenableControllerMode=true\n";
+    let error = config(conf).unwrap_err().to_string();
+    let (reason, lines) = error.split_once('\n').unwrap();
+    assert!(reason.contains("enableControllerMode"), "{error}");
+    let migrated = config(&format!("{conf}{lines}")).unwrap();
+    assert_eq!(migrated.group.peers.len(), 3);
+}
