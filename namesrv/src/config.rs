@@ -6,6 +6,7 @@ mod keys;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 
 use raftmq_proto::properties_file::{self, Parsed};
 
@@ -141,6 +142,8 @@ pub enum Warning {
         /// What was given.
         value: String,
     },
+    /// `kvConfigPath` depends on the working directory.
+    RelativeKvPath(String),
     /// The file's syntax.
     Syntax(properties_file::Problem),
 }
@@ -171,6 +174,11 @@ impl fmt::Display for Warning {
                     "configuration key {key} = '{value}' counts as false: only 'true' is true"
                 )
             }
+            Self::RelativeKvPath(path) => write!(
+                f,
+                "kvConfigPath = '{path}' is relative to the working directory, so a start from \
+                 elsewhere will not find it; set an absolute path, or HOME for the default"
+            ),
             Self::Syntax(problem) => write!(f, "configuration {problem}"),
         }
     }
@@ -180,7 +188,11 @@ impl Config {
     /// The defaults, changed by the text of a properties file.
     pub fn from_properties(bytes: &[u8]) -> (Self, Vec<Warning>) {
         let mut config = Self::default();
-        let warnings = config.apply(&properties_file::parse(bytes));
+        let mut warnings = config.apply(&properties_file::parse(bytes));
+        let path = &config.settings.kv_config_path;
+        if Path::new(path).is_relative() {
+            warnings.push(Warning::RelativeKvPath(path.clone()));
+        }
         (config, warnings)
     }
 
@@ -339,7 +351,7 @@ mod tests {
     fn what_has_no_effect_is_named_with_its_value_and_what_is_allowed() {
         let (config, warnings) = read(
             "listenPort=70000\nscanNotActiveBrokerInterval=5s \nlistenPrt=1\nclusterTest=true\n\
-             supportActingMaster=yes\nkvConfigPath=\\uzz\n",
+             supportActingMaster=yes\nkvConfigPath=/\\uzz\n",
         );
         let settings = config.settings();
         assert_eq!(
@@ -368,6 +380,12 @@ mod tests {
             "{warnings:#?}"
         );
         assert!(has(&["line 6"]), "{warnings:#?}");
+    }
+
+    #[test]
+    fn a_relative_kv_path_gets_a_warning() {
+        let (_, warnings) = read("kvConfigPath=kv.json");
+        assert!(warnings.concat().contains("working directory"));
     }
 
     #[test]

@@ -11,8 +11,11 @@ use parking_lot::{Mutex, RwLock};
 use raftmq_metrics::replace_file;
 use serde_json::{Value, json};
 
-/// Most bytes of all entries together. Limited because every change writes the whole file.
+/// Largest size of the file. Limited because every change writes the whole file.
 pub const TEXT_MAX: usize = 8 * 1024 * 1024;
+
+/// Most keys and namespaces together.
+const ENTRIES_MAX: usize = 100_000;
 
 /// Namespace of the queues of ordered topics.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
@@ -30,7 +33,7 @@ pub enum KvError {
         /// What is wrong with it.
         reason: String,
     },
-    /// A change could not be written; it has not been made.
+    /// A change could not be written.
     #[error("key-value configuration {path} cannot be written: {source}", path = path.display())]
     Unwritable {
         /// The file (`kvConfigPath`).
@@ -44,6 +47,11 @@ pub enum KvError {
         /// Length of all entries with the change.
         bytes: usize,
     },
+    /// A change would add too many entries; it has not been made.
+    #[error(
+        "key-value configuration would have {0} keys and namespaces, {ENTRIES_MAX} are allowed"
+    )]
+    TooMany(usize),
 }
 
 /// Values by namespace and key.
@@ -94,11 +102,25 @@ impl KvConfig {
     /// # Errors
     /// When it cannot be written, or the table would become too large; nothing is changed then.
     pub fn put(&self, namespace: &str, key: &str, value: &str) -> Result<(), KvError> {
-        self.change(|table| {
+        self.change(false, |table| {
             table
                 .entry(namespace.to_owned())
                 .or_default()
                 .insert(key.to_owned(), value.to_owned());
+        })
+    }
+
+    /// Sets a value unless the key has one; brokers claim their names this way. Blocks on the disk.
+    ///
+    /// # Errors
+    /// As [`KvConfig::put`], except that after [`KvError::Unwritable`] the value stays in memory:
+    /// a nameserver without a writable disk still protects the name until it restarts.
+    pub fn put_if_absent(&self, namespace: &str, key: &str, value: &str) -> Result<(), KvError> {
+        self.change(true, |table| {
+            let values = table.entry(namespace.to_owned()).or_default();
+            values
+                .entry(key.to_owned())
+                .or_insert_with(|| value.to_owned());
         })
     }
 
@@ -108,33 +130,48 @@ impl KvConfig {
     /// # Errors
     /// When the change cannot be written.
     pub fn delete(&self, namespace: &str, key: &str) -> Result<(), KvError> {
-        self.change(|table| {
+        self.change(false, |table| {
             if let Some(values) = table.get_mut(namespace) {
                 values.remove(key);
             }
         })
     }
 
-    fn change(&self, change: impl FnOnce(&mut Table)) -> Result<(), KvError> {
+    fn change(&self, keep_unwritten: bool, change: impl FnOnce(&mut Table)) -> Result<(), KvError> {
         let _one_at_a_time = self.writing.lock();
         let mut table = self.table.read().clone();
         change(&mut table);
-        let texts = table.iter().flat_map(|(namespace, values)| {
-            let of_values = values.iter().map(|(key, value)| key.len() + value.len());
-            of_values.chain([namespace.len()])
-        });
-        let bytes: usize = texts.sum();
-        if bytes > TEXT_MAX {
-            return Err(KvError::TooLarge { bytes });
+        let mut text = to_json(&table);
+        if text.len() > TEXT_MAX || entries(&table) > ENTRIES_MAX {
+            // No request removes a namespace, so empty ones would use up the limits for good.
+            table.retain(|name, values| !values.is_empty() || name == ORDER_TOPIC_CONFIG);
+            text = to_json(&table);
+            // A file that was already too large at startup may shrink.
+            let old = self.table.read();
+            if entries(&table) > ENTRIES_MAX.max(entries(&old)) {
+                return Err(KvError::TooMany(entries(&table)));
+            }
+            if text.len() > TEXT_MAX && text.len() > to_json(&old).len() {
+                return Err(KvError::TooLarge { bytes: text.len() });
+            }
         }
-        let text = json!({ "configTable": table }).to_string();
-        replace_file(&self.path, text.as_bytes()).map_err(|source| KvError::Unwritable {
+        let written = replace_file(&self.path, text.as_bytes());
+        if written.is_ok() || keep_unwritten {
+            *self.table.write() = table;
+        }
+        written.map_err(|source| KvError::Unwritable {
             path: self.path.clone(),
             source,
-        })?;
-        *self.table.write() = table;
-        Ok(())
+        })
     }
+}
+
+fn entries(table: &Table) -> usize {
+    table.values().map(|values| 1 + values.len()).sum()
+}
+
+fn to_json(table: &Table) -> String {
+    json!({ "configTable": table }).to_string()
 }
 
 fn table_from_json(bytes: &[u8]) -> Result<Table, String> {
@@ -227,13 +264,29 @@ mod tests {
         let error = kv.put("ns", "key", "value").unwrap_err();
         assert!(matches!(error, KvError::Unwritable { .. }), "{error}");
         assert_eq!(kv.value("ns", "key"), None);
+        for claim in ["first", "second"] {
+            kv.put_if_absent("ns", "key", claim).unwrap_err();
+            assert_eq!(kv.value("ns", "key").as_deref(), Some("first"));
+        }
+    }
+
+    #[test]
+    fn a_table_with_too_many_entries_can_only_shrink() {
+        let folder = tempfile::tempdir().unwrap();
+        let kv = KvConfig::open(folder.path().join("kvConfig.json")).unwrap();
+        let values = (0..=ENTRIES_MAX).map(|n| (n.to_string(), String::new()));
+        kv.table.write().insert("ns".to_owned(), values.collect());
+        assert!(matches!(kv.put("ns", "new", ""), Err(KvError::TooMany(_))));
+        kv.delete("ns", "0").unwrap();
     }
 
     #[test]
     fn the_table_is_bounded() {
         let folder = tempfile::tempdir().unwrap();
         let kv = KvConfig::open(folder.path().join("kvConfig.json")).unwrap();
-        let error = kv.put("ns", "key", &"x".repeat(TEXT_MAX)).unwrap_err();
+        let error = kv
+            .put("ns", "key", &"\u{1}".repeat(TEXT_MAX / 6))
+            .unwrap_err();
         assert!(matches!(error, KvError::TooLarge { .. }), "{error}");
         assert_eq!(kv.namespace("ns"), None);
     }

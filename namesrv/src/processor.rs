@@ -15,6 +15,7 @@ use raftmq_proto::code::{request as code, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::HeaderError;
 use raftmq_remoting::{Connection, Handler, Responder, audit};
+use tokio::sync::Semaphore;
 use tracing::{debug, info};
 
 use crate::config::{Config, Settings};
@@ -22,12 +23,16 @@ use crate::kv_config::KvConfig;
 use crate::route_table::{Expired, Limits, RouteTable};
 use admin::Admin;
 
+/// Most config changes that wait for the disk. Each occupies a thread.
+const WRITES_MAX: usize = 128;
+
 /// The route table, the configurations and the connections, on which all requests work.
 pub(crate) struct Processor {
     table: RwLock<RouteTable>,
     admin: Arc<Admin>,
     /// Open connections by number, so that those of expired brokers can be closed.
     connections: Mutex<HashMap<u64, Connection>>,
+    writes: Arc<Semaphore>,
     started: Instant,
 }
 
@@ -72,6 +77,7 @@ impl Processor {
             table: RwLock::new(RouteTable::new(Limits::default())),
             admin: Arc::new(Admin::new(config, kv)),
             connections: Mutex::default(),
+            writes: Arc::new(Semaphore::new(WRITES_MAX)),
             started: Instant::now(),
         }
     }
@@ -152,9 +158,15 @@ impl Handler for Processor {
         };
         match change {
             Some(change) => {
+                let Ok(permit) = Arc::clone(&self.writes).try_acquire_owned() else {
+                    let text = format!("{WRITES_MAX} configuration changes are pending, try again");
+                    let busy = Failure::new(response::SYSTEM_BUSY, text);
+                    return reply(responder, &request, Err(busy));
+                };
                 let admin = Arc::clone(&self.admin);
                 tokio::task::spawn_blocking(move || {
                     let answer = change(&admin, &request);
+                    drop(permit);
                     reply(responder, &request, answer);
                 });
             }

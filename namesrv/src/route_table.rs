@@ -18,6 +18,7 @@
 //!   registration under a higher term is newer whatever the numbers are: the members of a group may share the address
 //!   that they advertise while they lead.
 
+mod limits;
 mod query;
 
 #[cfg(test)]
@@ -25,6 +26,7 @@ mod model_tests;
 #[cfg(test)]
 mod tests;
 
+pub use limits::Limits;
 pub use query::RouteQuery;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,26 +36,10 @@ use raftmq_proto::body::{
     TopicQueueMappingInfo, perm,
 };
 
+use limits::{mapping_bytes, route_bytes, topic_bytes, topic_name};
+
 /// How long a broker stays listed after its last sign of life, unless it asks for another time.
 pub const HEARTBEAT_TIMEOUT_MS: u64 = 120_000;
-
-/// Maximum size of the table. Even a cluster that is far too large for one nameserver stays below it.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// Broker addresses.
-    pub brokers_max: usize,
-    /// Topics.
-    pub topics_max: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            brokers_max: 10_000,
-            topics_max: 1_000_000,
-        }
-    }
-}
 
 /// A broker address within its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -142,10 +128,12 @@ pub enum Refused {
     #[error("register broker failed")]
     SingleTopicOfUnknownBroker,
     /// The table is full.
-    #[error("register broker failed: {what} would exceed {limit}")]
+    #[error("register broker failed: {what} would be {value}, the limit is {limit}")]
     Full {
         /// What is counted.
         what: &'static str,
+        /// How many the request needs.
+        value: usize,
         /// How many are allowed.
         limit: usize,
     },
@@ -194,6 +182,8 @@ pub struct Expired {
 #[derive(Debug, Default)]
 pub struct RouteTable {
     limits: Limits,
+    /// Always equals [`count_bytes`](Self::count_bytes), and never exceeds the limit.
+    bytes: usize,
     /// topic → broker name → queues (RocketMQ: `topicQueueTable`).
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
     /// broker name → group (`brokerAddrTable`).
@@ -239,7 +229,7 @@ impl RouteTable {
     /// and that are not in the registration (`deleteTopicWithBrokerRegistration`).
     pub fn register(
         &mut self,
-        registration: Registration,
+        mut registration: Registration,
         forget_missing: bool,
         connection: u64,
         now_ms: u64,
@@ -251,7 +241,16 @@ impl RouteTable {
         if let Some(stale) = self.stale_registration(&key, &registration, connection) {
             return RegisterOutcome::Ignored(stale);
         }
-        if let Err(refused) = self.within_limits(&key, &registration) {
+        if let Err(refused) = self.admit_broker(&key, &registration) {
+            return RegisterOutcome::Refused(refused);
+        }
+        let single_topic = registration.topics.topic_config_table.len() == 1;
+        // A full table must not block a failover: a known group's address and existing routes are
+        // updated even though its new topics are rejected.
+        let full = self.admit_topics(&mut registration).err();
+        if let Some(refused) = full
+            && !self.groups.contains_key(&registration.broker_name)
+        {
             return RegisterOutcome::Refused(refused);
         }
         self.drop_former_identities(&key, &registration.broker_name);
@@ -294,7 +293,7 @@ impl RouteTable {
             .insert(name.clone());
         let group = self.groups.entry(name.clone()).or_default();
         let first = !group.data.broker_addrs.contains_key(id);
-        if first && topics.topic_config_table.len() == 1 {
+        if first && single_topic {
             self.live.remove(&key);
             self.remove_empty_groups(BTreeSet::from([name.clone()]));
             return RegisterOutcome::Refused(Refused::SingleTopicOfUnknownBroker);
@@ -329,7 +328,7 @@ impl RouteTable {
         };
         self.live.insert(key.clone(), entry);
         self.leave_former_clusters(name, &key.cluster);
-        self.accepted(&key, name, *id)
+        full.map_or_else(|| self.accepted(&key, name, *id), RegisterOutcome::Refused)
     }
 
     /// Why this registration is older than what the address has sent already; `None` if it is newer.
@@ -388,31 +387,6 @@ impl RouteTable {
         let highest_leader_term = group.highest_leader_term.filter(|_| id == MASTER_ID);
         let held = highest_leader_term.max(holder.map(|live| live.data_version.state_version))?;
         (term < held).then_some(Stale::LowerTerm { term, held })
-    }
-
-    fn within_limits(&self, key: &BrokerKey, new: &Registration) -> Result<(), Refused> {
-        let Limits {
-            brokers_max,
-            topics_max,
-        } = self.limits;
-        if self.live.len() >= brokers_max && !self.live.contains_key(key) {
-            return Err(Refused::Full {
-                what: "the number of brokers",
-                limit: brokers_max,
-            });
-        }
-        let table = &new.topics.topic_config_table;
-        let more = table
-            .keys()
-            .filter(|topic| !self.topics.contains_key(*topic))
-            .count();
-        if more > 0 && self.topics.len() + more > topics_max {
-            return Err(Refused::Full {
-                what: "the number of topics",
-                limit: topics_max,
-            });
-        }
-        Ok(())
     }
 
     /// Removes former registrations of the address under another group name, or in another cluster: an address belongs to one group, and a
@@ -474,33 +448,34 @@ impl RouteTable {
                 }
                 !queues.is_empty()
             });
+            self.bytes = self.count_bytes();
         }
         for (key, config) in table {
-            let topic = if config.topic_name.is_empty() {
-                key
-            } else {
-                &config.topic_name
-            };
-            let known = self
-                .topics
-                .get(topic)
-                .is_some_and(|queues| queues.contains_key(name));
-            if changed || !known {
-                let queues = queue_data(name, config, read_only);
-                self.topics
-                    .entry(topic.clone())
-                    .or_default()
-                    .insert(name.to_owned(), queues);
+            let topic = topic_name(key, config);
+            if changed || !self.has_route(topic, name) {
+                self.put_route(topic, queue_data(name, config, read_only));
             }
         }
         if changed {
             for (topic, info) in mappings {
-                let name = info.bname.clone().unwrap_or_else(|| name.to_owned());
-                self.mappings
-                    .entry(topic.clone())
-                    .or_default()
-                    .insert(name, info.clone());
+                let name = info.bname.as_deref().unwrap_or(name);
+                self.bytes += mapping_bytes(topic, name, info);
+                let of_topic = self.mappings.entry(topic.clone()).or_default();
+                if let Some(old) = of_topic.insert(name.to_owned(), info.clone()) {
+                    self.bytes -= mapping_bytes(topic, name, &old);
+                }
             }
+        }
+    }
+
+    fn put_route(&mut self, topic: &str, queues: QueueData) {
+        let routes = self.topics.entry(topic.to_owned()).or_default();
+        if routes.is_empty() {
+            self.bytes += topic_bytes(topic);
+        }
+        let bytes = route_bytes(&queues.broker_name);
+        if routes.insert(queues.broker_name.clone(), queues).is_none() {
+            self.bytes += bytes;
         }
     }
 
@@ -596,13 +571,6 @@ impl RouteTable {
     /// # Errors
     /// When the table is full.
     pub fn register_topic(&mut self, topic: &str, queues: Vec<QueueData>) -> Result<(), Refused> {
-        let limit = self.limits.topics_max;
-        if !self.topics.contains_key(topic) && self.topics.len() >= limit {
-            return Err(Refused::Full {
-                what: "the number of topics",
-                limit,
-            });
-        }
         let existed = self.topics.contains_key(topic);
         let known: Vec<QueueData> = queues
             .iter()
@@ -613,29 +581,25 @@ impl RouteTable {
         if known.is_empty() || (!existed && known.len() < queues.len()) {
             return Ok(());
         }
-        let entry = self.topics.entry(topic.to_owned()).or_default();
-        entry.extend(
-            known
-                .into_iter()
-                .map(|data| (data.broker_name.clone(), data)),
-        );
+        self.admit_routes(known.iter().map(|data| (topic, &*data.broker_name)), 0)?;
+        for data in known {
+            self.put_route(topic, data);
+        }
         Ok(())
     }
 
     /// Forgets a topic (216), in one cluster or everywhere.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
-        let Some(cluster) = cluster else {
-            self.topics.remove(topic);
-            return;
-        };
-        let (Some(names), Some(queues)) = (self.clusters.get(cluster), self.topics.get_mut(topic))
-        else {
-            return;
-        };
-        queues.retain(|name, _| !names.contains(name));
-        if queues.is_empty() {
-            self.topics.remove(topic);
+        self.bytes -= self.bytes_of(topic);
+        if let Some(queues) = self.topics.get_mut(topic) {
+            if let Some(names) = cluster.and_then(|cluster| self.clusters.get(cluster)) {
+                queues.retain(|name, _| !names.contains(name));
+            }
+            if cluster.is_none() || queues.is_empty() {
+                self.topics.remove(topic);
+            }
         }
+        self.bytes += self.bytes_of(topic);
     }
 
     /// Takes the write permission from all queues of a group (205); returns how many topics the group has. A later registration with
@@ -698,7 +662,7 @@ impl RouteTable {
                 !names.is_empty()
             });
             self.mappings.retain(|_, by_name| {
-                by_name.retain(|name, _| !gone.contains(name));
+                by_name.retain(|name, _| self.groups.contains_key(name));
                 !by_name.is_empty()
             });
         }
@@ -714,6 +678,7 @@ impl RouteTable {
             });
             !queues.is_empty()
         });
+        self.bytes = self.count_bytes();
     }
 }
 

@@ -640,3 +640,25 @@ async fn a_port_in_use_is_named() {
         "{error}"
     );
 }
+
+#[tokio::test]
+async fn settings_are_bounded_in_count_and_bytes() {
+    let ns = start("");
+    let long = |key: &str, bytes| format!("{key}={}\n", "x".repeat(bytes));
+    for (text, rejection) in [
+        (long("a", 70_000), Some("bytes in the request")),
+        (long("a", 40_000), None),
+        (long("b", 40_000), Some("bytes, 65536")),
+        (
+            (0..1024).map(|n| format!("k{n}=\n")).collect(),
+            Some("keys, 1024"),
+        ),
+        (long("b", 1), None),
+    ] {
+        let request = command(code::UPDATE_NAMESRV_CONFIG, &[]).with_body(text.into_bytes());
+        let answer = ns.ask_by(&ns.client, request).await;
+        let remark = answer.remark.unwrap_or_default();
+        assert_eq!(answer.code == response::SUCCESS, rejection.is_none());
+        assert!(remark.contains(rejection.unwrap_or_default()), "{remark}");
+    }
+}

@@ -14,11 +14,19 @@ use raftmq_proto::header::{
     GetKVListByNamespaceRequestHeader, Header, PutKVConfigRequestHeader,
 };
 use raftmq_proto::properties_file;
-use tracing::{info, warn};
+use raftmq_remoting::log_limited;
+use tracing::info;
 
 use super::{Answer, Failure};
 use crate::config::{Config, Settings, Warning};
 use crate::kv_config::{KvConfig, KvError, ORDER_TOPIC_CONFIG};
+
+/// Field of `PUT_KV_CONFIG` (100), sent by RaftMQ's brokers only: keep an existing value.
+const IF_ABSENT: &str = "ifAbsent";
+/// Most settings. Unknown keys are kept too, as in RocketMQ.
+const SETTINGS_MAX: usize = 1024;
+/// Most bytes of all settings, and of one request that changes them.
+const SETTINGS_BYTES_MAX: usize = 64 * 1024;
 
 /// The two configurations, which tools read and change.
 pub(super) struct Admin {
@@ -67,12 +75,16 @@ impl Admin {
     /// Blocks on the disk.
     pub(super) fn put_kv(&self, request: &RemotingCommand) -> Answer {
         let header = PutKVConfigRequestHeader::decode(&request.ext_fields)?;
-        self.kv.put(&header.namespace, &header.key, &header.value)?;
-        info!(
-            namespace = header.namespace,
-            key = header.key,
-            "key-value entry set"
-        );
+        let PutKVConfigRequestHeader {
+            namespace,
+            key,
+            value,
+        } = &header;
+        match request.ext_fields.get(IF_ABSENT) {
+            Some("true") => self.kv.put_if_absent(namespace, key, value)?,
+            _ => self.kv.put(namespace, key, value)?,
+        }
+        info!(namespace, key, "key-value entry set");
         Ok(RemotingCommand::success())
     }
 
@@ -117,11 +129,16 @@ impl Admin {
     /// Takes over keys at run time, all of a request or none, and writes them to the conf file, whose other lines stay. Blocks on the disk.
     pub(super) fn update_config(&self, request: &RemotingCommand) -> Answer {
         let _one_at_a_time = self.updating.lock();
+        check_limit(
+            "bytes in the request",
+            request.body.len(),
+            SETTINGS_BYTES_MAX,
+        )?;
         let parsed = properties_file::parse(&request.body.to_bytes());
         let mut config = self.config.read().clone();
         for entry in parsed.effective() {
             config.may_change(&entry.key).map_err(|why| {
-                warn!(key = entry.key, why, "configuration not changed");
+                log_limited!(warn, key = entry.key, why, "configuration not changed");
                 Failure::new(response::NO_PERMISSION, why)
             })?;
         }
@@ -136,13 +153,23 @@ impl Admin {
                     "line {} of the request is not UTF-8, or has a \\u without four hex digits behind it",
                     problem.line
                 )),
-                Warning::UnknownKey { .. } | Warning::NotApplicable { .. } => None,
+                Warning::UnknownKey { .. }
+                | Warning::NotApplicable { .. }
+                | Warning::RelativeKvPath(_) => None,
             };
             if let Some(refused) = refused {
                 return Err(Failure::system_error(refused));
             }
-            warn!("{warning}");
+            log_limited!(warn, "{warning}");
         }
+        // A config file that exceeds the limits can still be changed, but not grow.
+        let (old, new) = (self.config.read().lines(), config.lines());
+        check_limit(
+            "keys",
+            new.lines().count(),
+            SETTINGS_MAX.max(old.lines().count()),
+        )?;
+        check_limit("bytes", new.len(), SETTINGS_BYTES_MAX.max(old.len()))?;
         let changes: Vec<(&str, &str)> = parsed
             .effective()
             .map(|entry| (entry.key.trim(), properties_file::clean_value(&entry.value)))
@@ -161,6 +188,14 @@ impl Admin {
         *self.config.write() = config;
         Ok(RemotingCommand::success())
     }
+}
+
+fn check_limit(what: &str, value: usize, limit: usize) -> Result<(), Failure> {
+    if value > limit {
+        let text = format!("configuration not changed: {value} {what}, {limit} are allowed");
+        return Err(Failure::system_error(text));
+    }
+    Ok(())
 }
 
 /// Sets keys in the conf file, which is made if it is not there.

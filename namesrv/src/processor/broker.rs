@@ -14,8 +14,8 @@ use raftmq_proto::header::{
     WipeWritePermOfBrokerResponseHeader,
 };
 use raftmq_proto::message::record::body_crc;
-use raftmq_remoting::Connection;
-use tracing::{info, warn};
+use raftmq_remoting::{Connection, log_limited};
+use tracing::info;
 
 use super::{Answer, Failure, Processor};
 use crate::kv_config::ORDER_TOPIC_CONFIG;
@@ -88,21 +88,23 @@ impl Processor {
                 }
             }
             RegisterOutcome::Ignored(stale) => {
-                warn!(name, id, address = key.address, %peer, "registration ignored: {stale}");
+                log_limited!(warn, name, id, address = key.address, %peer, "registration ignored: {stale}");
                 RegisterBrokerResponseHeader {
                     ha_server_addr: None,
                     master_addr: None,
                 }
             }
             RegisterOutcome::Refused(refused) => {
-                warn!(name, id, address = key.address, %peer, "registration refused: {refused}");
+                log_limited!(warn, name = format!("{name:.128}"), id, address = format!("{:.128}", key.address), %peer, "registration refused: {refused}");
                 return Err(Failure::system_error(refused));
             }
         };
         let mut answer = RemotingCommand::success().with_header(&header);
-        if self
-            .admin
-            .setting(|settings| settings.return_order_topic_config)
+        // RaftMQ's brokers do not read the ordered topics, of which there may be megabytes.
+        if request.ext_fields.get(REGISTRATION_VERSION).is_none()
+            && self
+                .admin
+                .setting(|settings| settings.return_order_topic_config)
             && let Some(body) = self.admin.namespace_json(ORDER_TOPIC_CONFIG)
         {
             answer.body = body.into();
@@ -133,9 +135,11 @@ impl Processor {
         );
         match outcome {
             Unregistered::Removed => info!(name, id, address, %peer, "broker unregistered"),
-            Unregistered::Unknown => info!(name, id, address, %peer, "unknown broker unregistered"),
+            Unregistered::Unknown => {
+                log_limited!(info, name, id, address, %peer, "unknown broker unregistered")
+            }
             Unregistered::Ignored(stale) => {
-                warn!(name, id, address, %peer, "unregistration ignored: {stale}")
+                log_limited!(warn, name, id, address, %peer, "unregistration ignored: {stale}")
             }
         }
         Ok(RemotingCommand::success())

@@ -326,6 +326,7 @@ fn agree(table: &RouteTable, model: &Model, step: &Step) -> Result<(), TestCaseE
         model.said.keys().map(u64::to_string).collect::<Vec<_>>()
     );
     // Without members there is no group, no cluster and no topic.
+    prop_assert_eq!(table.bytes, table.count_bytes());
     let info = table.cluster_info();
     prop_assert_eq!(info.broker_addr_table.is_empty(), members.is_empty());
     prop_assert_eq!(info.cluster_addr_table.is_empty(), members.is_empty());

@@ -648,6 +648,7 @@ fn the_table_is_bounded() {
     let mut table = RouteTable::new(Limits {
         brokers_max: 1,
         topics_max: 3,
+        ..Limits::default()
     });
     accept(&mut table, broker("x:1", 0, 1), 1);
     let outcome = register(&mut table, broker("x:2", 1, 1), 2);
@@ -714,4 +715,40 @@ fn a_member_stands_in_while_a_raft_group_has_no_leader() {
     accept(&mut original, broker("slave", 1, 0), 2);
     original.connection_closed(1);
     assert_eq!(addresses(&original), of(&[(1, "slave")]));
+}
+
+#[test]
+fn a_full_table_rejects_growth_but_follows_a_failover() {
+    let mut table = RouteTable::default();
+    accept(&mut table, broker("x:1", 0, 1), 1);
+    table.limits.bytes_max = table.bytes;
+    let mut new_topic = broker("x:2", 0, 2);
+    let topics = &mut new_topic.topics.topic_config_table;
+    topics.insert("t2".to_owned(), TopicConfig::new("t3", 1, 6));
+    let mut mapping = broker("x:2", 0, 3);
+    let mappings = [("t1".to_owned(), TopicQueueMappingInfo::default())];
+    mapping.topics.topic_queue_mapping_info_map = Some(mappings.into());
+    for (registration, reason) in [
+        (named("other", broker("y:1", 0, 1)), "in bytes"),
+        (new_topic.clone(), "in bytes"),
+        (mapping.clone(), "in bytes"),
+        (broker(&"x".repeat(1025), 0, 9), "brokerAddr"),
+    ] {
+        let outcome = format!("{:?}", register(&mut table, registration, 2));
+        assert!(outcome.contains(reason), "{outcome}");
+        assert_eq!(table.count_bytes(), table.limits.bytes_max);
+    }
+    assert_eq!(members(&table), "0=x:2");
+
+    table.delete_topic("t2", Some("c"));
+    new_topic.topics.data_version.state_version = 3;
+    accept(&mut table, new_topic, 2);
+    table.limits = Limits::default();
+    for counter in 2..4 {
+        mapping.topics.data_version.counter = counter;
+        accept(&mut table, mapping.clone(), 2);
+        assert_eq!(table.bytes, table.count_bytes());
+    }
+    table.connection_closed(2);
+    assert_eq!(table.bytes, 0);
 }
