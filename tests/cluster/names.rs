@@ -1,4 +1,4 @@
-//! One group is one broker, whatever name each conf gives it.
+//! One group is one broker, whatever name each conf gives it, and one broker is one log.
 
 use std::time::Duration;
 
@@ -7,8 +7,10 @@ use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
-use raftmq_tests::wire::Connection;
+use raftmq_tests::wire::{Connection, Request};
 
+const GET_KV_CONFIG: i32 = 101;
+const DELETE_KV_CONFIG: i32 = 102;
 const OTHER: &str = "AnotherName";
 const WITHIN: Duration = Duration::from_secs(20);
 const STEP: Duration = Duration::from_millis(50);
@@ -51,5 +53,101 @@ fn members_with_another_name_are_registered_under_the_leader_s() -> Result<()> {
 
     cluster.transfer_leader(member)?;
     wait_all_named(&cluster, OTHER, GROUP)?;
+    cluster.passed()
+}
+
+/// The same config with another store is another log, which gets no route until an operator says
+/// so: not while the first is down, nor after the nameservers restart, one without its disk.
+#[test]
+fn a_second_log_gets_the_name_only_from_an_operator() -> Result<()> {
+    const CONFLICT: &str = "belongs to another commit log";
+    let _turn = turn()?;
+    let mut cluster = Cluster::start(Options {
+        nameservers: 2,
+        ..Options::single()
+    })?;
+    let admin = |cluster: &Cluster, line: &str| cluster.admin(&line.split(' ').collect::<Vec<_>>());
+    let kv = |code| {
+        Request::new(code)
+            .field("namespace", "BROKER_LOG_ID")
+            .field("key", GROUP)
+    };
+    let nameservers = cluster.nameserver_addresses();
+    for address in nameservers.split(';') {
+        wait_ok("the name to be bound", WITHIN, STEP, || {
+            calls::call(&mut Connection::open(address)?, &kv(GET_KV_CONFIG))
+        })?;
+    }
+    // Returns the member's last message about the conflict.
+    let start_rejected = |cluster: &mut Cluster| {
+        let log = cluster.members[0].log.clone();
+        let conflicts = || -> Result<Vec<String>> {
+            let text = std::fs::read_to_string(&log)?;
+            Ok(text
+                .lines()
+                .filter(|line| line.contains(CONFLICT))
+                .map(str::to_owned)
+                .collect())
+        };
+        let before = conflicts()?.len();
+        cluster.start_member(0)?;
+        let line = wait_ok("a conflict at both nameservers", WITHIN, STEP, || {
+            conflicts()?
+                .into_iter()
+                .nth(before + 1)
+                .context("not logged")
+        })?;
+        ensure!(cluster.registered(0)?.is_empty() && cluster.registered(1)?.is_empty());
+        Ok(line)
+    };
+
+    let (store, first) = (
+        cluster.members[0].store.clone(),
+        cluster.root().join("first"),
+    );
+    cluster.kill(0)?;
+    std::fs::rename(&store, &first)?;
+    let forgetful = format!("127.0.0.1:{}", cluster.nameservers[0].port);
+    calls::call(&mut Connection::open(&forgetful)?, &kv(DELETE_KV_CONFIG))?;
+    for nth in 0..2 {
+        cluster.nameservers[nth]
+            .process
+            .as_mut()
+            .context("it runs")?
+            .kill_9();
+        cluster.start_nameserver(nth)?;
+    }
+    let advice = start_rejected(&mut cluster)?;
+
+    let (_, id) = advice
+        .split_once(" -v ")
+        .context("no command in the message")?;
+    admin(
+        &cluster,
+        &format!("updateKvConfig -s BROKER_LOG_ID -k {GROUP} -v {id:.16}"),
+    )?;
+    cluster.wait_registered(0)?;
+
+    cluster.kill(0)?;
+    std::fs::remove_dir_all(&store)?;
+    std::fs::rename(&first, &store)?;
+    start_rejected(&mut cluster)?;
+    cluster.passed()
+}
+
+#[test]
+fn a_wiped_member_keeps_the_name_and_can_lead_under_it() -> Result<()> {
+    let _turn = turn()?;
+    let mut cluster = Cluster::start(Options::default().steady())?;
+    let member = (cluster.wait_leader()? + 1) % 3;
+    cluster.kill(member)?;
+    std::fs::remove_dir_all(&cluster.members[member].store)?;
+    cluster.start_member(member)?;
+    wait_all_named(&cluster, GROUP, OTHER)?;
+    wait_ok("a transfer", WITHIN, STEP, || {
+        cluster.transfer_leader(member)
+    })?;
+    cluster.wait_registered(member)?;
+    ensure!(cluster.said(member, "another commit log") == 0);
     cluster.passed()
 }

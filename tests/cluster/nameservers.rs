@@ -8,8 +8,9 @@ use raftmq_tests::calls::{self, request};
 use raftmq_tests::cluster::{Cluster, GROUP, Options, leader_of};
 use raftmq_tests::figures::{ms, say};
 use raftmq_tests::serial::turn;
-use raftmq_tests::wait::wait_for;
+use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
+use serde_json::{Value, json};
 
 const TOPIC: &str = "Routed";
 
@@ -203,5 +204,88 @@ fn stale_messages_do_not_move_the_route() -> Result<()> {
             bail!("{what}: the route was {right:?} and is {moved:?}");
         }
     }
+    cluster.passed()
+}
+
+/// A table of several pages arrives completely, and one more topic is sent on its own, unless the
+/// nameserver would then delete the others.
+#[test]
+fn large_topic_tables_are_registered_in_pages_and_increments() -> Result<()> {
+    const TOPICS: usize = 4500;
+    const UPDATE_AND_CREATE_TOPIC_LIST: i32 = 18;
+    const DELETE_TOPIC_IN_NAMESRV: i32 = 216;
+    let _turn = turn()?;
+    let mut cluster = Cluster::start(Options::single().with("registerNameServerPeriod", "60000"))?;
+    let (broker, nameserver) = (cluster.members[0].address(), cluster.nameserver_addresses());
+    let call = |address: &str, request| calls::call(&mut Connection::open(address)?, &request);
+    let name = |n: usize| format!("Paged{n:04}");
+    let put = |topics: std::ops::Range<usize>, queues: i64| {
+        let topic = |n| json!({"topicName": name(n), "readQueueNums": queues, "writeQueueNums": 1});
+        let body = json!({"topicConfigList": topics.map(topic).collect::<Value>()});
+        call(
+            &broker,
+            Request::new(UPDATE_AND_CREATE_TOPIC_LIST).body(body.to_string()),
+        )
+    };
+    let route = |n| {
+        call(
+            &nameserver,
+            Request::new(request::GET_ROUTEINFO_BY_TOPIC).field("topic", name(n)),
+        )
+    };
+    let wait_routes = |topics: &[usize], queues: i64| {
+        wait_ok(
+            "routes",
+            Duration::from_secs(20),
+            Duration::from_millis(20),
+            || {
+                for n in topics {
+                    let route = String::from_utf8(route(*n)?.body)?;
+                    ensure!(
+                        route.contains(&format!(r#""readQueueNums":{queues}"#)),
+                        "{route}"
+                    );
+                }
+                Ok(())
+            },
+        )
+    };
+    let on_each_page = [0, 3000, TOPICS - 1];
+    for queues in [1, 2] {
+        put(0..TOPICS, queues)?;
+        wait_routes(&on_each_page, queues)?;
+    }
+    cluster.nameservers[0]
+        .process
+        .as_mut()
+        .context("it runs")?
+        .kill_9();
+    cluster.start_nameserver(0)?;
+    wait_routes(&on_each_page, 2)?;
+    let stats = cluster.admin(&["statsAll"])?;
+    let rows = stats
+        .split_whitespace()
+        .filter(|word| word.starts_with("Paged"));
+    ensure!(
+        rows.eq((0..TOPICS).map(name)),
+        "statsAll omits or reorders topics"
+    );
+
+    // Only a full registration restores this route.
+    call(
+        &nameserver,
+        Request::new(DELETE_TOPIC_IN_NAMESRV).field("topic", name(0)),
+    )?;
+    put(TOPICS..TOPICS + 1, 2)?;
+    wait_routes(&[3000, TOPICS], 2)?;
+    ensure!(
+        route(0).is_err(),
+        "one new topic caused a full registration"
+    );
+
+    let key = "deleteTopicWithBrokerRegistration";
+    cluster.admin(&["updateNamesrvConfig", "-k", key, "-v", "true"])?;
+    put(TOPICS + 1..TOPICS + 2, 2)?;
+    wait_routes(&[TOPICS + 1, 3000, 0], 2)?;
     cluster.passed()
 }

@@ -10,9 +10,13 @@
 
 mod known_topics;
 mod nameserver;
+mod ownership;
+mod pages;
 mod registration;
+mod session;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use raftmq_raft::{Group, Role};
@@ -25,17 +29,19 @@ use tracing::Instrument as _;
 use crate::config::NameserverConfig;
 use crate::runtime::spawn;
 pub(crate) use known_topics::KnownTopics;
-use nameserver::{keep_registered, unregister, until_replaced};
+use nameserver::{unregister, until_replaced};
 pub(crate) use registration::{BrokerInfo, Changes};
 use registration::{Registration, prepare};
+use session::Session;
 
 /// How long a new leader may take to register before the old one leaves all the same.
 const REPLACED_WITHIN: Duration = Duration::from_secs(2);
 
-/// The running tasks: one that encodes registrations, and one for each nameserver.
+/// The running tasks: one that prepares registrations, and one for each nameserver.
 pub(crate) struct Registrar {
     info: BrokerInfo,
-    config: NameserverConfig,
+    /// Each address with its [`Session::listed`].
+    nameservers: Vec<(String, Arc<AtomicBool>)>,
     client: Arc<Client>,
     current: watch::Receiver<Option<Arc<Registration>>>,
     role: watch::Receiver<Role>,
@@ -55,22 +61,25 @@ impl Registrar {
         let (tell, current) = watch::channel(None);
         let mut tasks = Vec::new();
         let role = group.role();
-        let prepare = prepare(info.clone(), config.compressed, group, changes, tell);
+        let prepare = prepare(info.clone(), group.clone(), changes, tell);
         tasks.push(spawn(prepare));
+        let mut nameservers = Vec::new();
         for (nth, address) in config.addresses.iter().enumerate() {
             let registered = Arc::clone(&registered);
-            let keep = keep_registered(
-                address.clone(),
-                move |topics| registered.note(nth, topics),
-                config.clone(),
-                Arc::clone(&client),
-                current.clone(),
-            );
-            tasks.push(spawn(keep));
+            let session = Session {
+                address: address.clone(),
+                config: config.clone(),
+                client: Arc::clone(&client),
+                group: group.clone(),
+                listed: Arc::default(),
+            };
+            nameservers.push((address.clone(), Arc::clone(&session.listed)));
+            let note = move |topics| registered.note(nth, topics);
+            tasks.push(spawn(session.run(note, current.clone())));
         }
         Registrar {
             info,
-            config,
+            nameservers,
             client,
             current,
             role,
@@ -82,8 +91,10 @@ impl Registrar {
     /// as the leader and another one leads, it unregisters from each nameserver once that knows the new leader: without a leader
     /// in the route, producers have nowhere to send.
     pub(crate) async fn leave(self) {
-        for task in &self.tasks {
+        for task in self.tasks {
             task.abort();
+            // The task holds the group, and with it the store's lock.
+            drop(task.await);
         }
         let Some(last) = self.current.borrow().clone() else {
             return;
@@ -100,7 +111,10 @@ impl Registrar {
             role.by_endpoint = false;
         }
         let mut leaving = tokio::task::JoinSet::new();
-        for address in self.config.addresses {
+        for (address, listed) in self.nameservers {
+            if !listed.load(Relaxed) {
+                continue;
+            }
             let info = last.info.clone();
             let client = Arc::clone(&self.client);
             let leave = async move {

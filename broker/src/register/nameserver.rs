@@ -1,27 +1,24 @@
-//! Keeps one nameserver up to date (request 103), and takes this member out of its routes (104).
+//! The requests that a member sends to a nameserver.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftmq_proto::body::ClusterInfo;
+use raftmq_proto::body::{ClusterInfo, DataVersion};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{RegisterBrokerRequestHeader, UnRegisterBrokerRequestHeader};
+use raftmq_proto::header::{
+    QueryDataVersionRequestHeader, RegisterBrokerRequestHeader, UnRegisterBrokerRequestHeader,
+};
 use raftmq_proto::message::record::body_crc;
-use raftmq_remoting::Client;
-use tokio::sync::watch;
+use raftmq_proto::properties_file;
+use raftmq_remoting::{Client, ClientError};
 use tokio::time::sleep;
 
+use super::pages::Update;
 use super::registration::{BrokerInfo, RegisteredRole, Registration};
-use crate::config::NameserverConfig;
 
 /// How long one nameserver may take.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// First pause after a failure; it doubles up to the longest. Both are short: a nameserver that was restarted may get a
-/// follower's registration first, and then its route has no leader until the leader registers again.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Extension field of requests 103 and 104: rises with every registration of an address, so that a late unregistration cannot
 /// undo a newer registration. RocketMQ's nameservers ignore it.
 const REGISTRATION_VERSION: &str = "registrationVersion";
@@ -30,69 +27,79 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time between two questions whether the new leader has registered.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Keeps one nameserver up to date.
-pub(super) async fn keep_registered(
-    address: String,
-    note: impl Fn(Option<i64>),
-    config: NameserverConfig,
-    client: Arc<Client>,
-    mut current: watch::Receiver<Option<Arc<Registration>>>,
-) {
-    let mut pause = RETRY_PAUSE;
-    let mut reported = None;
-    let mut last: Option<Arc<Registration>> = None;
-    loop {
-        let registration = current.borrow_and_update().clone();
-        let mut next = config.period;
-        let mut connection = None;
-        let before = std::mem::replace(&mut last, registration.clone());
-        let is_renamed = |before: &Registration| {
-            let now = registration.as_ref();
-            now.is_none_or(|now| now.info.names.broker != before.info.names.broker)
+/// Why this member is not registered, or not with all topics.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("refused with code {0}: {1}")]
+    Rejected(i32, String),
+    #[error("{0}")]
+    NameTaken(String),
+    #[error("registration waits until this member has replicated the log's ID")]
+    CatchingUp,
+}
+
+impl Failure {
+    pub(super) fn rejected(reply: RemotingCommand) -> Failure {
+        Failure::Rejected(reply.code, reply.remark.unwrap_or_default())
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        Failure::Unreachable(error.to_string())
+    }
+}
+
+/// Sends a request that has to succeed.
+pub(super) async fn call(
+    client: &Client,
+    address: &str,
+    request: RemotingCommand,
+) -> Result<(), Failure> {
+    let reply = client.invoke(address, request, CALL_TIMEOUT).await?;
+    match reply.code {
+        response::SUCCESS => Ok(()),
+        _ => Err(Failure::rejected(reply)),
+    }
+}
+
+/// Whether the nameserver keeps the topics that a registration omits. This can change at run time.
+pub(super) async fn merges_topics(client: &Client, address: &str) -> Result<bool, Failure> {
+    let query = RemotingCommand::request(request::GET_NAMESRV_CONFIG);
+    let reply = client.invoke(address, query, CALL_TIMEOUT).await?;
+    let config = properties_file::parse(&reply.body.to_bytes());
+    let deletes = config.entries.iter().any(|entry| {
+        entry.key == "deleteTopicWithBrokerRegistration" && properties_file::boolean(&entry.value)
+    });
+    Ok(reply.code == response::SUCCESS && !deletes)
+}
+
+/// Whether the nameserver has this topic version for all addresses of this member.
+pub(super) async fn has_version(
+    client: &Client,
+    address: &str,
+    registration: &Registration,
+    version: DataVersion,
+) -> Result<bool, Failure> {
+    let info = &registration.info;
+    for (own, broker_id) in info.places(registration.role) {
+        let header = QueryDataVersionRequestHeader {
+            broker_name: info.names.broker.clone(),
+            broker_addr: own.to_owned(),
+            cluster_name: info.names.cluster.clone(),
+            broker_id,
         };
-        if let Some(before) = before.filter(|before| is_renamed(before)) {
-            note(None);
-            unregister(&address, &before.info, &client, before.role, false).await;
-        }
-        if let Some(registration) = registration {
-            let connected = client.connection(&address).await;
-            let outcome = match &connected {
-                Ok(_) => register(&address, config.compressed, &client, &registration).await,
-                Err(error) => Err(error.to_string()),
-            };
-            connection = connected.ok().filter(|_| outcome.is_ok());
-            note(outcome.is_ok().then_some(registration.topics));
-            if reported.as_ref() != Some(&outcome) {
-                match &outcome {
-                    Ok(()) => tracing::info!(nameserver = address, "registered"),
-                    Err(error) => {
-                        tracing::warn!(nameserver = address, error, "not registered, trying again")
-                    }
-                }
-                reported = Some(outcome.clone());
-            }
-            if outcome.is_ok() {
-                pause = RETRY_PAUSE;
-            } else {
-                next = pause.min(config.period);
-                pause = pause.saturating_mul(2).min(RETRY_PAUSE_MAX);
-            }
-        }
-        // A nameserver removes a broker when its connection ends, and a restarted one knows no broker.
-        let forgotten = async {
-            match connection {
-                Some(connection) => connection.closed().await,
-                None => std::future::pending().await,
-            }
-            sleep(RETRY_PAUSE).await;
-        };
-        // A change ends the pause; without one the registration is repeated.
-        tokio::select! {
-            changed = current.changed() => if changed.is_err() { return },
-            () = forgotten => {}
-            () = sleep(next) => {}
+        let query = RemotingCommand::request(request::QUERY_DATA_VERSION)
+            .with_header(&header)
+            .with_body(version.to_json());
+        let reply = client.invoke(address, query, CALL_TIMEOUT).await?;
+        if reply.ext_fields.get("changed") != Some("false") {
+            return Ok(false);
         }
     }
+    Ok(true)
 }
 
 /// Takes this member out of the routes of one nameserver.
@@ -127,42 +134,41 @@ pub(super) async fn unregister(
 }
 
 /// Registers the leader's address first: it matters most.
-async fn register(
-    address: &str,
-    compressed: bool,
+pub(super) async fn register(
     client: &Client,
+    address: &str,
     registration: &Registration,
-) -> Result<(), String> {
+    update: &Update,
+    compress: bool,
+) -> Result<(), Failure> {
     let info = &registration.info;
-    for (own, broker_id) in info.places(registration.role) {
-        let header = RegisterBrokerRequestHeader {
-            broker_name: info.names.broker.clone(),
-            broker_addr: own.to_owned(),
-            cluster_name: info.names.cluster.clone(),
-            ha_server_addr: info.ha_address.clone(),
-            broker_id,
-            heartbeat_timeout_millis: None,
-            enable_acting_master: Some(false),
-            compressed: Some(compressed),
-            body_crc32: i32::try_from(body_crc(&registration.body)).unwrap_or(0),
-        };
-        let command = RemotingCommand::request(request::REGISTER_BROKER)
-            .with_header(&header)
-            .with_field(REGISTRATION_VERSION, registration_version().to_string())
-            .with_body(registration.body.clone());
-        let answer = client
-            .invoke(address, command, CALL_TIMEOUT)
-            .await
-            .map_err(|error| error.to_string())?;
-        if answer.code != response::SUCCESS {
-            return Err(format!(
-                "refused with code {}: {}",
-                answer.code,
-                answer.remark.unwrap_or_default()
-            ));
+    let mut outcome = Ok(());
+    for nth in 0..update.page_count() {
+        let page = update.page(nth, info.permission, compress);
+        for (own, broker_id) in info.places(registration.role) {
+            let header = RegisterBrokerRequestHeader {
+                broker_name: info.names.broker.clone(),
+                broker_addr: own.to_owned(),
+                cluster_name: info.names.cluster.clone(),
+                ha_server_addr: info.ha_address.clone(),
+                broker_id,
+                heartbeat_timeout_millis: None,
+                enable_acting_master: Some(false),
+                compressed: Some(page.compressed),
+                body_crc32: i32::try_from(body_crc(&page.body)).unwrap_or(0),
+            };
+            let command = RemotingCommand::request(request::REGISTER_BROKER)
+                .with_header(&header)
+                .with_field(REGISTRATION_VERSION, registration_version().to_string())
+                .with_body(page.body.clone());
+            match call(client, address, command).await {
+                // A full nameserver still updates the routes that it has, on later pages too.
+                Err(rejected @ Failure::Rejected(..)) => outcome = outcome.and(Err(rejected)),
+                other => other?,
+            }
         }
     }
-    Ok(())
+    outcome
 }
 
 /// Returns once the nameserver names another member than this one as the group's leader.

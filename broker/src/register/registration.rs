@@ -1,11 +1,9 @@
-//! What this member registers: its role, its addresses and the group's topics.
+//! What this member registers: its role, its addresses and the ID of its log.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use raftmq_proto::body::{RegisterBrokerBody, TopicConfig, TopicConfigSerializeWrapper, perm};
+use raftmq_proto::table::FEATURE_LEVEL_STEPS;
 use raftmq_raft::{Group, Role};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -71,14 +69,12 @@ impl BrokerInfo {
     }
 }
 
-/// One registration, encoded once for all nameservers.
+/// What all nameservers are told, besides the topics.
 #[derive(Debug)]
 pub(super) struct Registration {
     pub(super) info: BrokerInfo,
     pub(super) role: RegisteredRole,
-    /// Counter of the topics' data version in the body.
-    pub(super) topics: i64,
-    pub(super) body: Bytes,
+    pub(super) log_id: Option<String>,
 }
 
 /// The role to register. `None` until it is known: for a leader, until it serves and knows whether it can listen at the endpoint;
@@ -106,10 +102,9 @@ fn registered_role(raft_role: &Role, access: Access, info: &BrokerInfo) -> Optio
     })
 }
 
-/// Encodes a registration whenever the member's role or a topic changes.
+/// Publishes a registration whenever the member's role or a topic changes.
 pub(super) async fn prepare(
     info: BrokerInfo,
-    compressed: bool,
     group: Group,
     mut changes: Changes,
     tell: watch::Sender<Option<Arc<Registration>>>,
@@ -118,6 +113,7 @@ pub(super) async fn prepare(
     let mut removed = group.removed();
     let mut told: Option<RegisteredRole> = None;
     let mut other_name = None;
+    let mut log_id = None;
     loop {
         let access = *changes.access.borrow_and_update();
         let gone = *removed.borrow_and_update();
@@ -138,7 +134,11 @@ pub(super) async fn prepare(
             if role.broker_id == 0 && told != Some(role) {
                 let own = &info.names.broker;
                 let made = async {
-                    while group.store().state.topic(own).is_none() {
+                    let state = &group.store().state;
+                    while state.topic(own).is_none()
+                        || (state.feature_level() >= FEATURE_LEVEL_STEPS
+                            && broker_name::log_id(&group).is_none())
+                    {
                         changes.topics.notified().await;
                     }
                 };
@@ -158,13 +158,13 @@ pub(super) async fn prepare(
                 );
             }
             told = Some(role);
+            // The ID is read first: once it is applied, so is the group's name.
+            log_id = log_id.or_else(|| broker_name::log_id(&group));
             let info = named(&info, &group, role, &mut other_name);
-            let (topics, body) = encode(&info, compressed, &group, role);
             tell.send_replace(Some(Arc::new(Registration {
                 info,
                 role,
-                topics,
-                body,
+                log_id: log_id.clone(),
             })));
         }
         tokio::select! {
@@ -199,47 +199,6 @@ fn named(
         info.names.broker = name;
     }
     info
-}
-
-/// Counter of the topics' data version, and the body.
-fn encode(
-    info: &BrokerInfo,
-    compressed: bool,
-    group: &Group,
-    role: RegisteredRole,
-) -> (i64, Bytes) {
-    let state = &group.store().state;
-    // The version is read before the topics: a topic that changes in between is registered under the older version, and then once
-    // more.
-    let mut data_version = state.topic_version();
-    let topics = data_version.counter;
-    data_version.state_version = i64::try_from(role.term).unwrap_or(i64::MAX);
-    let allowed = info.permission & (perm::READ | perm::WRITE);
-    let restricted = allowed != perm::READ | perm::WRITE;
-    let row = |topic: &Arc<TopicConfig>| {
-        let mut topic = TopicConfig::clone(topic);
-        if restricted {
-            topic.perm &= info.permission;
-        }
-        (topic.topic_name.clone(), topic)
-    };
-    let topic_config_table: BTreeMap<String, TopicConfig> =
-        state.topics().iter().map(row).collect();
-    let wrapper = TopicConfigSerializeWrapper {
-        data_version,
-        topic_config_table,
-        ..TopicConfigSerializeWrapper::default()
-    };
-    let body = RegisterBrokerBody {
-        filter_server_list: Vec::new(),
-        topic_config_serialize_wrapper: wrapper,
-    };
-    let body = if compressed {
-        body.encode_compressed()
-    } else {
-        body.to_json()
-    };
-    (topics, Bytes::from(body))
 }
 
 #[cfg(test)]

@@ -161,6 +161,8 @@ def import_store(ours: OurCluster, store) -> dict:
     ours.stop()
     for number in range(len(MEMBERS)):
         shutil.rmtree(ours.folder / f"node0{number}")
+    # The nameserver has bound the broker name to the log that was just deleted.
+    shutil.rmtree(ours.folder / "namesrv", ignore_errors=True)
     conf = ours.folder / "conf" / "n0.conf"
     arguments = ("import", "--from", store, "-c", conf, "--json")
     planned = storetool(*arguments, "--dry-run")

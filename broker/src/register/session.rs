@@ -1,0 +1,217 @@
+//! Keeps one nameserver up to date: decides when to register, and which topics to send.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use raftmq_proto::body::DataVersion;
+use raftmq_raft::Group;
+use raftmq_remoting::{Client, Connection};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::nameserver::{Failure, has_version, merges_topics, register, unregister};
+use super::ownership::Claim;
+use super::pages::Update;
+use super::registration::{RegisteredRole, Registration};
+use crate::config::NameserverConfig;
+use crate::runtime::spawn_blocking;
+
+/// Backoff after a failure. It is short: a restarted nameserver may get a follower's registration
+/// first, and then its route has no leader until the leader registers again.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// How often a lasting failure is logged.
+const REPORT_PERIOD: Duration = Duration::from_secs(60);
+/// Up to this many topics, sending all is cheaper than asking what the nameserver has.
+const SMALL_TABLE: usize = 128;
+
+/// This member's registration at one nameserver.
+pub(super) struct Session {
+    pub(super) address: String,
+    pub(super) config: NameserverConfig,
+    pub(super) client: Arc<Client>,
+    pub(super) group: Group,
+    /// Whether this member may be in the routes. Otherwise it must not unregister: RocketMQ's 4.x
+    /// nameservers remove by name and broker ID, which would hit the owner of the name.
+    pub(super) listed: Arc<AtomicBool>,
+}
+
+/// The last complete registration.
+struct Sent {
+    connection: Connection,
+    role: RegisteredRole,
+    version: DataVersion,
+    large: bool,
+    /// When all topics are sent again, which restores routes that were deleted at the nameserver.
+    refresh_at: Instant,
+}
+
+impl Session {
+    /// Registers after every change and periodically. Calls `note` with the counter of the topic
+    /// version that the nameserver has.
+    pub(super) async fn run(
+        self,
+        note: impl Fn(Option<i64>),
+        mut current: watch::Receiver<Option<Arc<Registration>>>,
+    ) {
+        let mut pause = RETRY_PAUSE;
+        let (mut reported, mut rival) = (None, None);
+        let mut sent: Option<Sent> = None;
+        let mut last: Option<Arc<Registration>> = None;
+        loop {
+            let registration = current.borrow_and_update().clone();
+            let name = registration.as_ref().map(|now| &now.info.names.broker);
+            if let Some(before) = std::mem::replace(&mut last, registration.clone())
+                && name != Some(&before.info.names.broker)
+            {
+                note(None);
+                (sent, rival) = (None, None);
+                if self.listed.swap(false, Relaxed) {
+                    unregister(
+                        &self.address,
+                        &before.info,
+                        &self.client,
+                        before.role,
+                        false,
+                    )
+                    .await;
+                }
+            }
+            let mut next = Instant::now() + self.config.period;
+            if let Some(registration) = registration {
+                let outcome = match self.check_owner(&registration, &mut rival).await {
+                    Ok(()) => self.send(&registration, sent.take()).await,
+                    Err(failure) => Err(failure),
+                };
+                self.report(outcome.as_ref().err(), &mut reported);
+                sent = outcome.ok();
+                note(sent.as_ref().map(|sent| sent.version.counter));
+                (next, pause) = match &sent {
+                    Some(sent) => (sent.refresh_at, RETRY_PAUSE),
+                    None => (Instant::now() + pause, (pause * 2).min(RETRY_PAUSE_MAX)),
+                };
+            }
+            // A nameserver removes a broker when its connection closes.
+            let forgotten = async {
+                match &sent {
+                    Some(sent) => sent.connection.closed().await,
+                    None => std::future::pending().await,
+                }
+                sleep(RETRY_PAUSE).await;
+            };
+            tokio::select! {
+                changed = current.changed() => if changed.is_err() { return },
+                () = forgotten => {}
+                () = sleep_until(next) => {}
+            }
+        }
+    }
+
+    /// Fails if the broker name belongs to another log. `rival` remembers that log, so that this
+    /// member does not race it for the name when a nameserver loses its disk.
+    async fn check_owner(
+        &self,
+        registration: &Registration,
+        rival: &mut Option<String>,
+    ) -> Result<(), Failure> {
+        let nameservers = &self.config.addresses;
+        let claim = Claim {
+            client: &self.client,
+            name: &registration.info.names.broker,
+            log_id: registration.log_id.as_deref(),
+        };
+        let mut owner = claim.owner(&self.address).await?.or_else(|| rival.clone());
+        if owner.is_none() {
+            let log = self.group.store().log.clone();
+            let flush = async { matches!(spawn_blocking(move || log.flush()).await, Ok(Ok(()))) };
+            owner = claim.acquire(&self.address, nameservers, flush).await?;
+        }
+        let Some(owner) = owner.filter(|owner| Some(&**owner) != claim.log_id) else {
+            *rival = None;
+            return Ok(());
+        };
+        // A serving leader has applied the ID if the log has one; a follower may be behind.
+        if claim.log_id.is_none() && registration.role.broker_id != 0 {
+            return Err(Failure::CatchingUp);
+        }
+        if self.listed.swap(false, Relaxed) {
+            // Unlike unregistering, this removes only our own addresses from the routes.
+            self.client.close(&self.address);
+        }
+        let conflict = claim.conflict(&owner, nameservers);
+        *rival = claim.log_id.and(Some(owner));
+        Err(Failure::NameTaken(conflict))
+    }
+
+    async fn send(&self, registration: &Registration, last: Option<Sent>) -> Result<Sent, Failure> {
+        let (client, address) = (&*self.client, &*self.address);
+        let (role, state) = (registration.role, &self.group.store().state);
+        let connection = client.connection(address).await?;
+        let mut base = last.filter(|last| {
+            last.large && last.role == role && last.connection.id() == connection.id()
+        });
+        // A nameserver also acknowledges registrations that it ignores as stale.
+        if let Some(last) = &base
+            && !(merges_topics(client, address).await?
+                && has_version(client, address, registration, last.version).await?)
+        {
+            base = None;
+        }
+        let changes = base
+            .as_ref()
+            .filter(|base| Instant::now() < base.refresh_at);
+        let changes =
+            changes.and_then(|base| Some((state.topics_since(base.version)?, base.refresh_at)));
+        let ((mut version, topics), refresh_at) = changes.unwrap_or_else(|| {
+            // The version is read first, so a topic that changes in between is sent again.
+            let all = (state.topic_version(), state.topics());
+            (all, Instant::now() + self.config.period)
+        });
+        version.state_version = i64::try_from(role.term).unwrap_or(i64::MAX);
+        let large = base.is_some() || topics.len() > SMALL_TABLE;
+        let update = Update {
+            version,
+            topics,
+            paged: base.is_some() || (large && merges_topics(client, address).await?),
+            refresh: base.is_some_and(|base| base.version == version),
+        };
+        self.listed.store(true, Relaxed);
+        register(
+            client,
+            address,
+            registration,
+            &update,
+            self.config.compressed,
+        )
+        .await?;
+        Ok(Sent {
+            connection,
+            role,
+            version,
+            large,
+            refresh_at,
+        })
+    }
+
+    /// Logs an outcome when it changes, and a failure again from time to time.
+    fn report(&self, failure: Option<&Failure>, last: &mut Option<(Option<Failure>, Instant)>) {
+        if let Some((reported, at)) = last
+            && reported.as_ref() == failure
+            && (failure.is_none() || at.elapsed() < REPORT_PERIOD)
+        {
+            return;
+        }
+        *last = Some((failure.cloned(), Instant::now()));
+        let nameserver = &self.address;
+        match failure {
+            None => tracing::info!(nameserver, "registered"),
+            Some(why @ Failure::CatchingUp) => tracing::info!(nameserver, "{why}"),
+            Some(Failure::NameTaken(why)) => tracing::error!(nameserver, "not registered: {why}"),
+            Some(error) => {
+                let error = error.to_string();
+                tracing::warn!(nameserver, error, "not registered, trying again");
+            }
+        }
+    }
+}
