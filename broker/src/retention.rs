@@ -19,7 +19,6 @@ use raftmq_raft::{Group, is_future};
 use raftmq_store::disk::DiskSpace;
 use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
 use raftmq_store::{CommitLog, SegmentInfo, Store};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::config::retention::RetentionSettings;
@@ -46,8 +45,6 @@ pub(crate) struct Retention {
     full: Mutex<Option<Arc<str>>>,
     /// The last requested trim, until it is applied: it may have to wait for a relocation.
     requested: Mutex<Option<Trim>>,
-    /// Whether the pending bytes have been counted since the start.
-    counted: watch::Sender<bool>,
     /// The start of the log when the last relocation failed, and why it did.
     obstacle: Mutex<Option<(u64, String)>>,
     /// Why pending messages prevent a trim that the disk needs.
@@ -63,6 +60,10 @@ pub(crate) struct LastTrim {
 
 impl Retention {
     pub(crate) fn new(group: Group, config: Live<RetentionSettings>) -> Retention {
+        group
+            .store()
+            .log
+            .update_budget(|budget| budget.is_counting = true);
         Retention {
             group,
             config,
@@ -71,7 +72,6 @@ impl Retention {
             nothing_to_trim: Mutex::new(false),
             full: Mutex::new(None),
             requested: Mutex::new(None),
-            counted: watch::Sender::new(false),
             obstacle: Mutex::new(None),
             pinned: Mutex::new(None),
         }
@@ -155,6 +155,7 @@ impl Retention {
             log_start: store.state.log_start(),
             keep_from: u64::MAX,
         };
+        let is_purged = store.log.min_position() >= round.log_start;
         // Listed before the disks are measured: a purge in between must not cause a longer trim.
         let mut segments = ages(&store.log, now_ms)?;
         if store.log.full().is_some() && store.log.last_before(round.log_start).is_err() {
@@ -183,7 +184,8 @@ impl Retention {
             leads,
             manual,
             trim,
-            wants_room,
+            // Trimmed segments that still exist are about to free space.
+            wants_room: wants_room && is_purged,
         })
     }
 

@@ -51,6 +51,8 @@ pub struct Budget {
     pub quorum_limit: u64,
     /// Upper bound of the bytes charged for pending records: the last count plus later additions.
     pub pending_bytes: u64,
+    /// The first count is running, so `pending_bytes` is not an upper bound yet.
+    pub is_counting: bool,
     /// Value of `pending_bytes` from which new pending messages are rejected.
     pub pending_max: u64,
     /// Number of applied writes to rows of pending records since the start.
@@ -69,6 +71,7 @@ impl Budget {
             limit: u64::MAX,
             quorum_limit: u64::MAX,
             pending_bytes: 0,
+            is_counting: false,
             pending_max: u64::MAX,
             pending_changes: 0,
             deferred_trim: 0,
@@ -83,6 +86,8 @@ impl Budget {
         let relocation = self.pending_bytes.min(self.segment_bytes) + growth;
         match class {
             WriteClass::Pending | WriteClass::Send => SEND_RESERVE + relocation,
+            // A backlog of due messages could use up the space before it is known to be needed.
+            WriteClass::Delivery if self.is_counting => SEND_RESERVE + self.segment_bytes,
             WriteClass::Delivery => 8 * MIB + relocation,
             WriteClass::Metadata => 3 * MIB + relocation,
             WriteClass::Relocation => 2 * MIB,

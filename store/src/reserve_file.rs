@@ -2,7 +2,7 @@
 //!
 //! Freeing space takes space: a member has to start, and to append a trim. A running member
 //! releases only part of the file, because whatever filled the disk may take that too. The rest is
-//! released by a start that needs it.
+//! released by a start or a purge that needs it.
 
 use std::io;
 use std::path::Path;
@@ -19,6 +19,28 @@ pub(crate) const BYTES: u64 = 32 * 1024 * 1024;
 const KEPT_FOR_START: u64 = ROOM_AT_START + 2 * 1024 * 1024;
 
 impl Store {
+    /// Makes the state durable so that trimmed segments can be deleted. On a full disk an older
+    /// durable state will do, as long as it covers a segment. Otherwise the state is written with
+    /// the last free bytes: only this deletion can provide more.
+    ///
+    /// # Errors
+    /// As [`State::persist`](crate::State::persist).
+    pub fn persist_for_purge(&self) -> Result<()> {
+        match self.state.persist() {
+            Err(error) if error.is_no_space() => {}
+            outcome => return outcome,
+        }
+        if self.log.segment_start(self.state.persisted_position()) > self.log.min_position() {
+            // Relocated copies must be durable before the originals go, also with ASYNC_FLUSH.
+            return self.log.flush();
+        }
+        match self.state.persist_without_margin() {
+            Err(error) if error.is_no_space() => release(&*self.disk, self.root()),
+            outcome => return outcome,
+        }
+        self.state.persist_without_margin()
+    }
+
     /// Shrinks the reserve file on a full disk, and restores it once that rejects no sends.
     /// `warning` is `diskSpaceWarningLevelRatio`.
     ///
@@ -72,6 +94,6 @@ fn resize(
 pub(crate) fn release(disk: &dyn Disk, dir: &Path) {
     // Some file systems report the blocks as free only once the removal is durable.
     if disk.remove(&dir.join(NAME)).is_ok() && disk.sync_dir(dir).is_ok() {
-        tracing::warn!(dir = %dir.display(), "disk full: releasing reserved space to start");
+        tracing::warn!(dir = %dir.display(), "disk full: releasing reserved space");
     }
 }

@@ -315,6 +315,14 @@ pub(crate) fn lock_places(disk: &Arc<dyn Disk>, options: &StoreOptions) -> Resul
     refuse_unfinished(root)?;
     check_foreign(disk, root, &log_dir)?;
     check_disk_size(disk, &log_dir, options)?;
+    for dir in [root, &log_dir] {
+        if disk
+            .space(dir)
+            .is_ok_and(|space| space.available < ROOM_AT_START)
+        {
+            crate::reserve_file::release(&**disk, dir);
+        }
+    }
     let (format, is_new) = Format::open(disk, identity, folders)?;
     let places = Places {
         root: root.clone(),
@@ -421,12 +429,6 @@ fn check_disk_size(disk: &Arc<dyn Disk>, log_dir: &Path, options: &StoreOptions)
 }
 
 fn check_room(disk: &dyn Disk, folder: &Path) -> Result<()> {
-    if disk
-        .space(folder)
-        .is_ok_and(|space| space.available < ROOM_AT_START)
-    {
-        crate::reserve_file::release(disk, folder);
-    }
     let space = disk
         .space(folder)
         .map_err(Error::io("ask for the room of", folder))?;

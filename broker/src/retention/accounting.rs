@@ -40,9 +40,9 @@ impl Retention {
                         // Keeps what was added during the count, which may have missed it.
                         log.update_budget(|now| {
                             now.pending_bytes = bytes + (now.pending_bytes - budget.pending_bytes);
+                            now.is_counting = false;
                         });
                         changes = Some(budget.pending_changes);
-                        self.counted.send_replace(true);
                     }
                     Err(error) => log_limited!(warn, %error, "cannot count pending messages"),
                 }

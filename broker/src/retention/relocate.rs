@@ -80,13 +80,9 @@ impl LeaderService for Relocator {
             };
             // Members repeat their requests, and one from an earlier term may be obsolete.
             take_request();
-            drop(
-                self.retention
-                    .counted
-                    .subscribe()
-                    .wait_for(|counted| *counted)
-                    .await,
-            );
+            while store.log.budget().is_counting {
+                sleep(TICK).await;
+            }
             let mut progress = Progress::default();
             loop {
                 sleep(TICK).await;

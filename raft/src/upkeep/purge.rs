@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use raftmq_store::budget::WriteClass;
 use raftmq_store::{Error, LogId};
 use tokio::time::Instant;
 
@@ -15,8 +16,9 @@ use super::Upkeep;
 
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same while the disk is full, when sends and relocation wait for the space.
-const LOOK_WHEN_FULL: Duration = Duration::from_millis(100);
+/// The same while sends have less than [`LOW_BYTES`] left, and may soon wait for the space.
+const LOOK_WHEN_LOW: Duration = Duration::from_millis(200);
+const LOW_BYTES: u64 = 128 * 1024 * 1024;
 /// How long openraft may take to note a snapshot, and to purge.
 const DONE_WITHIN: Duration = Duration::from_secs(10);
 /// Time between two checks whether openraft has done so.
@@ -25,8 +27,12 @@ const POLL: Duration = Duration::from_millis(20);
 /// Runs as long as the Raft core.
 pub(super) async fn run(upkeep: &Upkeep) {
     loop {
-        let is_full = upkeep.store.log.full().is_some();
-        tokio::time::sleep(if is_full { LOOK_WHEN_FULL } else { LOOK_EVERY }).await;
+        let log = &upkeep.store.log;
+        let is_low = log.full().is_some()
+            || !log
+                .budget()
+                .fits_locally(WriteClass::Send, log.end_position() + LOW_BYTES);
+        tokio::time::sleep(if is_low { LOOK_WHEN_LOW } else { LOOK_EVERY }).await;
         if upkeep.stopped() {
             return;
         }
@@ -52,12 +58,7 @@ async fn due(upkeep: &Upkeep) -> Result<Option<LogId>, Error> {
     }
     let look = move || {
         let start = store.state.log_start();
-        match store.state.persist() {
-            // A full disk must not prevent the purge, which makes room. The copies of relocated
-            // records must be durable before their originals are deleted, also with ASYNC_FLUSH.
-            Err(error) if error.is_no_space() => store.log.flush()?,
-            outcome => outcome?,
-        }
+        store.persist_for_purge()?;
         let start = start.min(store.state.persisted_position());
         let upto = store.log.last_before(start)?;
         Ok(upto.filter(|upto| store.state.persisted() >= Some(*upto)))

@@ -145,6 +145,25 @@ impl State {
         self.inner.persist(&mut self.inner.persister.lock())
     }
 
+    /// As [`persist`](Self::persist), but requires space for this batch only.
+    pub(crate) fn persist_without_margin(&self) -> Result<()> {
+        let inner = &self.inner;
+        let mut persister = inner.persister.lock();
+        inner.log.poison().check()?;
+        let batch = {
+            let tables = inner.tables.read();
+            // Approximate sizes before compression; the last term covers topics and offsets.
+            tables.unpersisted_units * 20 + tables.rows.len() as u64 * 48 + (2 << 20)
+        };
+        if RealDisk
+            .space(&inner.path)
+            .map_or(true, |space| space.available < batch)
+        {
+            inner.check_room()?;
+        }
+        inner.persist_unchecked(&mut persister)
+    }
+
     /// The last applied entry that the database has. After a crash, the entries behind it are
     /// applied again.
     pub fn persisted(&self) -> Option<LogId> {
@@ -161,6 +180,10 @@ impl Inner {
     pub(super) fn persist(&self, persister: &mut Persister) -> Result<()> {
         self.log.poison().check()?;
         self.check_room()?;
+        self.persist_unchecked(persister)
+    }
+
+    fn persist_unchecked(&self, persister: &mut Persister) -> Result<()> {
         let cut = {
             let mut tables = self.tables.write();
             tables.dirty.any.then(|| {
