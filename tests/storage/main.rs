@@ -7,9 +7,15 @@
 //! `cargo test … --test storage -- NAME` runs the tests whose names contain NAME.
 
 mod damaged;
+#[path = "../upgrade/earlier.rs"]
+#[allow(dead_code, reason = "only the binaries are needed here")]
+mod earlier;
 mod flush;
 mod full;
+mod pending;
 mod seeded;
+mod small;
+mod traffic;
 mod trimmed;
 
 use std::process::ExitCode;
@@ -32,6 +38,30 @@ const ALL: &[(&str, Case, bool)] = &[
     (
         "full::of_the_leader_and_of_all",
         full::of_the_leader_and_of_all,
+        true,
+    ),
+    ("pending::relocated", pending::relocated, true),
+    ("pending::quota", pending::quota, true),
+    (
+        "pending::stuck_group_upgraded",
+        pending::stuck_group_upgraded,
+        true,
+    ),
+    ("pending::corrupt", pending::corrupt, true),
+    (
+        "small::too_small_for_its_segments",
+        small::too_small_for_its_segments,
+        true,
+    ),
+    ("small::followers", small::followers, true),
+    (
+        "small::full_to_the_last_byte",
+        small::full_to_the_last_byte,
+        true,
+    ),
+    (
+        "small::full_before_the_state_is_durable",
+        small::full_before_the_state_is_durable,
         true,
     ),
 ];
