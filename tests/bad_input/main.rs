@@ -5,6 +5,7 @@
 mod bytes;
 mod config;
 mod delays;
+mod groups;
 mod nameserver;
 mod recalls;
 mod requests;

@@ -1,6 +1,9 @@
 //! Requests as clients send them.
 
-use raftmq_proto::body::{ConsumerData, ConsumerListBody, HeartbeatData, SubscriptionData};
+use raftmq_proto::body::{
+    ConsumerData, ConsumerListBody, CreateTopicListRequestBody, HeartbeatData, SubscriptionData,
+    TopicConfig,
+};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
@@ -115,4 +118,31 @@ pub(crate) async fn consumer_ids(member: &Member, group: &str) -> Vec<String> {
     let answer = member.ask(request.with_header(&header)).await;
     let list = ConsumerListBody::from_json(&answer.body.into_bytes()).unwrap();
     list.consumer_id_list
+}
+
+/// A request with these header fields.
+pub(crate) fn command(code: i32, fields: &[(&str, &str)]) -> RemotingCommand {
+    let with =
+        |command: RemotingCommand, (key, value): &(&str, &str)| command.with_field(key, value);
+    fields.iter().fold(RemotingCommand::request(code), with)
+}
+
+pub(crate) fn create_topics(
+    names: impl IntoIterator<Item = impl Into<String>>,
+    queues: i32,
+) -> RemotingCommand {
+    let topic = |name| TopicConfig::new(name, queues, 6);
+    let body = CreateTopicListRequestBody {
+        topic_config_list: names.into_iter().map(topic).collect(),
+    };
+    command(request::UPDATE_AND_CREATE_TOPIC_LIST, &[]).with_body(body.to_json())
+}
+
+pub(crate) fn delete_topic(topic: &str) -> RemotingCommand {
+    command(request::DELETE_TOPIC_IN_BROKER, &[("topic", topic)])
+}
+
+pub(crate) async fn succeeds(member: &Member, request: RemotingCommand) {
+    let response = member.ask(request).await;
+    assert_eq!(response.code, 0, "{:?}", response.remark);
 }

@@ -1,8 +1,10 @@
 //! Members in this process, asked over real connections as clients and tools ask them.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod atomic;
 mod calls;
 mod group;
+mod limits;
 mod messages;
 #[path = "../../../raft/tests/group/support/ports.rs"]
 mod ports;
