@@ -155,6 +155,11 @@ impl Plan {
             // Only runs without trims have wipes.
             plan.trim_every = plan.trim_every.filter(|_| random.percent(40));
         }
+        if flaw == Some(Flaw::NoTermRecovery) {
+            // Other faults often interrupt the sequence, and the test of this flaw has few seeds.
+            plan.kinds = vec![Kind::LongPause];
+            plan.every = plan.every.max(2 * SECOND);
+        }
         plan
     }
 }
