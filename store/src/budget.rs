@@ -81,8 +81,9 @@ impl Budget {
     /// Bytes that must remain appendable after a write of this class.
     pub fn reserve(&self, class: WriteClass) -> u64 {
         // One segment's records exist twice until it is deleted. Copies also have longer rows, so
-        // a run of segments that hold only pending records grows while it is relocated.
-        let growth = (self.pending_bytes / 8).min(self.smallest_disk() / 32);
+        // a run of segments that hold only pending records grows while it is relocated, and so
+        // does the state database until it is compacted.
+        let growth = (self.pending_bytes / 4).min(self.smallest_disk() / 16);
         let relocation = self.pending_bytes.min(self.segment_bytes) + growth;
         match class {
             WriteClass::Pending | WriteClass::Send => SEND_RESERVE + relocation,

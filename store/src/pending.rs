@@ -3,7 +3,7 @@
 //! | row | key | value |
 //! |---|---|---|
 //! | as stored | prefix, position | 4 bytes of its table, record size (`u32`) |
-//! | relocated | prefix, original position, position | the same, original queue offset and store time |
+//! | relocated | prefix, original position, position | the same; transactions: original queue offset, store time |
 //!
 //! The prefix is the due time of a timer, and empty for a transaction. A relocated key extends the
 //! original one, so rows keep their order and the original position still finds them, however
@@ -66,7 +66,7 @@ impl PendingRow {
         self.key.get(..len).unwrap_or(&self.key)
     }
 
-    /// The record as it was first stored, with its original position, queue offset and store time.
+    /// The record. A relocated half message has its original position, queue offset and store time.
     ///
     /// # Errors
     /// As [`State::record_at`].
@@ -100,8 +100,10 @@ impl PendingRow {
         let mut value = self.value.clone();
         value.resize(SIZE_AT, 0);
         value.extend(original.total_size().to_be_bytes());
-        value.extend(original.queue_offset().to_be_bytes());
-        value.extend(original.store_timestamp().to_be_bytes());
+        if self.table == table::TRANSACTIONS {
+            value.extend(original.queue_offset().to_be_bytes());
+            value.extend(original.store_timestamp().to_be_bytes());
+        }
         let put = Write::put_for(nth, self.table, self.original_key(), value);
         [self.delete(), put]
     }
@@ -210,7 +212,7 @@ mod tests {
             (row.key, row.value) = (table::record_key(&put.key, position), put.value.unwrap());
             assert!(before.key < row.key && row.key < after.key);
             assert_eq!((row.origin(), row.position()), (200, position));
-            assert_eq!((row.key.len(), row.value.len()), (24, 24));
+            assert_eq!((row.key.len(), row.value.len()), (24, 8));
             assert!(row.value.starts_with(b"hash"));
         }
     }
