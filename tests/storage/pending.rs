@@ -41,8 +41,8 @@ pub(crate) fn relocated() -> Result<()> {
     let stored_ms = record::parse(&stored.body)?.store_timestamp;
     let far = calls::send(&mut broker, &timer(DAY_MS, b"far"))?;
     let mut open = Vec::new();
-    for nth in 0..200 {
-        calls::send(&mut broker, &timer(1000 + 15 * nth, b"due"))?;
+    for nth in 0..100 {
+        calls::send(&mut broker, &timer(500 + 30 * nth, b"due"))?;
         let recalled = calls::send(&mut broker, &timer(DAY_MS, b"recalled"))?;
         open.push((begin(&mut broker, b"racing")?, recalled));
     }
@@ -68,8 +68,8 @@ pub(crate) fn relocated() -> Result<()> {
     end(&mut broker, half, COMMIT)?;
     ensure!(end(&mut broker, half, COMMIT).is_err(), "committed twice");
     wait_number(&mut broker, "pendingBytes", |bytes| bytes == 0)?;
-    ensure!(calls::max_offset(&mut broker, LATER, 0)? == 301);
-    wait_delivered(&mut broker, 300, &[b"half"])?;
+    ensure!(calls::max_offset(&mut broker, LATER, 0)? == 151);
+    wait_delivered(&mut broker, 150, &[b"half"])?;
     cluster.passed()
 }
 

@@ -585,7 +585,11 @@ mod tests {
             ..Step::default()
         };
         assert!(Content::new(half.into()).is_err());
-        assert!(Content::new(vec![Op::Step(command::Step::default())].into()).is_err());
+        let step = command::Step {
+            records: 1,
+            ..command::Step::default()
+        };
+        assert!(Content::new(vec![Op::Step(step)].into()).is_err());
     }
 
     /// The records of a single submission become the entry's body without a copy, and the next
