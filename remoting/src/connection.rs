@@ -30,6 +30,10 @@ use crate::server::Stop;
 use crate::write_queue::{self, InFlightShare, WriteQueue, weight};
 use crate::{Handler, log_limited};
 
+/// What a request costs of the 128 units after which tokio makes a task yield. A healthy client
+/// waits for one turn of every flooding connection, so a turn is only 16 requests.
+const REQUEST_COST: usize = 8;
+
 /// Responses up to this size are queued even if the budget is exhausted: a rejection would save
 /// little. Backpressure bounds their number.
 const TINY_RESPONSE: usize = 2 * 1024;
@@ -602,7 +606,9 @@ impl Connection {
                 Some(lease) => lease,
                 None => {
                     // One read can bring thousands of requests; other connections get their turn.
-                    tokio::task::coop::consume_budget().await;
+                    for _ in 0..REQUEST_COST {
+                        tokio::task::coop::consume_budget().await;
+                    }
                     self.until_ready().await;
                     let alone = self.shared.in_flight.requests.load(SeqCst) == 0;
                     input.admit(&mut command, frame_len, alone).await
