@@ -18,6 +18,7 @@
 //!   registration under a higher term is newer whatever the numbers are: the members of a group may share the address
 //!   that they advertise while they lead.
 
+mod fence;
 mod limits;
 mod query;
 
@@ -73,6 +74,8 @@ pub struct Registration {
     pub topics: TopicConfigSerializeWrapper,
     /// Number of this registration. It grows with each registration of the address.
     pub version: Option<i64>,
+    /// ID of the group's commit log. Only RaftMQ's brokers send one.
+    pub log_id: Option<u64>,
 }
 
 /// What became of a registration.
@@ -184,6 +187,7 @@ pub struct RouteTable {
     limits: Limits,
     /// Always equals [`count_bytes`](Self::count_bytes), and never exceeds the limit.
     bytes: usize,
+    fences: fence::Fences,
     /// topic → broker name → queues (RocketMQ: `topicQueueTable`).
     topics: BTreeMap<String, BTreeMap<String, QueueData>>,
     /// broker name → group (`brokerAddrTable`).
@@ -281,7 +285,10 @@ impl RouteTable {
             .broker_addrs
             .retain(|held, address| *address != key.address || held == id);
 
-        if let Some(stale) = self.lower_term(&key, name, *id, version) {
+        let fenced = self
+            .fences
+            .advance(&registration, self.limits.brokers_max, now_ms);
+        if let Some(stale) = self.lower_term(&key, name, *id, version).or(fenced) {
             // The address has lost its former id above and gets no new one, so its live entry goes too.
             self.live.remove(&key);
             self.remove_empty_groups(BTreeSet::from([name.clone()]));
@@ -547,6 +554,7 @@ impl RouteTable {
 
     /// Removes the brokers that gave no sign of life within their time.
     pub fn expire(&mut self, now_ms: u64) -> Vec<Expired> {
+        self.fences.expire(now_ms);
         let silent = self
             .live
             .iter()

@@ -160,6 +160,7 @@ pub(super) async fn register(
             let command = RemotingCommand::request(request::REGISTER_BROKER)
                 .with_header(&header)
                 .with_field(REGISTRATION_VERSION, registration_version().to_string())
+                .with_field("logId", registration.log_id.as_deref().unwrap_or_default())
                 .with_body(page.body.clone());
             match call(client, address, command).await {
                 // A full nameserver still updates the routes that it has, on later pages too.

@@ -27,6 +27,9 @@ const ZONE_NAME: &str = "__ZONE_NAME";
 /// Field of 103 and 104, sent by RaftMQ's brokers only: number of the registration.
 const REGISTRATION_VERSION: &str = "registrationVersion";
 
+/// Field of 103, sent by RaftMQ's brokers only: the ID of the commit log, in hexadecimal.
+const LOG_ID: &str = "logId";
+
 /// Field of 104, sent by RaftMQ's brokers only: the term of the registration.
 const STATE_VERSION: &str = "stateVersion";
 
@@ -46,6 +49,10 @@ impl Processor {
         }
         let registration = Registration {
             topics: topics_of(&body, header.compressed.unwrap_or(false), request.version)?,
+            log_id: request
+                .ext_fields
+                .get(LOG_ID)
+                .and_then(|id| u64::from_str_radix(id, 16).ok()),
             zone: request.ext_fields.get(ZONE_NAME).map(str::to_owned),
             version: optional_i64(&request.ext_fields, REGISTRATION_VERSION)?,
             heartbeat_timeout_ms: header

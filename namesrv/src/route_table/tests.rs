@@ -752,3 +752,20 @@ fn a_full_table_rejects_growth_but_follows_a_failover() {
     table.connection_closed(2);
     assert_eq!(table.bytes, 0);
 }
+
+#[test]
+fn a_deposed_leader_stays_fenced_after_its_group_has_left() {
+    let leader = |term, log_id| Registration {
+        log_id: Some(log_id),
+        ..broker("x:1", 0, term)
+    };
+    let mut table = RouteTable::default();
+    accept(&mut table, leader(10, 1), 1);
+    table.connection_closed(1);
+    register(&mut table, leader(9, 1), 2);
+    assert_eq!(members(&table), "");
+    accept(&mut table, leader(1, 2), 3);
+    table.connection_closed(3);
+    table.expire(HEARTBEAT_TIMEOUT_MS);
+    accept(&mut table, leader(9, 1), 4);
+}
