@@ -83,6 +83,10 @@ fn taken_back(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()>
     upgrade.restart_members(current)?;
     wait_level(&upgrade.trial.cluster, format)?;
     upgrade.restart_members(earlier)?;
+    if upgrade.pending.is_some() {
+        // The earlier version has to resolve what is pending; `upgraded` covers the way forward.
+        return upgrade.finish();
+    }
     upgrade.restart_members(current)?;
     wait_level(&upgrade.trial.cluster, format)?;
     upgrade.trial.cluster.remove_key(LEVEL_MAX)?;
