@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::cluster::Options;
+use raftmq_tests::disk::resize;
 use raftmq_tests::later::{self, COMMIT, Half, ROLLBACK};
 use raftmq_tests::serial::turn;
 use raftmq_tests::wire::Connection;
@@ -80,11 +81,20 @@ pub(crate) fn quota() -> Result<()> {
         members: 1,
         ..disks_of(256)
     })?;
-    let (timers, reason) = until_full(&mut broker, &timer(DAY_MS, &LARGE))?;
-    ensure!(
-        reason.contains("pending messages (") && reason.contains("limit"),
-        reason
-    );
+    let mut timers = Vec::new();
+    // The first rejection may rest on an estimate that the next count lowers.
+    for _ in 0..2 {
+        let (accepted, reason) = until_full(&mut broker, &timer(DAY_MS, &LARGE))?;
+        ensure!(
+            reason.contains("pending messages (") && reason.contains("limit"),
+            reason
+        );
+        timers.extend(accepted);
+        let exact = timers.len() as u64 * (LARGE.len() as u64 + 1024);
+        wait_number(&mut broker, "pendingBytes", |bytes| bytes <= exact)?;
+    }
+    // Lowers the quota, so that it stays exceeded while the state database changes in size.
+    resize(&cluster.members[0].store, 248 * MIB)?;
     cluster.wait_said(0, "rejecting new pending messages")?;
     wait_doctor(&cluster, "pending messages (")?;
 
