@@ -14,6 +14,15 @@ pub(crate) fn spent_vote(term: u64) -> Vote {
     Vote::new(term, u64::MAX)
 }
 
+/// Invariant: the term never decreases, and a term has one vote and one leader. Within a term, a
+/// member only changes from a candidate that lost to the elected leader.
+pub(crate) fn may_replace(saved: &Vote, next: &Vote) -> bool {
+    let (from, to) = (saved.leader_id, next.leader_id);
+    let follows_winner = next.committed && !saved.committed;
+    to.term > from.term
+        || (to.term == from.term && (to.voted_for == from.voted_for || follows_winner))
+}
+
 /// The owner of the vote file.
 pub(crate) struct VoteKeeper {
     file: Arc<VoteFile>,
@@ -80,5 +89,25 @@ impl VoteKeeper {
         self.file.save(&encode_vote(&next))?;
         *self.saved.write() = next;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_term_has_one_vote_and_one_leader() {
+        let (vote, leader) = (Vote::new, Vote::new_committed);
+        for (saved, next, allowed) in [
+            (vote(2, 0), vote(3, 1), true),
+            (vote(2, 0), leader(2, 0), true),
+            (spent_vote(2), leader(2, 1), true),
+            (vote(2, 0), vote(2, 1), false),
+            (vote(2, 0), leader(1, 0), false),
+            (leader(2, 0), leader(2, 1), false),
+        ] {
+            assert_eq!(may_replace(&saved, &next), allowed, "{saved} to {next}");
+        }
     }
 }

@@ -23,7 +23,7 @@ use crate::encoding::encode_membership;
 use crate::types::{
     Entry, IOFlushed, LogId, LogState, Payload, StoredPayload, Types, Vote, log_id, store_log_id,
 };
-use crate::vote_keeper::VoteKeeper;
+use crate::vote_keeper::{VoteKeeper, may_replace};
 pub(crate) use reader::READ_BYTES_MAX;
 use reader::{LogReader, clip, read};
 
@@ -141,6 +141,11 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        if let Some(saved) = self.vote.vote().filter(|saved| !may_replace(saved, vote)) {
+            return Err(io::Error::other(format!(
+                "invariant violated: vote {vote} must not replace vote {saved}"
+            )));
+        }
         self.unflushed.wait_none().await;
         let (keeper, vote) = (self.vote.clone(), *vote);
         blocking(move || keeper.set_vote(vote)).await

@@ -60,7 +60,7 @@ pub(crate) fn to_append(request: &AppendEntriesRequest) -> pb::AppendRequest {
         .cloned()
         .collect();
     // Entries for followers are always read from the log.
-    debug_assert_eq!(entries.len(), request.entries.len());
+    assert_eq!(entries.len(), request.entries.len());
     pb::AppendRequest {
         hello: None,
         leader_address: None,
@@ -91,7 +91,7 @@ pub(crate) fn from_append(request: pb::AppendRequest) -> Result<AppendEntriesReq
         }
         term = id.term;
         let entry = Entry::stored(stored).map_err(|error| Status::data_loss(error.to_string()))?;
-        debug_assert_eq!(entry.index(), id.index);
+        assert_eq!(entry.index(), id.index);
         entries.push(entry);
     }
     Ok(AppendEntriesRequest {

@@ -304,7 +304,7 @@ impl Call<'_> {
         }
         for record in records {
             let is_added = self.record(record);
-            debug_assert!(is_added, "a step is applied as a whole");
+            assert!(is_added, "a step is applied as a whole");
         }
         self.changes.count_pending(&writes, records);
         for write in writes {

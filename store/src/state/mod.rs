@@ -269,6 +269,8 @@ impl State {
                 .meta
                 .applied
                 .map_or_else(|| inner.log.first_index(), |last| last.index + 1);
+            let mut term = tables.meta.applied.map_or(0, |last| last.term);
+            let mut end = tables.meta.applied_end;
             for (index, entry) in (next..).zip(entries) {
                 if entry.id.index != index {
                     let what = format!(
@@ -277,6 +279,15 @@ impl State {
                     );
                     return Err(Error::Malformed { what });
                 }
+                // Invariant: nothing that was applied is replaced.
+                if entry.id.term < term || entry.position < end {
+                    let what = format!(
+                        "entry {} at position {} is to be applied after term {term}, position {end}",
+                        entry.id, entry.position
+                    );
+                    return Err(Error::Diverged { what });
+                }
+                (term, end) = (entry.id.term, entry.end());
             }
             let mut call = Call {
                 tables: &mut tables,

@@ -77,6 +77,24 @@ pub(super) fn append(
     log.read(index, index + 1, None).unwrap().remove(0)
 }
 
+#[test]
+fn an_entry_that_contradicts_the_applied_ones_is_rejected() {
+    let log = CommitLog::memory();
+    let dir = tempfile::tempdir().unwrap();
+    let state = State::open(dir.path(), log.clone(), by_hand()).unwrap();
+    let blank = || append(&log, EntryKind::Blank, &[], &[]);
+    state.apply(&[blank()]).unwrap();
+    let next = blank();
+    let (mut older, mut overlapping) = (next.clone(), next.clone());
+    older.id.term -= 1;
+    overlapping.position -= 1;
+    for entry in [older, overlapping] {
+        let error = state.apply(&[entry]).unwrap_err();
+        assert!(matches!(error, Error::Diverged { .. }), "{error}");
+    }
+    state.apply(&[next]).unwrap();
+}
+
 /// An error that may pass, such as one of too many open files, does not end the background thread.
 #[test]
 fn background_thread_tries_again_after_an_error() {
