@@ -27,7 +27,7 @@ tables! {
     /// Index of the records to which rows of other tables belong. Key: the record's physical offset, the table's number, the rest of
     /// the row's key. The store maintains it, no [`Step`](crate::command::Step) can write it.
     NEEDED = 0 "needed";
-    /// Settings of the whole group. Keys: [`FEATURE_LEVEL`] and [`BROKER_NAME`].
+    /// Settings of the whole group. Keys: [`FEATURE_LEVEL`], [`BROKER_NAME`], [`TIMER_TIME`].
     GROUP = 1 "group";
     /// Offset resets that the consumer group has not followed yet. Key: consumer group, topic and queue. Value: the new offset, and the
     /// time of the reset in ms.
@@ -46,6 +46,10 @@ pub const FEATURE_LEVEL: &[u8] = b"featureLevel";
 /// Key in [`GROUP`] of the leader's `brokerName`, under which all members are registered.
 pub const BROKER_NAME: &[u8] = b"brokerName";
 
+/// Key in [`GROUP`] of the highest time at which [`TIMERS`] changed, in ms as a big-endian `i64`.
+/// Apply maintains it. It tells a new leader that the clocks were once ahead.
+pub const TIMER_TIME: &[u8] = b"timerTime";
+
 /// The newest feature level that this version knows. A group's level limits what its log may contain, so that all its members can apply
 /// it:
 ///
@@ -53,7 +57,7 @@ pub const BROKER_NAME: &[u8] = b"brokerName";
 /// |---|---|
 /// | 1 | operations 1 to 9 |
 /// | 2 | steps, and with them rows |
-/// | 3 | relocation of pending records |
+/// | 3 | relocation of pending records; apply maintains [`TIMER_TIME`] |
 pub const FEATURE_LEVEL_NEWEST: u32 = 3;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;

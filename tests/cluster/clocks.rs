@@ -30,6 +30,7 @@ fn start() -> Result<Cluster> {
             .with("cleanResourceInterval", "200")
             .with("fileReservedTime", "10")
             .with("transactionCheckInterval", "500")
+            .with("transactionTimeOut", "500")
             .with("transactionCheckMax", "1000"),
     )?;
     for topic in ["Plain", "Bulk", "Later", "Far"] {
@@ -108,7 +109,8 @@ fn a_group_recovers_when_all_clocks_are_corrected() -> Result<()> {
     let mut cluster = start()?;
     let leader = cluster.wait_leader()?;
     let broker = &mut Connection::open(&cluster.members[leader].address())?;
-    set_all_clocks(&cluster, broker, YEAR_MS)?;
+    // Less than `timerMaxDelaySec`, so that due times alone do not reveal the jump.
+    set_all_clocks(&cluster, broker, 48 * HOUR_MS)?;
     let misdated_end = fill_segment(broker)?;
     let sent = Instant::now();
     send(broker, "Later", &[("DELAY", 2)])?;
@@ -117,7 +119,8 @@ fn a_group_recovers_when_all_clocks_are_corrected() -> Result<()> {
     let half = later::Half::of(&calls::send(broker, &half)?)?;
     set_all_clocks(&cluster, broker, 0)?;
 
-    cluster.kill(leader)?;
+    cluster.kill_all();
+    cluster.start_all()?;
     let leader = cluster.wait_leader()?;
     let broker = &mut Connection::open(&cluster.members[leader].address())?;
     calls::call(broker, &later::producer_heartbeat("clocks@1", PRODUCERS))?;

@@ -32,12 +32,17 @@ struct Scan {
 }
 
 impl Timers {
+    /// The highest time at which a message may have been accepted or delivered.
+    pub(super) fn latest_ms(&self) -> i64 {
+        let replicated = self.group.store().state.timer_time_ms();
+        replicated.max(self.group.clock().latest_ms())
+    }
+
     /// The earliest due time that may come from a wrong clock: any, if group time is known to have
     /// stepped back, else those beyond the longest allowed delay.
     pub(super) fn suspect_from_ms(&self) -> i64 {
-        let clock = self.group.clock();
-        let now_ms = clock.now_ms();
-        if is_future(clock.latest_ms(), now_ms) {
+        let now_ms = self.group.clock().now_ms();
+        if is_future(self.latest_ms(), now_ms) {
             return now_ms;
         }
         let levels = self.config.levels.iter().copied();

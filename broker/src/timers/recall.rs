@@ -107,8 +107,8 @@ impl Timers {
             return illegal("the message's time has come");
         }
         // After a step back in time, a message can be delivered although its time lies ahead.
-        let may_be_delivered = handle.due_ms <= self.group.clock().latest_ms()
-            || handle.due_ms > self.suspect_from_ms();
+        let may_be_delivered =
+            handle.due_ms <= self.latest_ms() || handle.due_ms > self.suspect_from_ms();
         let unique_key = handle.unique_key.clone();
         let state = state.clone();
         let row = spawn_blocking(move || find(&state, &handle)).await;

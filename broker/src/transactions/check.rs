@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -64,15 +64,18 @@ pub(super) fn immunity(half: &RecordRef<'_>, timeout: Duration) -> i64 {
 }
 
 impl Transactions {
-    fn next(&self, record: &RecordRef<'_>, checks: u32, now_ms: i64) -> Next {
+    fn next(&self, record: &RecordRef<'_>, checks: u32, now_ms: i64, elected: Instant) -> Next {
         // Since it was stored, as the producer's clock may be ahead of this one or days behind it.
-        let age = now_ms.saturating_sub(record.store_timestamp());
+        let mut age = now_ms.saturating_sub(record.store_timestamp());
+        if is_future(record.store_timestamp(), now_ms) {
+            // It was stored before group time stepped back, so it is at least this old.
+            let waited = self.group.clock().steady_since().max(elected).elapsed();
+            age = i64::try_from(waited.as_millis()).unwrap_or(i64::MAX);
+        }
         let reserved = i64::try_from(self.reserved.as_millis()).unwrap_or(i64::MAX);
-        // The age of a half message stored under a wrong clock is unknown, and asking is safe.
-        let is_misdated = is_future(record.store_timestamp(), now_ms);
         if checks >= self.config.check_max || age > reserved {
             Next::GiveUp
-        } else if is_misdated || age > immunity(record, self.config.timeout) {
+        } else if age > immunity(record, self.config.timeout) {
             Next::Ask
         } else {
             Next::Nothing
@@ -80,7 +83,7 @@ impl Transactions {
     }
 
     /// Checks all open transactions once.
-    async fn check(&self, leadership: &Leadership) {
+    async fn check(&self, leadership: &Leadership, elected: Instant) {
         let mut from = Vec::new();
         let mut absent = HashSet::new();
         loop {
@@ -93,8 +96,8 @@ impl Transactions {
             let now_ms = self.group.clock().now_ms();
             let (mut asked, mut given_up) = (Vec::new(), Vec::new());
             for open in open {
-                let next =
-                    RecordRef::parse(&open.record).map(|r| self.next(&r, open.checks, now_ms));
+                let next = RecordRef::parse(&open.record)
+                    .map(|r| self.next(&r, open.checks, now_ms, elected));
                 match next {
                     Ok(Next::Nothing) => {}
                     Ok(Next::Ask) => asked.push(open),
@@ -296,9 +299,10 @@ fn question(half: u64, bytes: &[u8]) -> Option<(String, RemotingCommand)> {
 impl LeaderService for Transactions {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let elected = Instant::now();
             loop {
                 tokio::time::sleep(self.config.check_interval).await;
-                self.check(&leadership).await;
+                self.check(&leadership, elected).await;
             }
         })
     }

@@ -260,7 +260,9 @@ impl Call<'_> {
                     let (own, others) = records.split_at(count);
                     records = others;
                     let is_applied = self.step(&step, own);
-                    if !is_applied {
+                    if is_applied {
+                        self.raise_timer_time(&step, parsed.time_ms);
+                    } else {
                         let places = own.iter().map(|record| record.unit.physical_offset);
                         applied.refused.extend(places);
                     }
@@ -311,6 +313,21 @@ impl Call<'_> {
             self.write(&write);
         }
         true
+    }
+
+    fn raise_timer_time(&mut self, step: &Step, time_ms: i64) {
+        let tables = &mut *self.tables;
+        let is_timer = |write: &Write| write.table == u32::from(table::TIMERS);
+        if tables.feature_level >= table::FEATURE_LEVEL_RELOCATION
+            && time_ms > tables.timer_time_ms
+            && step.writes.iter().any(is_timer)
+        {
+            tables.timer_time_ms = time_ms;
+            let value = time_ms.to_be_bytes();
+            tables
+                .rows
+                .put(table::GROUP, table::TIMER_TIME, &value, false);
+        }
     }
 
     /// Whether each record has the next offset of its queue, once those before it are added.

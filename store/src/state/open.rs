@@ -209,6 +209,10 @@ fn load(db: &DB, path: &Path) -> Result<Tables> {
         let level = rows::row(table::GROUP, table::FEATURE_LEVEL);
         let level = db.get(&level).map_err(|error| failure(path, error))?;
         tables.feature_level = level.and_then(|level| u32_at(&level, 0)).unwrap_or(1);
+        let time = rows::row(table::GROUP, table::TIMER_TIME);
+        let time = db.get(&time).map_err(|error| failure(path, error))?;
+        let time = time.and_then(|time| time.first_chunk().copied());
+        tables.timer_time_ms = time.map_or(0, i64::from_be_bytes);
         let swept = tables.meta.swept;
         for queues in tables.queues.values_mut() {
             queues.iter_mut().for_each(|queue| queue.trimmed = swept);

@@ -189,6 +189,11 @@ impl State {
     pub fn feature_level(&self) -> u32 {
         self.tables().feature_level
     }
+
+    /// See [`table::TIMER_TIME`]; 0 without that row.
+    pub fn timer_time_ms(&self) -> i64 {
+        self.tables().timer_time_ms
+    }
 }
 
 /// Most rows read from the database at once, when many of them are found to be deleted.

@@ -40,6 +40,8 @@ pub(crate) struct Tables {
     /// The group's feature level, which says what the log may contain. A copy of its row in
     /// [`table::GROUP`](raftmq_proto::table::GROUP).
     pub(crate) feature_level: u32,
+    /// A copy of the row [`TIMER_TIME`](raftmq_proto::table::TIMER_TIME).
+    pub(crate) timer_time_ms: i64,
     pub(crate) dirty: Dirty,
 }
 
