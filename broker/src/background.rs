@@ -59,7 +59,7 @@ impl Processors {
             group: group.clone(),
             metadata: self.metadata.clone(),
             clients: Arc::clone(&self.clients),
-            wanted: system::wanted(&self.names, &node.topics),
+            wanted: system::wanted(&self.names, &node.topics.get()),
             made,
         };
         let level = FeatureLevel {

@@ -102,7 +102,7 @@ impl Broker {
                 ha_address: node.listen.ha_address(),
                 endpoint: node.endpoint.as_ref().map(EndpointConfig::address),
                 self_id: node.self_id,
-                permission: node.send.permission,
+                permission: node.send.get().permission,
             };
             let (access_tx, access) = watch::channel(Access::None);
             let endpoint = node.endpoint.clone().map(|endpoint| {

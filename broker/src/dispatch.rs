@@ -192,7 +192,7 @@ impl Dispatch {
         pending: PendingRequest,
     ) -> Option<PendingRequest> {
         let hears_leader = self.forwarder.hears_leader();
-        let answers = !hears_leader || self.pulls.config.follower_reads;
+        let answers = !hears_leader || self.pulls.config.get().follower_reads;
         let mut unanswered = if answers && !pending.is_forwarded() {
             self.pulls.process(pending, Role::Follower, hears_leader)?
         } else {

@@ -14,7 +14,10 @@ pub fn store_options(group: &GroupConfig, node: &NodeConfig) -> StoreOptions {
     StoreOptions {
         commit_log_dir: Some(node.store.commit_log.clone()),
         segment_bytes: group.segment_bytes,
-        disk_bytes_min: budget::disk_bytes_min(group.segment_bytes, node.retention.options.warning),
+        disk_bytes_min: budget::disk_bytes_min(
+            group.segment_bytes,
+            node.retention.get().options.warning,
+        ),
         flush,
         state: StateOptions {
             key_index: node.store.key_index,

@@ -37,7 +37,7 @@ impl ClientPorts {
             ServerOptions {
                 bind,
                 idle: node.listen.idle,
-                held_max: node.pull.held_max,
+                held_max: node.pull.get().held_max,
                 ..options.clone()
             }
         });

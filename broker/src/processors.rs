@@ -72,12 +72,12 @@ impl Processors {
         };
         let (metadata, creating) = MetadataWriter::start(group.clone());
         let locks = Arc::new(Locks::new(group.clone()));
-        let recent_bytes = memory_bytes() / 100 * node.pull.recent_percent;
+        let recent_bytes = memory_bytes() / 100 * node.pull.get().recent_percent;
         let offsets = Arc::new(Offsets::new(
             group.clone(),
             recent_bytes,
             names.broker.clone(),
-            node.pull.follower_reads,
+            node.pull.get().follower_reads,
         ));
         let clients = Arc::new(Clients {
             listening: Mutex::new(Listening::new(Instant::now())),
@@ -87,24 +87,24 @@ impl Processors {
             subscriptions_from_peers: Mutex::default(),
             notify_changes: node.clients.notify_changes,
             expiry: node.clients.expiry,
-            auto_create_group: node.topics.auto_create_group,
-            reject_pull_consumers: node.pull.reject_pull_consumers,
+            auto_create_group: node.topics.get().auto_create_group,
+            reject_pull_consumers: node.pull.get().reject_pull_consumers,
             runtime: runtime.clone(),
         });
         let pulls = Arc::new(PullProcessor {
             group: group.clone(),
             rules: pull::checks::Rules {
                 host: node.listen.host.clone(),
-                permission: node.send.permission,
-                lite_pull: node.pull.lite_pull,
-                expressions: Arc::new(Expressions::new(node.pull.property_filter)),
+                permission: node.send.get().permission,
+                lite_pull: node.pull.get().lite_pull,
+                expressions: Arc::new(Expressions::new(node.pull.get().property_filter)),
             },
             config: node.pull.clone(),
             clients: Arc::clone(&clients),
             offsets: Arc::clone(&offsets),
             metadata: metadata.clone(),
             stats: Arc::clone(&stats),
-            holds: Mutex::new(HoldTable::new(node.pull.held_max)),
+            holds: Mutex::new(HoldTable::new(node.pull.get().held_max)),
             recent_bytes,
             has_endpoint: node.endpoint.is_some(),
             runtime: runtime.clone(),

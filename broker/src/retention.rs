@@ -122,7 +122,7 @@ impl Retention {
     /// space ends the wait.
     async fn pause(&self) {
         let began = Instant::now();
-        while let Some(left) = self.config.period.checked_sub(began.elapsed()) {
+        while let Some(left) = self.config.get().period.checked_sub(began.elapsed()) {
             sleep(left.min(TICK)).await;
             if self.full.lock().is_some() || self.needs_cleaning().await {
                 return;
@@ -138,7 +138,7 @@ impl Retention {
 
     fn options(&self) -> RetentionOptions {
         let budget = self.group.store().log.budget();
-        budget.cleaning_options(self.config.options.clone())
+        budget.cleaning_options(self.config.get().options.clone())
     }
 
     /// Looks at the disks and the log, and decides which segments this member would have trimmed now.
@@ -237,7 +237,7 @@ impl Retention {
                 sleep(4 * TICK).await;
                 return;
             }
-            sleep(self.config.pause).await;
+            sleep(self.config.get().pause).await;
         }
         self.record_trim();
     }

@@ -24,8 +24,8 @@ impl Admin {
         let header: QueryMessageRequestHeader = header(request)?;
         let unique = request.ext_fields.get(UNIQUE_KEY_QUERY) == Some("true");
         let max = match (unique, usize::try_from(header.max_num)) {
-            (true, _) => self.query.unique_max,
-            (false, Ok(max)) => max.min(self.query.max),
+            (true, _) => self.query.get().unique_max,
+            (false, Ok(max)) => max.min(self.query.get().max),
             (false, Err(_)) => 0,
         };
         let store = self.group.store().clone();

@@ -164,7 +164,7 @@ impl Admin {
             ),
             (
                 "startAcceptSendRequestTimeStamp",
-                send.accept_from_ms.to_string(),
+                send.get().accept_from_ms.to_string(),
             ),
             ("raftAppliedIndex", index(marks.applied)),
             ("raftCommittedIndex", index(marks.committed)),

@@ -75,9 +75,9 @@ impl Admin {
         if !self.group.role().borrow().serving {
             return;
         }
-        let mut changes = system::wanted(&self.names, &self.topics);
+        let mut changes = system::wanted(&self.names, &self.topics.get());
         let default = self.group.store().state.topic(name::AUTO_CREATE_TOPIC);
-        let queues = i32::try_from(self.topics.default_queues).unwrap_or(i32::MAX);
+        let queues = i32::try_from(self.topics.get().default_queues).unwrap_or(i32::MAX);
         let default = default.filter(|topic| topic.write_queue_nums != queues);
         if let Some(default) = default {
             changes.push(Change::Do(put_topic(&TopicConfig {

@@ -131,7 +131,7 @@ impl Admin {
             .attributes
             .get("message.type")
             .is_some_and(|kind| kind == "MIXED");
-        if mixed && !self.topics.mixed_message_type {
+        if mixed && !self.topics.get().mixed_message_type {
             return Err(Refusal::invalid(
                 "MIXED message type is not supported: enableMixedMessageType = false",
             ));
@@ -141,7 +141,7 @@ impl Admin {
 
     fn check_topic_name(&self, topic: &str) -> Result<(), Refusal> {
         name::check_topic(topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-        if self.topics.protect_system_topics && system::is_system_topic(&self.names, topic) {
+        if self.topics.get().protect_system_topics && system::is_system_topic(&self.names, topic) {
             return Err(Refusal::invalid(format!(
                 "The topic[{topic}] is conflict with system topic."
             )));
@@ -156,7 +156,7 @@ impl Admin {
         if topic.trim().is_empty() {
             return Err(Refusal::invalid("The specified topic is blank."));
         }
-        if self.topics.protect_system_topics && system::is_system_topic(&self.names, &topic) {
+        if self.topics.get().protect_system_topics && system::is_system_topic(&self.names, &topic) {
             return Err(Refusal::invalid(format!(
                 "The topic[{topic}] is conflict with system topic."
             )));

@@ -4,20 +4,18 @@
 //! request ─▶ Running::change ─▶ checks as at the start ─▶ conf file
 //!                                        │
 //!                                        ▼
-//!                     Live<PullSettings>, Live<SendSettings>, … ─▶ read like the structs themselves
+//!                     Live<PullSettings>, Live<SendSettings>, … ─▶ get()
 //! ```
 //!
-//! A state (one value for each of these settings) stays in memory for as long as the member runs, also when a newer one is in force. So
-//! a view lends plain references: reading a setting costs one atomic load, without a lock or a copy, and its readers need not know that
-//! it can change.
+//! Reads take no lock and copy nothing. Replaced settings are freed with their last reader.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
+use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::properties_file;
 
@@ -28,8 +26,6 @@ use super::retention::RetentionSettings;
 use super::values::Values;
 use super::{PullSettings, QuerySettings, SendSettings, TopicSettings, checked};
 
-/// Maximum number of different states until the member is started again; each takes less than a kilobyte.
-const STATES_MAX: usize = 1024;
 /// How many characters of an unchecked text are repeated in an answer.
 const SHOWN_MAX: usize = 100;
 
@@ -65,17 +61,31 @@ impl<T: 'static> Live<T> {
         }
     }
 
+    /// The current values.
+    pub fn get(&self) -> Snapshot<T> {
+        Snapshot {
+            settings: self.owner.current.load(),
+            part: self.part,
+        }
+    }
+
     /// The owner of the settings, which also changes them.
     pub fn owner(&self) -> &Arc<LiveSettings> {
         &self.owner
     }
 }
 
-impl<T: 'static> Deref for Live<T> {
+/// One part of the settings, as it was when [`Live::get`] was called.
+pub struct Snapshot<T: 'static> {
+    settings: Guard<Arc<Changeable>>,
+    part: fn(&Changeable) -> &T,
+}
+
+impl<T: 'static> Deref for Snapshot<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        (self.part)(self.owner.newest())
+        (self.part)(&self.settings)
     }
 }
 
@@ -87,15 +97,13 @@ impl<T: 'static> Clone for Live<T> {
 
 impl<T: fmt::Debug + 'static> fmt::Debug for Live<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        T::fmt(self, f)
+        T::fmt(&self.get(), f)
     }
 }
 
 /// The owner of a member's settings that may change.
 pub struct LiveSettings {
-    /// All states since the start, oldest first. The places behind the last one are empty.
-    states: Box<[OnceLock<Box<Changeable>>]>,
-    newest: AtomicUsize,
+    current: ArcSwap<Changeable>,
     /// Held by a change until the conf file is written, so that the last of several changes is also the last one in the file.
     changing: Mutex<()>,
     /// Locked only for moments, as requests read them.
@@ -140,9 +148,8 @@ impl LiveSettings {
     pub(super) fn new(state: Changeable, mut values: Values) -> Arc<LiveSettings> {
         values.warnings.clear();
         drop(values.take_mistake());
-        let running = LiveSettings {
-            states: (0..STATES_MAX).map(|_| OnceLock::new()).collect(),
-            newest: AtomicUsize::new(0),
+        Arc::new(LiveSettings {
+            current: ArcSwap::from_pointee(state),
             changing: Mutex::default(),
             texts: Mutex::new(Texts {
                 values,
@@ -150,23 +157,7 @@ impl LiveSettings {
                 changed_ms: None,
             }),
             differences: Mutex::default(),
-        };
-        // All places are empty, so this one takes the first.
-        let _first = running.place(&state);
-        Arc::new(running)
-    }
-
-    fn newest(&self) -> &Changeable {
-        let newest = self.states.get(self.newest.load(Ordering::Acquire));
-        let newest = newest.and_then(OnceLock::get);
-        newest.expect("a state is stored before it is the newest")
-    }
-
-    /// The place where a state is stored: that of an equal state, or else the next empty one. `None` if there is neither.
-    fn place(&self, state: &Changeable) -> Option<usize> {
-        let store = || Box::new(state.clone());
-        let mut states = self.states.iter();
-        states.position(|place| **place.get_or_init(store) == *state)
+        })
     }
 
     /// The keys that may change at run time, with their newest values.
@@ -211,15 +202,10 @@ impl LiveSettings {
         if let Some(mistake) = values.take_mistake() {
             return Err(ChangeError::Invalid(mistake));
         }
-        let newest = self.place(&state).ok_or_else(|| {
-            ChangeError::Invalid(format!(
-                "settings have changed {STATES_MAX} times since this member was started: start it again, then go on"
-            ))
-        })?;
         let text = |name| (name, values.text(name).to_owned());
         let settings: BTreeMap<&'static str, String> = names.into_iter().map(text).collect();
         let lost_at_restart = keep(&settings, &values, file)?;
-        self.newest.store(newest, Ordering::Release);
+        self.current.store(Arc::new(state));
         values.warnings.clear();
         let mut texts = self.texts.lock();
         *texts = Texts {
@@ -339,14 +325,14 @@ mod tests {
         let request = b"maxMessageSize= 20 \nregionId=K\xc3\xb6ln # 1\ntraceOn=FALSE\n";
         let changed = send.owner().change(request, Some(&file), 7).unwrap();
         assert_eq!(changed.lost_at_restart, None);
-        assert_eq!((other.body_max, other.trace_on), (20, false));
-        assert_eq!(other.region, "K\u{f6}ln");
+        assert_eq!((other.get().body_max, other.get().trace_on), (20, false));
+        assert_eq!(other.get().region, "K\u{f6}ln");
         assert_eq!(
             std::fs::read_to_string(&file).unwrap(),
             "# sizes\r\nmaxMessageSize=20 # small\r\nbrokerName=b\r\nregionId=K\\u00F6ln\r\ntraceOn=false\r\n"
         );
         let again = read(&std::fs::read(&file).unwrap(), &[], &Environment::default()).unwrap();
-        assert_eq!(*again.node.send, *send);
+        assert_eq!(*again.node.send.get(), *send.get());
         assert_eq!(send.owner().texts()["maxMessageSize"], "20");
         assert_eq!(send.owner().changes(), (1, Some(7)));
     }
@@ -357,7 +343,7 @@ mod tests {
         let refused = |request: &[u8]| {
             let error = send.owner().change(request, None, 0).unwrap_err();
             assert_eq!(
-                (send.body_max, send.owner().changes().0),
+                (send.get().body_max, send.owner().changes().0),
                 (10, 0),
                 "{error}"
             );
@@ -416,7 +402,7 @@ mod tests {
         let text = told.recv_timeout(Duration::from_secs(10));
         drop(pipe);
         change.join().unwrap().unwrap();
-        assert_eq!((text.as_deref(), send.body_max), (Ok("10"), 20));
+        assert_eq!((text.as_deref(), send.get().body_max), (Ok("10"), 20));
     }
 
     #[test]
@@ -428,23 +414,16 @@ mod tests {
     }
 
     #[test]
-    fn states_are_bounded_and_one_that_comes_back_costs_nothing() {
+    fn changes_are_unlimited_and_free_the_old_settings() {
         let send = running("");
-        let set = |size: usize| {
+        let first = Arc::downgrade(&send.owner().current.load_full());
+        for size in 1..=1100 {
             let request = format!("maxMessageSize={size}");
-            send.owner().change(request.as_bytes(), None, 0)
-        };
-        for size in 1..STATES_MAX {
-            set(size).unwrap();
+            let changed = send.owner().change(request.as_bytes(), None, 0).unwrap();
+            let lost = changed.lost_at_restart.unwrap();
+            assert!(lost.contains("without a conf file"));
+            assert_eq!(send.get().body_max, size);
         }
-        assert!(set(STATES_MAX).is_err());
-        let changed = set(1).unwrap();
-        assert!(
-            changed
-                .lost_at_restart
-                .unwrap()
-                .contains("without a conf file")
-        );
-        assert_eq!(send.body_max, 1);
+        assert!(first.upgrade().is_none());
     }
 }

@@ -44,10 +44,10 @@ impl PullProcessor {
                 .unwrap_or(0)
                 .min(HOLD_MAX_MS),
         );
-        let period = if self.config.long_polling {
+        let period = if self.config.get().long_polling {
             asked
         } else {
-            self.config.short_polling
+            self.config.get().short_polling
         };
         pull.pending.arrived() + period
     }

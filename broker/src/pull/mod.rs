@@ -269,7 +269,7 @@ impl PullProcessor {
     pub(crate) fn check_rejected(&self, pending: &PendingRequest) -> Result<(), Refusal> {
         let group = pending.request.ext_fields.get("consumerGroup");
         let group = group.unwrap_or_default();
-        if !self.config.reject_pull_consumers
+        if !self.config.get().reject_pull_consumers
             || raftmq_proto::message::name::is_system_group(group)
             || pending.is_forwarded()
         {
@@ -296,9 +296,11 @@ impl PullProcessor {
             offset: header.queue_offset,
             filter: &allowed.filter,
             expression: allowed.expression.as_deref(),
-            messages_max: wanted.min(self.config.messages_max),
-            bytes_max: of_client.unwrap_or(usize::MAX).min(self.config.bytes_max),
-            examine_max: self.config.examine_max,
+            messages_max: wanted.min(self.config.get().messages_max),
+            bytes_max: of_client
+                .unwrap_or(usize::MAX)
+                .min(self.config.get().bytes_max),
+            examine_max: self.config.get().examine_max,
         };
         let state = &self.group.store().state;
         read::read(

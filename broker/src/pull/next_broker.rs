@@ -19,7 +19,7 @@ impl PullProcessor {
         group: &SubscriptionGroupConfig,
         reading: &Reading,
     ) -> i64 {
-        if !self.config.follower_reads {
+        if !self.config.get().follower_reads {
             return MASTER_ID;
         }
         let wanted = if self.is_far_behind(reading) {
@@ -60,7 +60,7 @@ impl PullProcessor {
             return own;
         }
         let stays = self.is_far_behind(reading) || group.broker_id != MASTER_ID;
-        match self.config.follower_reads && stays {
+        match self.config.get().follower_reads && stays {
             true => own,
             false => MASTER_ID,
         }

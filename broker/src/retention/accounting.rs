@@ -79,7 +79,7 @@ impl Retention {
     }
 
     async fn update_quota(&self) {
-        let warning = self.config.options.warning;
+        let warning = self.config.get().options.warning;
         let reserved = blocking(&self.group, move |store| store.maintain_reserve(warning));
         if let Err(error) = reserved.await {
             tracing::debug!(%error, "reserve file not updated");

@@ -42,7 +42,7 @@ impl SendProcessor {
             .lookup
             .group(&header.group)
             .ok_or_else(|| group_not_exist(&header.group))?;
-        if !perm::is_writable(self.rules.send.permission) {
+        if !perm::is_writable(self.rules.send.get().permission) {
             let text = format!(
                 "the broker[{}] sending message is forbidden",
                 self.rules.host

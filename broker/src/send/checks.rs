@@ -69,14 +69,15 @@ pub(crate) fn place(
     header: &SendMessageRequestHeader,
     moment: SendContext,
 ) -> Result<Placement, Refusal> {
-    if moment.now_ms < rules.send.accept_from_ms {
+    if moment.now_ms < rules.send.get().accept_from_ms {
         return Err(Refusal::error(format!(
             "broker unable to service, until {} ms",
-            rules.send.accept_from_ms
+            rules.send.get().accept_from_ms
         )));
     }
     let known = lookup.topic(&header.topic);
-    if !perm::is_writable(rules.send.permission) && known.as_ref().is_some_and(|topic| topic.order)
+    if !perm::is_writable(rules.send.get().permission)
+        && known.as_ref().is_some_and(|topic| topic.order)
     {
         return Err(Refusal::new(
             response::NO_PERMISSION,
@@ -173,7 +174,7 @@ fn new_topic(
     let is_default = header.default_topic == name::AUTO_CREATE_TOPIC;
     // The default topic is created by the first leader of the group; a send may come earlier.
     let built_in = || {
-        let queues = i32::try_from(rules.topics.default_queues).unwrap_or(i32::MAX);
+        let queues = i32::try_from(rules.topics.get().default_queues).unwrap_or(i32::MAX);
         let perm = perm::READ | perm::WRITE | perm::INHERIT;
         Some(Arc::new(TopicConfig::new(
             name::AUTO_CREATE_TOPIC,
@@ -184,7 +185,7 @@ fn new_topic(
     };
     let template = lookup.topic(&header.default_topic).or_else(built_in);
     let template = template.filter(|template| {
-        (rules.topics.auto_create || !is_default) && perm::is_inherited(template.perm)
+        (rules.topics.get().auto_create || !is_default) && perm::is_inherited(template.perm)
     });
     if let Some(template) = template {
         let queues = header

@@ -139,7 +139,7 @@ fn waits(
     if !is_half(header, given) || name::is_retry_topic(topic) {
         return Ok(due.map(Waits::Time));
     }
-    if stamp.send.reject_transactions {
+    if stamp.send.get().reject_transactions {
         return Err(transactions_rejected());
     }
     Ok(Some(Waits::Transaction))
@@ -219,11 +219,11 @@ fn check_body(stamp: &Stamp, body: &[u8]) -> Result<(), Refusal> {
     if body.is_empty() {
         return Err(Refusal::illegal("the message body is empty"));
     }
-    if body.len() > stamp.send.body_max {
+    if body.len() > stamp.send.get().body_max {
         return Err(Refusal::illegal(format!(
             "the message body has {} bytes, the limit is maxMessageSize = {}",
             body.len(),
-            stamp.send.body_max
+            stamp.send.get().body_max
         )));
     }
     Ok(())
@@ -238,12 +238,13 @@ fn stored_properties(
     waits: Option<Waits>,
     unique_key: impl FnOnce() -> String,
 ) -> (String, String) {
-    let trace_on = if stamp.send.trace_on { "true" } else { "false" };
+    let settings = stamp.send.get();
+    let trace_on = if settings.trace_on { "true" } else { "false" };
     let dead = envelope.dead;
     let real_queue = waits.map(|_| envelope.queue_id.to_string());
     let real_queue = real_queue.as_deref();
     let set = [
-        (properties::MSG_REGION, stamp.send.region.as_str()),
+        (properties::MSG_REGION, settings.region.as_str()),
         (properties::TRACE_ON, trace_on),
         (properties::CLUSTER, stamp.cluster.as_str()),
         // For a message that waits: the topic and the queue in which it is delivered later.

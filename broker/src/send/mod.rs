@@ -346,7 +346,7 @@ impl SendProcessor {
     /// Adds region and trace switch to an answer. Clients read these two from any answer to a send,
     /// without checking whether they are there.
     pub(crate) fn attach_trace(&self, answer: RemotingCommand) -> RemotingCommand {
-        let send = &self.stamp.send;
+        let send = self.stamp.send.get();
         let trace_on = if send.trace_on { "true" } else { "false" };
         answer
             .with_field(properties::MSG_REGION, &send.region)

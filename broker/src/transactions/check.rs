@@ -72,10 +72,10 @@ impl Transactions {
             let waited = self.group.clock().steady_since().max(elected).elapsed();
             age = i64::try_from(waited.as_millis()).unwrap_or(i64::MAX);
         }
-        let reserved = i64::try_from(self.reserved.as_millis()).unwrap_or(i64::MAX);
-        if checks >= self.config.check_max || age > reserved {
+        let reserved = i64::try_from(self.reserved.get().as_millis()).unwrap_or(i64::MAX);
+        if checks >= self.config.get().check_max || age > reserved {
             Next::GiveUp
-        } else if age > immunity(record, self.config.timeout) {
+        } else if age > immunity(record, self.config.get().timeout) {
             Next::Ask
         } else {
             Next::Nothing
@@ -301,7 +301,7 @@ impl LeaderService for Transactions {
         Box::pin(async move {
             let elected = Instant::now();
             loop {
-                tokio::time::sleep(self.config.check_interval).await;
+                tokio::time::sleep(self.config.get().check_interval).await;
                 self.check(&leadership, elected).await;
             }
         })

@@ -160,7 +160,7 @@ impl Transactions {
         check_end(
             &header,
             &record,
-            self.config.timeout,
+            self.config.get().timeout,
             self.group.clock().now_ms(),
         )?;
         let row = row.ok_or_else(|| not_found("a transaction has ended already"))?;
