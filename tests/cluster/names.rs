@@ -98,6 +98,8 @@ fn a_second_log_gets_the_name_only_from_an_operator() -> Result<()> {
                 .context("not logged")
         })?;
         ensure!(cluster.registered(0)?.is_empty() && cluster.registered(1)?.is_empty());
+        let rejection = cluster.probe(0).err().context("a send was accepted")?;
+        ensure!(format!("{rejection:#}").contains(CONFLICT), "{rejection:#}");
         Ok(line)
     };
 
@@ -127,6 +129,7 @@ fn a_second_log_gets_the_name_only_from_an_operator() -> Result<()> {
         &format!("updateKvConfig -s BROKER_LOG_ID -k {GROUP} -v {id:.16}"),
     )?;
     cluster.wait_registered(0)?;
+    wait_ok("a send", WITHIN, STEP, || cluster.probe(0))?;
 
     cluster.kill(0)?;
     std::fs::remove_dir_all(&store)?;

@@ -1,7 +1,9 @@
-//! Which version of the topics each nameserver knows.
+//! Which version of the topics each nameserver knows, and whether any of them accepts this log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -13,12 +15,16 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct KnownTopics {
     /// For each nameserver the counter of the topics' data version; `None` while the nameserver does not answer.
     topics: watch::Sender<Vec<Option<i64>>>,
+    /// Set when the broker name belongs to another log and no nameserver lists this one. Only a
+    /// successful registration clears it.
+    conflict: ArcSwapOption<String>,
 }
 
 impl KnownTopics {
     pub(crate) fn new(nameservers: usize) -> KnownTopics {
         KnownTopics {
             topics: watch::Sender::new(vec![None; nameservers]),
+            conflict: ArcSwapOption::empty(),
         }
     }
 
@@ -28,7 +34,24 @@ impl KnownTopics {
             if let Some(known) = known.get_mut(nth) {
                 *known = topics;
             }
+            if topics.is_some() {
+                self.conflict.store(None);
+            }
         });
+    }
+
+    /// Notes that a nameserver binds the broker name to another log.
+    pub(super) fn note_conflict(&self, why: &str) {
+        // The borrow keeps a concurrent `note` out until the conflict is stored.
+        let known = self.topics.borrow();
+        if known.iter().all(Option::is_none) {
+            self.conflict.store(Some(Arc::new(why.to_owned())));
+        }
+    }
+
+    /// Why no consumer would find a message that is stored in this log.
+    pub(crate) fn conflict(&self) -> Option<Arc<String>> {
+        self.conflict.load_full()
     }
 
     /// Returns once every nameserver that answers knows this state of the topics, or after a second.
@@ -43,8 +66,6 @@ impl KnownTopics {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use tokio::time::Instant;
 
     use super::*;

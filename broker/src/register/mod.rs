@@ -74,8 +74,7 @@ impl Registrar {
                 listed: Arc::default(),
             };
             nameservers.push((address.clone(), Arc::clone(&session.listed)));
-            let note = move |topics| registered.note(nth, topics);
-            tasks.push(spawn(session.run(note, current.clone())));
+            tasks.push(spawn(session.run(registered, nth, current.clone())));
         }
         Registrar {
             info,

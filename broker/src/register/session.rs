@@ -10,6 +10,7 @@ use raftmq_remoting::{Client, Connection};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::KnownTopics;
 use super::nameserver::{Failure, has_version, merges_topics, register, unregister};
 use super::ownership::Claim;
 use super::pages::Update;
@@ -48,11 +49,12 @@ struct Sent {
 }
 
 impl Session {
-    /// Registers after every change and periodically. Calls `note` with the counter of the topic
-    /// version that the nameserver has.
+    /// Registers after every change and periodically. Reports each outcome to `known`, in which
+    /// this is the `nth` nameserver.
     pub(super) async fn run(
         self,
-        note: impl Fn(Option<i64>),
+        known: Arc<KnownTopics>,
+        nth: usize,
         mut current: watch::Receiver<Option<Arc<Registration>>>,
     ) {
         let mut pause = RETRY_PAUSE;
@@ -65,7 +67,7 @@ impl Session {
             if let Some(before) = std::mem::replace(&mut last, registration.clone())
                 && name != Some(&before.info.names.broker)
             {
-                note(None);
+                known.note(nth, None);
                 (sent, rival) = (None, None);
                 if self.listed.swap(false, Relaxed) {
                     unregister(
@@ -85,8 +87,11 @@ impl Session {
                     Err(failure) => Err(failure),
                 };
                 self.report(outcome.as_ref().err(), &mut reported);
+                known.note(nth, outcome.as_ref().ok().map(|sent| sent.version.counter));
+                if let Err(Failure::NameTaken(why)) = &outcome {
+                    known.note_conflict(why);
+                }
                 sent = outcome.ok();
-                note(sent.as_ref().map(|sent| sent.version.counter));
                 (next, pause) = match &sent {
                     Some(sent) => (sent.refresh_at, RETRY_PAUSE),
                     None => (Instant::now() + pause, (pause * 2).min(RETRY_PAUSE_MAX)),

@@ -105,6 +105,11 @@ impl SendProcessor {
             Ok(header) => header,
             Err(error) => return pending.refuse(error.into()),
         };
+        // Producers with a cached route still reach a broker that lost its name.
+        if let Some(why) = self.registered.conflict() {
+            let refusal = Refusal::new(response::SERVICE_NOT_AVAILABLE, why.to_string());
+            return self.refuse(pending, refusal);
+        }
         let moment = SendContext {
             now_ms: self.group.clock().now_ms(),
             random: self.unique_keys.random(),
