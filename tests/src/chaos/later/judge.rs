@@ -244,7 +244,9 @@ pub fn unknown(index: &Index<'_>) -> Vec<String> {
     }
     let wrong = |arrival: &Arrival| {
         let Ok(key) = arrival.key else {
-            return Some("it was not sent".to_owned());
+            // The liveness checks have transactions of their own, which a clock jump may expire.
+            let is_foreign = index.story.trims && arrival.topic == GIVEN_UP_TOPIC;
+            return (!is_foreign).then(|| "it was not sent".to_owned());
         };
         let tries = arrival.tries;
         let Some((call, topic)) = sent.get(&Id { key, tries }) else {
