@@ -30,6 +30,8 @@ struct HalfCluster {
     other: OnceLock<String>,
     /// Codes of the requests that change something.
     changes: Mutex<Vec<i32>>,
+    /// Whether the next response shows the first group without its leader.
+    electing: Mutex<bool>,
 }
 
 impl HalfCluster {
@@ -39,6 +41,7 @@ impl HalfCluster {
         let other = self.other.get().map(|other| (0, other.clone()));
         BrokerData {
             broker_addrs: match name {
+                "led" if std::mem::take(&mut *self.electing.lock().unwrap()) => [dead].into(),
                 "led" => [leader, dead].into(),
                 "other" => other.into_iter().collect(),
                 // Its leader has just died.
@@ -294,4 +297,14 @@ async fn a_reader_that_has_seen_enough_does_not_keep_others_from_the_change() {
     for tools in [tools, other] {
         assert_eq!(tools.changes(), [request::UPDATE_AND_CREATE_TOPIC]);
     }
+}
+
+#[tokio::test]
+async fn a_command_waits_out_an_election() {
+    let tools = tools();
+    *tools.cluster.electing.lock().unwrap() = true;
+    let (_, error) = tools.run("deleteTopic -c Whole -t T").await;
+    assert_eq!(error, None);
+    let changes = tools.cluster.changes.lock().unwrap();
+    assert!(changes.contains(&request::DELETE_TOPIC_IN_BROKER));
 }

@@ -1,6 +1,7 @@
 //! Looking up addresses by cluster (RocketMQ: `CommandUtil`).
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use raftmq_client::Admin;
 use raftmq_proto::body::{BrokerData, ClusterInfo};
@@ -12,6 +13,10 @@ use crate::options::{Given, Need, Opt};
 /// RocketMQ's words for a cluster that is not there.
 const NO_CLUSTER: &str =
     "Make sure the specified clusterName exists or the name server connected to is correct.";
+
+/// How long a command waits for an election, and how often it asks the nameserver meanwhile.
+const ELECTION_WITHIN: Duration = Duration::from_secs(2);
+const ELECTION_POLL: Duration = Duration::from_millis(100);
 
 /// The broker groups of a cluster.
 pub(crate) fn groups<'a>(
@@ -47,8 +52,21 @@ impl Leaders {
     }
 }
 
-/// The leaders of a cluster's groups.
+/// The leaders of a cluster's groups, after waiting out a failover.
 pub(crate) async fn leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Leaders> {
+    let began = Instant::now();
+    let mut leaders = registered_leaders(admin, cluster).await?;
+    while !leaders.without.is_empty() && began.elapsed() < ELECTION_WITHIN {
+        tokio::time::sleep(ELECTION_POLL).await;
+        leaders = registered_leaders(admin, cluster).await?;
+    }
+    if leaders.addresses.is_empty() {
+        anyhow::bail!("no broker group of cluster {cluster} has a leader right now");
+    }
+    Ok(leaders)
+}
+
+async fn registered_leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Leaders> {
     let info = admin.cluster_info().await?;
     let (mut addresses, mut without) = (BTreeSet::new(), Vec::new());
     for group in groups(&info, cluster)? {
@@ -56,9 +74,6 @@ pub(crate) async fn leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Lead
             Some(leader) => drop(addresses.insert(leader.clone())),
             None => without.push(group.broker_name.clone()),
         }
-    }
-    if addresses.is_empty() {
-        anyhow::bail!("no broker group of cluster {cluster} has a leader right now");
     }
     Ok(Leaders { addresses, without })
 }
