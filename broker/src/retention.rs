@@ -180,12 +180,21 @@ impl Retention {
         let is_urgent = (is_pinned && wants_room) || (leads && store.log.quorum_full());
         self.report_pinned(Some(keep_from).filter(|at| is_urgent && *at != u64::MAX));
         self.tell_whether_full(full_text(store, &disks, &options));
+        // Between the two thresholds, forced cleaning still has its turn before the disk is full.
+        let at_last_resort = RetentionOptions {
+            used_max: if options.may_force {
+                1.0
+            } else {
+                options.used_max
+            },
+            ..options
+        };
         Ok(Look {
             leads,
             manual,
             trim,
             // Trimmed segments that still exist are about to free space.
-            wants_room: wants_room && is_purged,
+            wants_room: retention::wants_room(&disks, &at_last_resort) && is_purged,
         })
     }
 
