@@ -197,8 +197,8 @@ fn forged(topic: &str, offset: i64) -> Vec<u8> {
     record
 }
 
-/// What was trimmed can neither be given back nor committed, and the attempt does no harm. A half message is not trimmed
-/// while its transaction is open.
+/// What was trimmed can neither be given back nor committed, and the attempt does no harm. An open
+/// transaction outlives its segment, and is committed once.
 #[test]
 fn trimmed_messages() -> Result<()> {
     const SEGMENT: u64 = 4 << 20;
@@ -230,16 +230,13 @@ fn trimmed_messages() -> Result<()> {
     let leads = cluster.wait_leader()?;
     let folder = cluster.members[leads].commit_log();
     let half_at = half.physical_offset.unsigned_abs();
-    trim(&cluster, &leader)?;
-    let first = *starts(&folder)?.first().context("no segment")?;
-    ensure!(first <= half_at, "an open half message is gone");
-    calls::call(&mut connection, &end_request("Producers", half, COMMIT))?;
     wait_ok("the first segment to go", TRIMMED_WITHIN, STEP, || {
         trim(&cluster, &leader)?;
         let first = *starts(&folder)?.first().context("no segment")?;
         ensure!(first > half_at, "it begins with {first}");
         Ok(())
     })?;
+    calls::call(&mut connection, &end_request("Producers", half, COMMIT))?;
     for address in [&leader, &follower] {
         let mut connection = Connection::open(address)?;
         for _ in 0..2 {

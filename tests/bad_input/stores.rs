@@ -211,8 +211,8 @@ fn a_store_that_became_full_comes_back_with_room() -> Result<()> {
     let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options::single())?;
     let at = cluster.root().join("small");
-    // Room for the first segments and the state.
-    let Some(_mount) = Mount::tmpfs(&at, "size=120m")? else {
+    // Above the minimum of 128 MiB plus two segments.
+    let Some(_mount) = Mount::tmpfs(&at, "size=192m")? else {
         cluster.passed()?;
         return Ok(());
     };

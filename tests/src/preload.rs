@@ -15,6 +15,8 @@ use crate::workload::PRELOAD_FIRST;
 const BATCH: u32 = 500;
 /// Bytes of a body.
 const BODY: usize = 40;
+/// How long rejected batches are retried.
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 /// Sends `count` messages, spread over all queues, one producer per queue.
 pub fn preload(
@@ -42,6 +44,7 @@ fn fill(address: &str, topic: &str, queue: i32, count: u32, history: &History) -
     let producer = PRELOAD_FIRST + queue.unsigned_abs();
     let mut connection = Connection::open(address)?;
     let mut seq = 0;
+    let mut progressed = Nanos::now();
     while seq < count {
         let keys: Vec<Key> = (seq..count.min(seq + BATCH))
             .map(|seq| Key { producer, seq })
@@ -70,13 +73,21 @@ fn fill(address: &str, topic: &str, queue: i32, count: u32, history: &History) -
                 });
                 history.extend(acks);
                 seq += BATCH;
+                progressed = finished;
             }
             Err(error) if error.is::<calls::Refusal>() => {
-                // A busy broker; nothing of the batch is stored, so the same keys may go again.
+                // A busy broker, or a small disk awaiting its trim. Nothing of the batch is stored,
+                // so the same keys may go again.
                 let busy = error
                     .downcast_ref::<calls::Refusal>()
-                    .is_some_and(|refusal| refusal.code == calls::response::SYSTEM_BUSY);
-                anyhow::ensure!(busy, error.context("preload"));
+                    .is_some_and(|refusal| {
+                        refusal.code == calls::response::SYSTEM_BUSY
+                            || refusal.remark.starts_with("disk full")
+                    });
+                anyhow::ensure!(
+                    busy && progressed.elapsed() < STALL_MAX,
+                    error.context("preload")
+                );
                 pause(Duration::from_millis(20));
             }
             Err(error) => return Err(error.context("preload")),
