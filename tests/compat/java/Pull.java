@@ -68,12 +68,18 @@ public final class Pull {
     private void assign() throws Exception {
         DefaultLitePullConsumer consumer = new DefaultLitePullConsumer(group);
         consumer.setAutoCommit(false);
-        consumer.start();
-        Collection<MessageQueue> queues = consumer.fetchMessageQueues(topic);
+        DefaultLitePullConsumer lookup = new DefaultLitePullConsumer(group + "-lookup");
+        lookup.start();
+        Collection<MessageQueue> queues = lookup.fetchMessageQueues(topic);
+        lookup.shutdown();
         consumer.assign(queues);
+        // The client may still deliver the result of a pull that was in flight during a seek.
+        consumer.pause(queues);
+        consumer.start();
         for (MessageQueue queue : queues) {
             seekToBegin(consumer, queue);
         }
+        consumer.resume(queues);
         int expected = wire.number("count", 0);
         long deadline = System.currentTimeMillis() + wire.number("wait", 30000);
         for (int got = 0; got < expected && System.currentTimeMillis() < deadline; ) {
