@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::figures::say;
 use raftmq_tests::process::spawn_piped;
 use raftmq_tests::serial::turn;
 use raftmq_tests::suite::leave_out;
@@ -205,9 +204,12 @@ fn a_store_that_cannot_be_written_is_refused() -> Result<()> {
     cluster.passed()
 }
 
-/// A member whose store became full while it was down refuses to start; with room again, it starts with everything it had.
+/// A member whose store became full while it was down starts from its reserve file and rejects
+/// sends. With space again, it resumes without a restart.
 #[test]
 fn a_store_that_became_full_comes_back_with_room() -> Result<()> {
+    const WITHIN: Duration = Duration::from_secs(30);
+    const STEP: Duration = Duration::from_millis(50);
     let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options::single())?;
     let at = cluster.root().join("small");
@@ -223,32 +225,25 @@ fn a_store_that_became_full_comes_back_with_room() -> Result<()> {
     cluster.create_topic(super::support::SERVED, 1)?;
     cluster.wait_topic(super::support::SERVED)?;
     require_service(&mut cluster, "a start on a small file system")?;
+    wait_for("the reserve file", WITHIN, STEP, || {
+        let reserve = std::fs::metadata(at.join("store/reserve")).ok()?;
+        (reserve.len() == 32 << 20).then_some(())
+    })?;
     cluster.kill_all();
 
     let ballast = at.join("ballast");
     fill(&ballast)?;
     cluster.start_member(0)?;
-    // The member may start, if it has reserved all the space that it needs, or exit with an error. It must not hang or end
-    // by a signal.
-    let started = cluster.wait_member(0);
-    if started.is_err() {
-        let process = cluster.members[0]
-            .process
-            .as_mut()
-            .context("it was started")?;
-        match process.wait_exit(Duration::from_secs(1)) {
-            Ok(status) if status.code().is_some_and(|code| code != 0) => {
-                say(format!(
-                    "on a full file system the member ends with {status}"
-                ));
-            }
-            Ok(status) => bail!("on a full file system the member ends with {status}"),
-            Err(_) => bail!("on a full file system the member neither serves nor ends"),
-        }
-    }
+    wait_for(
+        "a send to be rejected for lack of space",
+        WITHIN,
+        STEP,
+        || {
+            let rejection = cluster.probe(0).err()?;
+            format!("{rejection:#}").contains("disk full").then_some(())
+        },
+    )?;
     std::fs::remove_file(&ballast).context("make room")?;
-    cluster.kill_all();
-    cluster.start_all()?;
     cluster.wait_serving()?;
     require_service(&mut cluster, "room was made")?;
     // The processes end before the file system under them goes.
