@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::GROUP;
 use raftmq_tests::figures::say;
+use raftmq_tests::ports::free_port;
 use raftmq_tests::segments::{file, last_entry, starts};
 use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
@@ -46,6 +47,32 @@ pub(crate) fn past_the_log() -> Result<()> {
     trial.wait_progress()?;
     trial.cluster.start_member(other)?;
     trial.cluster.wait_member(other)?;
+    trial.finish()
+}
+
+/// A wiped member is seeded although no address in its config file reaches a member any more.
+pub(crate) fn outdated_config() -> Result<()> {
+    let _turn = turn()?;
+    let mut trial = Trial::begin(options(), Load::default())?;
+    let leader = trial.cluster.wait_leader()?;
+    wait_segments(&trial, leader, 3)?;
+    trim(&mut trial)?;
+    let cluster = &mut trial.cluster;
+    let wiped = (cluster.wait_leader()? + 1) % 3;
+    cluster.kill(wiped)?;
+    let member = &cluster.members[wiped];
+    std::fs::remove_dir_all(&member.store)?;
+    let mut config = std::fs::read_to_string(&member.conf)?;
+    for other in [(wiped + 1) % 3, (wiped + 2) % 3] {
+        let address = cluster.raft_address(other);
+        ensure!(config.contains(&address), "{config}");
+        config = config.replace(&address, &format!("127.0.0.1:{}", free_port()?));
+    }
+    std::fs::write(&member.conf, config)?;
+    cluster.start_member(wiped)?;
+    cluster.wait_said(wiped, SEEDED)?;
+    cluster.wait_said(wiped, VOTES)?;
+    cluster.wait_member(wiped)?;
     trial.finish()
 }
 

@@ -112,6 +112,15 @@ impl Links {
             .collect()
     }
 
+    /// The other members and their addresses.
+    pub(crate) fn peers(&self) -> Vec<(u64, String)> {
+        let members = self.members.read();
+        let others = members.iter().filter(|(id, _)| **id != self.own);
+        others
+            .map(|(id, place)| (*id, place.address.clone()))
+            .collect()
+    }
+
     /// The members that vote.
     pub(crate) fn voters(&self) -> Vec<u64> {
         let members = self.members.read();

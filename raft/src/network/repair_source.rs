@@ -183,7 +183,11 @@ impl RepairSource {
 
     /// Called when the leader says that this member must be seeded up to `wanted`. True if this
     /// member has that entry; otherwise it will be stopped, seeded and started again.
-    pub(crate) async fn reseed(&self, wanted: LogId) -> Result<bool, Status> {
+    pub(crate) async fn reseed(
+        &self,
+        wanted: LogId,
+        peers: Vec<(u64, String)>,
+    ) -> Result<bool, Status> {
         let store = self.store.clone();
         let have = move || {
             let log = &store.log;
@@ -202,6 +206,9 @@ impl RepairSource {
                  has to be fetched",
                 log.last()
             );
+            if let Err(error) = crate::seed::hints::save(store.root(), &peers) {
+                tracing::warn!(%error, "seeding can only use the members in dLegerPeers");
+            }
             store.want_seed(&why).map(|()| false)
         };
         let have = blocking(have)

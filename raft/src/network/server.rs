@@ -498,7 +498,7 @@ impl pb::raft_server::Raft for Service {
         let have = self
             .parts
             .repair_source
-            .reseed(store_log_id(&wanted))
+            .reseed(store_log_id(&wanted), self.parts.links.peers())
             .await?;
         Ok(Response::new(pb::ReseedReply { have, higher: None }))
     }

@@ -22,6 +22,7 @@
 //! A seeded member does not vote until it has caught up, because it may lack entries that it
 //! acknowledged earlier.
 
+pub(crate) mod hints;
 mod pace;
 mod receive;
 mod source;

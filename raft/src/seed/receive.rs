@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::Pace;
+use super::hints;
 use crate::log_repair::{needs, trimmed_elsewhere};
 use crate::network::{Identity, Links, Network, reserve, wire};
 use crate::options::{GroupOptions, StartError};
@@ -57,10 +58,11 @@ async fn open(options: &GroupOptions, store: StoreOptions) -> Result<Store, Star
                 None => return Ok(store),
             },
             Err(error @ (Error::SeedWanted { .. } | Error::NeedsSeed { .. }))
-                if options.peers.len() > 1 =>
+                if options.peers.len() > 1 || !hints::load(&store.root).is_empty() =>
             {
                 tracing::warn!(group = %options.group, member = options.self_id, "{error}");
                 bring_up(options.clone(), store.clone()).await?;
+                hints::remove(&store.root);
                 tracing::info!(group = %options.group, member = options.self_id,
                     "log and state are fetched: the member starts");
             }
@@ -202,9 +204,13 @@ impl Receiver {
         );
         let vote = VoteKeeper::open(Arc::new(vote))?;
         vote.set_recovering(true)?;
+        let network = network(&options);
+        for (id, address) in hints::load(&store.root) {
+            network.links.learn(id, &address);
+        }
         Ok(Receiver {
             pace: Pace::new(options.seed_rate_max),
-            network: network(&options),
+            network,
             options,
             folder,
             told: Instant::now(),
@@ -300,7 +306,9 @@ impl Receiver {
             (Some(complete), _) => Ok((complete, true)),
             (None, Some((_, id))) => Ok((id, all_responded || self.options.vote_despite_loss)),
             (None, None) => Err(Stop::Again(
-                "no other member with a complete store answers".to_owned(),
+                "no other member with a complete store answers; if the members have changed, \
+                 update dLegerPeers and restart"
+                    .to_owned(),
             )),
         }
     }
