@@ -4,7 +4,6 @@ import argparse
 import contextlib
 import fnmatch
 import os
-import queue
 import shutil
 import signal
 import sys
@@ -12,18 +11,21 @@ import tempfile
 import threading
 import time
 import traceback
+from collections import deque
 from pathlib import Path
 
 from . import cases as _registered  # noqa: F401
+from . import golang, resident
 from .clusters import SOON, Cluster, OurCluster, StockCluster
 from .java import all_versions
 from .paths import PROJECT, binaries, missing_tools
-from .process import Failure, check, run
+from .process import Failure, Skip, check, run
 from .registry import Case, Context, cases
 
 LONG_SCALE = 20
-# More clients than that, starting together on two cores, run into their own time-outs.
-SIDE_BY_SIDE = 5
+# Cases that run at the same time. With more, clients on two cores run into their own timeouts.
+WAITING_WORKERS = 6
+BUSY_WORKERS = 2
 
 
 def main() -> int:
@@ -37,16 +39,18 @@ def main() -> int:
         print(f"no case is called {' or '.join(options.case)}; --list shows all", file=sys.stderr)
         return 2
     work = Path(tempfile.mkdtemp(prefix="raftmq-compat-"))
+    suite = Run(options, work)
     try:
-        failed = Run(options, work).all(chosen)
+        suite.all(chosen)
     except Failure as failure:
-        print(f"FAIL  {failure}")
-        failed = True
-    if failed or options.keep:
+        print(f"FAIL  setup  {failure}")
+        suite.failed += 1
+    if suite.failed or options.keep:
         print(f"logs: {work}")
     else:
         shutil.rmtree(work, ignore_errors=True)
-    return 1 if failed else 0
+    print(f"{suite.passed} passed, {suite.failed} failed, {suite.skipped} skipped", flush=True)
+    return 1 if suite.failed else 0
 
 
 def parse() -> argparse.Namespace:
@@ -85,41 +89,51 @@ class Run:
         self.work = work
         self.cluster: Cluster | None = None
         self.passed = self.failed = self.skipped = 0
+        self.interrupted = False
         self.verdicts = threading.Lock()
 
-    def all(self, chosen: list[Case]) -> bool:
-        """Runs the cases; returns whether any failed."""
+    def all(self, chosen: list[Case]) -> None:
+        """Runs the cases and counts their verdicts."""
         if self.options.target == "ours" and "RAFTMQ_BIN_DIR" not in os.environ and not (binaries() / "mqbroker").exists():
             print("building first", flush=True)
             check(run([PROJECT / "deploy" / "bin" / "build.sh"], seconds=7200).returncode == 0, "deploy/bin/build.sh failed")
         try:
-            self.side_by_side(sorted((case for case in chosen if case.waits), key=lambda case: -case.waits))
-            for case in chosen:
-                if not case.waits and self.ready_for(case):
+            ready = [case for case in chosen if self.ready_for(case)]
+            self.side_by_side([case for case in ready if not case.alone])
+            for case in ready:
+                if case.alone:
                     self.one(case)
             if self.cluster and self.options.target == "ours":
-                self.judge("cluster/no-panic", lambda: no_panic(self.cluster))
+                self.judge("cluster/no-panic", lambda: no_panic(self.work))
+        except (KeyboardInterrupt, SystemExit):
+            self.interrupted = True
+            for cluster in Cluster.created:
+                cluster.stop()
+            raise
         finally:
+            resident.stop_idle()
             if self.cluster:
                 self.cluster.stop()
-        print(f"{self.passed} passed, {self.failed} failed, {self.skipped} skipped", flush=True)
-        return self.failed > 0
 
     def side_by_side(self, chosen: list[Case]) -> None:
         """Runs several of the cases at the same time."""
-        ready = queue.SimpleQueue()
-        for case in chosen:
-            if self.ready_for(case):
-                ready.put(case)
+        waiting = deque(sorted((case for case in chosen if case.waits), key=lambda case: -case.waits))
+        # Cases that start their own servers take longest.
+        busy = deque(sorted((case for case in chosen if not case.waits), key=lambda case: case.shared))
 
-        def work():
-            with contextlib.suppress(queue.Empty):
-                while True:
-                    self.one(ready.get_nowait())
+        def work(*queues: deque[Case]):
+            for queue in queues:
+                with contextlib.suppress(IndexError):
+                    while not self.interrupted:
+                        self.one(queue.popleft())
 
+        workers = [(waiting,)] * WAITING_WORKERS + [(busy, waiting)] * BUSY_WORKERS
+        if self.options.target == "stock":
+            # Each of its clusters is four JVMs.
+            workers = [(waiting, busy)] * BUSY_WORKERS
         # Daemon threads, so that a run that is told to end does not wait for its cases. Their drivers end
         # when their input is closed.
-        threads = [threading.Thread(target=work, daemon=True) for _ in range(SIDE_BY_SIDE)]
+        threads = [threading.Thread(target=work, args=queues, daemon=True) for queues in workers]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -128,23 +142,23 @@ class Run:
     def ready_for(self, case: Case) -> bool:
         """Brings about what the case needs before its time begins; false when it has to be skipped."""
         if missing := missing_tools(*case.tools):
-            self.skipped += 1
-            print(
-                f"SKIP  {case.name}  !!! not installed: {', '.join(missing)} (deploy/bin/setup.sh --tests installs it)",
-                flush=True,
-            )
+            self.skip(case.name, f"not installed: {', '.join(missing)}")
             return False
         if case.jars:
             case.jars.fetch()
+        if "go" in case.tools:
+            golang.build()
         if case.shared:
             self.start_cluster()
+            if case.jars:
+                case.jars.archive_classes(self.cluster.namesrv)
         return True
 
     def one(self, case: Case) -> None:
         def action():
             work = self.work / case.name.replace("/", "-")
             work.mkdir(parents=True)
-            case.action(Context(self.cluster, work, LONG_SCALE if self.options.long else 1, case.jars))
+            case.action(Context(self.cluster, work, LONG_SCALE if self.options.long else 1, case.jars, self.options.short))
 
         self.judge(case.name, action)
 
@@ -158,11 +172,19 @@ class Run:
         self.cluster.start()
         print(f"{kind.kind} cluster at {self.cluster.namesrv} after {time.monotonic() - started:.1f} s", flush=True)
 
+    def skip(self, name: str, reason: str) -> None:
+        with self.verdicts:
+            self.skipped += 1
+            print(f"SKIP  {name}: {reason}", flush=True)
+
     def judge(self, name: str, action) -> None:
         """Runs one action and prints its verdict line."""
         started = time.monotonic()
         try:
             action()
+        except Skip as reason:
+            self.skip(name, str(reason))
+            return
         except Failure as failure:
             verdict, text = "FAIL", str(failure)
         except Exception:  # a mistake in a case must not end the run
@@ -180,9 +202,9 @@ class Run:
                 print("".join(f"      {line}\n" for line in text.splitlines()), end="", flush=True)
 
 
-def no_panic(cluster: Cluster) -> None:
+def no_panic(work: Path) -> None:
     """No member said that a thread panicked, whatever the clients made of it."""
-    for log in cluster.folder.rglob("*"):
+    for log in work.rglob("*"):
         if log.is_file() and log.suffix in (".log", ".out"):
             text = log.read_text(encoding="utf-8", errors="replace")
             check("panicked at" not in text, f"a thread panicked, see {log}")

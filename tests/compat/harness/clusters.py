@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from . import remoting
-from .java import Jars
+from .java import FAST_START, Jars
 from .paths import FAST_TRY, SERVER_VERSION, binaries
 from .process import Child, Failure, check, free_port_base, run, wait_until
 
@@ -23,6 +23,11 @@ PORTS = range(0, 54)
 # the end of a transaction up to 3 s late: with check intervals as short as here, they would ask the producer again
 # meanwhile.
 UNHURRIED = ("waitTimeMillsInSendQueue=10000", "osPageCacheBusyTimeOutMills=10000", "transactionOpBatchInterval=100")
+# They also spin until their first flush of transaction metrics, and scan the whole timer wheel at
+# each flush of it.
+UNHURRIED += ("transactionMetricFlushInterval=200", "timerFlushIntervalMs=5000")
+# Their shutdown takes about 20 s, and saves consumer offsets only near its end.
+STOCK_STOP_SECONDS = 90
 
 # Cases about messages that come later wait for these times.
 DELAYS = (1, 2, 3, 4, 5)
@@ -51,11 +56,14 @@ class Cluster:
 
     kind = ""
     defaults: tuple[str, ...] = ()
+    # Servers outlive the harness, so an interrupted run has to stop those of its running cases.
+    created: list["Cluster"] = []
 
     def __init__(self, folder: Path, base: int | None = None):
         self.folder = folder
         self.ports = Ports(free_port_base(PORTS) if base is None else base)
         self.namesrv = f"127.0.0.1:{self.ports.namesrv}"
+        Cluster.created.append(self)
 
     def __enter__(self):
         try:
@@ -146,6 +154,7 @@ class StockCluster(Cluster):
 
     kind = "stock"
     defaults = UNHURRIED
+    jvm_options = FAST_START
 
     def __init__(self, folder: Path, base: int | None = None, settings: tuple[str, ...] = UNHURRIED):
         super().__init__(folder, base)
@@ -166,7 +175,7 @@ class StockCluster(Cluster):
             self._signal(name, signal.SIGTERM)
         for name in (*MEMBERS, "namesrv"):
             with contextlib.suppress(Failure):
-                wait_until(lambda name=name: self.pid(name) is None, 15, f"{name} to stop")
+                wait_until(lambda name=name: self.pid(name) is None, STOCK_STOP_SECONDS, f"{name} to stop")
             self._signal(name, signal.SIGKILL)
 
     def kill(self, member: str) -> str:
@@ -194,7 +203,7 @@ class StockCluster(Cluster):
         memory = ("-Xms64m", "-Xmx128m") if name == "namesrv" else tuple(self.broker_memory)
         home = self.folder / f"{name}.home"
         conf = self._conf(name)
-        options = (*memory, "-XX:+UseSerialGC", f"-Drocketmq.home.dir={home}")
+        options = (*memory, *self.jvm_options, f"-Drocketmq.home.dir={home}")
         command = self.jars.command(server, ["-c", conf], home, None, options)
         log = self.folder / "logs" / f"{name}.out"
         log.parent.mkdir(parents=True, exist_ok=True)

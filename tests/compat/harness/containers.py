@@ -1,6 +1,6 @@
 """The services of deploy/container/compose.yaml without a container engine: what the Containerfile and the compose file say of each
-is done with namespaces. To be run as a program, by root in network, mount and process namespaces of its own; without root it only
-checks the files. Needs PyYAML."""
+is done with namespaces. To be run as a program, by root in network, mount and process namespaces of its own; without a work
+directory as its argument it only checks the files. Needs PyYAML."""
 
 import contextlib
 import os
@@ -241,7 +241,7 @@ def main() -> int:
         services = yaml.safe_load((CONTAINER / "compose.yaml").read_text(encoding="utf-8"))["services"]
         image = Image()
         check_confs(services)
-        if os.geteuid() == 0:
+        if len(sys.argv) > 1:
             serve(Path(sys.argv[1]), services, image)
     except Failure as failure:
         print(failure)

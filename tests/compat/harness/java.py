@@ -1,21 +1,22 @@
 """The published Java artifacts: fetching them, compiling our drivers against them, running both."""
 
-import contextlib
 import os
 import re
 import shutil
-import tempfile
+import zlib
 from pathlib import Path
 
-from .paths import CACHE, COMPAT, JAVA_VERSIONS, digest
-from .process import Child, Failure, run
+from . import resident
+from .paths import CACHE, COMPAT, JAVA_VERSIONS, cached, digest
+from .process import Child, Failure, check, run
 
 SOURCES = COMPAT / "java"
 # The version of the Spring Boot starter. It brings a client with it, but not the tools that some drivers need.
 SPRING = "spring-2.3.6"
 
 # A handful of small JVMs share two cores with the cluster under test: start fast, stay small.
-SMALL_HEAP = ("-Xms32m", "-Xmx160m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto")
+FAST_START = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Xshare:auto")
+SMALL_HEAP = ("-Xms96m", "-Xmx160m", *FAST_START)
 # JDK internals that the 4.x and 5.x servers and clients use, and that a JDK newer than the one they were built for keeps
 # closed.
 OPENED = (
@@ -45,40 +46,53 @@ class Jars:
     def __init__(self, version: str):
         self.version = version
         self.folder = CACHE / "java" / version
-        self.lib = self.folder / "lib"
         self.pom = SOURCES / f"pom-{version}.xml"
+        self.lib = self.folder / f"lib-{digest([self.pom])}"
         # Beside the drivers for all versions there are some for what only one has.
         self.common, self.own = (sorted(folder.glob("*.java")) for folder in (SOURCES, SOURCES / version))
         self.classes = self.folder / f"drivers-{digest([self.pom, *self.common, *self.own])}"
 
     def fetch(self) -> None:
         """Fetches by Maven into the cache once per pom, and compiles the drivers when they changed."""
-        stamp = self.folder / "jars.stamp"
-        key = f"{self.pom.name}\n{self.pom.read_text(encoding='utf-8')}\n"
-        if not stamp.exists() or stamp.read_text(encoding="utf-8") != key:
-            self._copy_jars(self.pom)
-            stamp.write_text(key, encoding="utf-8")
-        if not self.classes.exists():
-            self._compile(self.own if self.version == SPRING else self.common + self.own)
+        cached(self.lib, self._copy_jars)
+        cached(self.classes, self._compile)
 
-    def _copy_jars(self, pom: Path) -> None:
+    def _copy_jars(self, lib: Path) -> None:
         print(f"fetching the published RocketMQ {self.version} jars into {self.lib}", flush=True)
-        shutil.rmtree(self.lib, ignore_errors=True)
-        self.lib.mkdir(parents=True)
-        goal = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={self.lib}"]
-        done = run(["mvn", "-B", "-q", "-f", pom, *goal], seconds=1200)
+        goal = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={lib}"]
+        done = run(["mvn", "-B", "-q", "-f", self.pom, *goal], seconds=1200)
         if done.returncode != 0:
             raise Failure(f"mvn could not fetch RocketMQ {self.version}:\n{done.stdout[-2000:]}")
 
-    def _compile(self, sources: list[Path]) -> None:
-        unfinished = Path(tempfile.mkdtemp(prefix="unfinished-", dir=self.folder))
+    def _compile(self, classes: Path) -> None:
+        sources = self.own if self.version == SPRING else self.common + self.own
         command = ["javac", "-J-Xmx256m", "-nowarn", "-encoding", "UTF-8", "-cp", f"{self.lib}/*", "-sourcepath", SOURCES]
-        done = run([*command, "-d", unfinished, *sources], seconds=300)
+        done = run([*command, "-d", classes, *sources], seconds=300)
         if done.returncode != 0:
             raise Failure(f"javac against RocketMQ {self.version} failed:\n{done.stdout[-4000:]}")
-        # If another process was faster, its classes are the same.
-        with contextlib.suppress(OSError):
-            unfinished.rename(self.classes)
+
+    def _archive(self) -> Path:
+        # A JVM accepts only an archive of its own build, for jars with the same path and time.
+        inputs = [(path, path.stat().st_mtime) for path in (Path(shutil.which("java")).resolve(), self.lib)]
+        return self.folder / f"classes-{zlib.crc32(str(inputs).encode()):08x}.jsa"
+
+    def archive_classes(self, namesrv: str) -> None:
+        """Caches a CDS archive of the classes that clients load: it saves a third of each start."""
+
+        def dump(archive: Path) -> None:
+            loaded = archive.with_suffix(".list")
+            topic = f"compat-{archive.stem}"
+            arguments = ["--topic", topic, "--group", topic, "--bodies", "0"]
+            record = (*SMALL_HEAP, f"-XX:DumpLoadedClassList={loaded}")
+            files = (f"-XX:SharedClassListFile={loaded}", f"-XX:SharedArchiveFile={archive}")
+            for command in (
+                self.command("Delay", arguments, archive.parent, namesrv, record),
+                ["java", *FAST_START, "-Xmx512m", "-Xshare:dump", *files, "-cp", f"{self.lib}/*"],
+            ):
+                done = run(command, seconds=300)
+                check(done.returncode == 0, f"no CDS archive for {self.version}:\n{done.stdout[-2000:]}")
+
+        cached(self._archive(), dump)
 
     def command(self, main: str, arguments: list, home: Path, namesrv: str | None, options: tuple = SMALL_HEAP) -> list:
         """A java command line for `main`, a client when it has a nameserver; everything it writes goes below `home`."""
@@ -96,14 +110,19 @@ class Jars:
                 f"-Drocketmq.client.logRoot={home}/logs",
                 "-Drocketmq.client.logLevel=WARN",
             ]
-        classpath = f"{self.classes}:{self.lib}/*"
+        classpath = f"{self.lib}/*:{self.classes}"
+        if self._archive().exists():
+            properties.append(f"-XX:SharedArchiveFile={self._archive()}")
         return ["java", *options, *OPENED, *properties, "-cp", classpath, main, *arguments]
 
     def start(self, main: str, arguments: list, work: Path, namesrv: str, name: str | None = None) -> Child:
         """Starts `main` as a child that logs below `work`."""
         name = name or main.rpartition(".")[2]
-        command = self.command(main, arguments, work / f"{name}.home", namesrv)
-        return Child(name, command, work / f"{name}.log")
+        home, log = work / f"{name}.home", work / f"{name}.log"
+        if main in resident.DRIVERS:
+            words = [namesrv, main, *arguments]
+            return resident.Driver(name, words, log, self.version, lambda: self.command("Warm", ["Resident"], home, namesrv))
+        return Child(name, self.command(main, arguments, home, namesrv), log)
 
     def mqadmin(self, work: Path, namesrv: str) -> "MqAdmin":
         """The published mqadmin, ready to be called."""
@@ -118,7 +137,7 @@ class MqAdmin:
         (home / "conf").mkdir(parents=True, exist_ok=True)
         (home / "conf" / "logback_tools.xml").write_text(TOOLS_LOGBACK, encoding="utf-8")
         (home / "conf" / "tools.yml").write_text("", encoding="utf-8")
-        command = jars.command("Admin", [], home, namesrv, (*SMALL_HEAP, f"-Drocketmq.home.dir={home}"))
+        command = jars.command("Warm", ["Admin"], home, namesrv, (*SMALL_HEAP, f"-Drocketmq.home.dir={home}"))
         self._child = Child("mqadmin", command, work / "mqadmin.log", env={"ROCKETMQ_HOME": str(home)})
         self._namesrv = namesrv
         self._calls = 0

@@ -7,14 +7,20 @@ import socket
 import subprocess
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-_choosing = threading.Lock()
-_chosen: set[int] = set()
+# Other suites, which may run at the same time, listen on higher ports.
+PORT_BLOCKS = range(10000, 19500, 100)
+_reservations: list[contextlib.ExitStack] = []
 
 
 class Failure(Exception):
     """A check that did not hold; its text is the case's verdict."""
+
+
+class Skip(Exception):
+    """The case lacks something on this machine; its text is the reason."""
 
 
 def check(condition: object, text: str) -> None:
@@ -35,10 +41,24 @@ def wait_until(condition, seconds: float, what: str, every: float = 0.1):
         time.sleep(every)
 
 
+def spawn(command: list, env: dict | None = None, cwd: Path | None = None) -> subprocess.Popen:
+    """Starts a process with one pipe for its input and one for both output streams."""
+    return subprocess.Popen(
+        [str(part) for part in command],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+        env={**os.environ, **(env or {})},
+        cwd=cwd,
+    )
+
+
 class Child:
     """One child process. Lines starting with `@` are records (`@kind<TAB>name=value…`); the rest is log text."""
 
-    def __init__(self, name: str, command: list, log: Path, env: dict | None = None, cwd: Path | None = None):
+    def __init__(self, name: str, command: list | subprocess.Popen, log: Path, env: dict | None = None, cwd: Path | None = None):
         self.name = name
         self.log = log
         self.records: list[dict] = []
@@ -46,16 +66,7 @@ class Child:
         self._at_end = False
         log.parent.mkdir(parents=True, exist_ok=True)
         log.touch()
-        self._process = subprocess.Popen(
-            [str(part) for part in command],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            errors="replace",
-            env={**os.environ, **(env or {})},
-            cwd=cwd,
-        )
+        self._process = spawn(command, env, cwd) if isinstance(command, list) else command
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
@@ -69,9 +80,12 @@ class Child:
     def pid(self) -> int:
         return self._process.pid
 
+    def _lines(self) -> Iterator[str]:
+        return self._process.stdout
+
     def _read(self) -> None:
         with open(self.log, "w", encoding="utf-8") as log:
-            for line in self._process.stdout:
+            for line in self._lines():
                 log.write(line)
                 log.flush()
                 if line.startswith("@"):
@@ -88,16 +102,19 @@ class Child:
             return [record for record in self.records if record["kind"] == kind]
 
     def wait_for(self, condition, seconds: float, what: str):
-        """Waits until `condition(self)` is truthy, waking on every record; fails when the child ends before."""
+        """Waits until `condition(self)` is truthy, waking on new records; fails when the child ends before."""
         deadline = time.monotonic() + seconds
         while True:
+            seen = len(self.records)
             value = condition(self)
             if value:
                 return value
+            # Conditions scan all records, so evaluating them for each new one is quadratic.
+            time.sleep(0.03)
             with self._changed:
                 ended = self._at_end
                 left = deadline - time.monotonic()
-                if not ended and left > 0:
+                if not ended and left > 0 and len(self.records) == seen:
                     self._changed.wait(min(left, 0.5))
             if ended or left <= 0:
                 if value := condition(self):
@@ -171,17 +188,17 @@ def run(command: list, seconds: float = 120, env: dict | None = None, cwd: Path 
         raise Failure(f"{Path(str(command[0])).name} took more than {seconds:g} s; it printed:\n{late.stdout}") from None
 
 
-def free_port_base(offsets: range, first: int = 21000, last: int = 29000) -> int:
-    """A base below the ephemeral range such that base + every offset can be bound now. Another one each time, while there are
-    any: cases that run side by side bind theirs later."""
-    start = first + os.getpid() % 40 * 200
-    with _choosing:
-        bases = [*range(start, last, 200), *range(first, start, 200)]
-        for base in sorted(bases, key=lambda base: base in _chosen):
+def free_port_base(offsets: range) -> int:
+    """A base such that base + every offset can be bound now, reserved until the harness exits."""
+    for base in range(PORT_BLOCKS.start, PORT_BLOCKS.stop - offsets[-1], PORT_BLOCKS.step):
+        with contextlib.suppress(OSError), contextlib.ExitStack() as held:
+            # An abstract socket locks a block across threads, runs and users, and leaves no file.
+            for block in range(base, base + offsets.stop, PORT_BLOCKS.step):
+                held.enter_context(socket.socket(socket.AF_UNIX)).bind(f"\0raftmq-compat-{block}")
             if all(_can_bind(base + offset) for offset in offsets):
-                _chosen.add(base)
+                _reservations.append(held.pop_all())
                 return base
-    raise Failure(f"no free block of {len(offsets)} ports between {first} and {last}")
+    raise Failure(f"no free block of {len(offsets)} ports in {PORT_BLOCKS}")
 
 
 def _can_bind(port: int) -> bool:

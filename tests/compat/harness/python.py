@@ -3,23 +3,24 @@
 import sys
 from pathlib import Path
 
-from .paths import CACHE, COMPAT
+from .paths import CACHE, COMPAT, cached
 from .process import Child, Failure, run
 
 # The newest one that holds the C++ client. The later `rocketmq-client-python` wants a library that no registry of packages has.
 PACKAGE = "rocketmq==0.4.4"
 
 
-def fetch(package: str = PACKAGE, module: str = "rocketmq") -> Path:
+def fetch(package: str = PACKAGE) -> Path:
     """Installs a package into the cache, once; returns the folder to import its module from."""
-    folder = CACHE / "python" / package
-    if not (folder / module).exists():
-        print(f"fetching {package} into {folder}", flush=True)
+
+    def install(folder: Path) -> None:
+        print(f"fetching {package}", flush=True)
         command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", folder, package]
         done = run(command, seconds=300)
         if done.returncode != 0:
             raise Failure(f"pip could not fetch {package}:\n{done.stdout[-2000:]}")
-    return folder
+
+    return cached(CACHE / "python" / package, install)
 
 
 def start(work: Path, namesrv: str, name: str, **options) -> Child:

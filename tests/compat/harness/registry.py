@@ -1,11 +1,12 @@
 """The list of cases and what one is given when it runs."""
 
 import dataclasses
+import functools
 from collections.abc import Callable
 from pathlib import Path
 
 from .clusters import Cluster
-from .java import Jars
+from .java import Jars, all_versions
 from .paths import SERVER_VERSION
 
 
@@ -17,10 +18,15 @@ class Context:
     work: Path
     scale: int
     jars: Jars | None = None
+    short: bool = False
 
     @property
     def namesrv(self) -> str:
         return self.cluster.namesrv
+
+    def versions(self) -> list[Jars]:
+        """The Java versions for which a case repeats itself: in a short run only the newest."""
+        return all_versions()[-1:] if self.short else all_versions()
 
     def on_another_cluster(self) -> "Context":
         """The same on a cluster like the common one, not started yet: a case that runs beside others may kill its members."""
@@ -36,8 +42,8 @@ class Context:
 @dataclasses.dataclass
 class Case:
     """One entry of the list. `tools` are commands without which it is skipped; `shared` cases use the common cluster; `waits` is
-    about how many seconds a case has nothing to do: with any, it runs beside others, and the longest begin first. `is_long` cases
-    are left out of short runs."""
+    about how many seconds a case has nothing to do: the longest begin first. `is_long` cases are left out of short runs.
+    `alone` cases run one at a time, after all others."""
 
     name: str
     action: Callable[[Context], None]
@@ -47,6 +53,7 @@ class Case:
     only: str | None
     waits: int
     is_long: bool = False
+    alone: bool = False
 
 
 _java: list[tuple] = []
@@ -66,19 +73,32 @@ def java_case(name: str, only: str | None = None, waits: int = 0):
 
 
 def plain_case(
-    name: str, tools: tuple[str, ...] = (), shared: bool = True, only: str | None = None, waits: int = 0, is_long: bool = False
+    name: str, tools: tuple[str, ...] = (), shared: bool = True, only: str | None = None, waits: int = 0, is_long: bool = False,
+    alone: bool = False,
 ):
     """Registers a case that runs once. `only` names the kind of cluster it makes sense for."""
 
     def register(action):
-        _other.append((name, action, tools, shared, only, waits, is_long))
+        _other.append((name, action, tools, shared, only, waits, is_long, alone))
         return action
 
     return register
 
 
+def own_cluster(action):
+    """Gives a case a running cluster of its own, because it would disturb the common one."""
+
+    @functools.wraps(action)
+    def isolated(common: Context) -> None:
+        ctx = common.on_another_cluster()
+        with ctx.cluster:
+            action(ctx)
+
+    return isolated
+
+
 def cases(versions: list[Jars]) -> list[Case]:
-    """All cases in the order in which they run."""
+    """All cases in the order of their registration."""
     found = [
         Case(f"java-{jars.version}/{name}", action, jars, JAVA, True, only, waits)
         for jars in versions
@@ -87,7 +107,7 @@ def cases(versions: list[Jars]) -> list[Case]:
     # Cases with servers or tools of RocketMQ in them use the newest version's jars.
     newest = Jars(SERVER_VERSION)
     found += [
-        Case(name, action, newest if "java" in tools else None, tools, shared, only, waits, is_long)
-        for name, action, tools, shared, only, waits, is_long in _other
+        Case(name, action, newest if "java" in tools else None, tools, shared, only, waits, is_long, alone)
+        for name, action, tools, shared, only, waits, is_long, alone in _other
     ]
     return found

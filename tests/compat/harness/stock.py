@@ -19,6 +19,8 @@ def main() -> int:
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a line for every broker conf")
     options = parser.parse_args()
     cluster = StockCluster(options.dir.absolute(), options.port_base, tuple(options.set))
+    # Benchmarks need the optimizing compiler.
+    cluster.jvm_options = ("-XX:+UseSerialGC",)
     try:
         act(cluster, options)
     except Failure as failure:

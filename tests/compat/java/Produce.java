@@ -70,7 +70,6 @@ public final class Produce {
         }
         run.producer.shutdown();
         Wire.say("done");
-        System.exit(0);
     }
 
     private Message message(String body, int number) {

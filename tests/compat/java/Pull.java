@@ -46,7 +46,6 @@ public final class Pull {
                 throw new IllegalArgumentException("unknown --mode");
         }
         Wire.say("done");
-        System.exit(0);
     }
 
     /** The lite pull consumer as a member of its group, until the input ends. */

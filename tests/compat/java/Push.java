@@ -40,6 +40,8 @@ public final class Push {
         // A race inside the client may cost a heartbeat. The next one would come only 30 s later by default.
         consumer.setHeartbeatBrokerInterval(wire.number("heartbeat", 3000));
         consumer.setPollNameServerInterval(wire.number("poll", consumer.getPollNameServerInterval()));
+        // No listener may still print when the JVM runs its next driver.
+        consumer.setAwaitTerminationMillisWhenShutdown(10000);
         // Time taken over each message and messages taken in advance, for a consumer that falls behind.
         pause = wire.number("pause", 0);
         if (pause > 0) {
@@ -82,7 +84,6 @@ public final class Push {
         }
         consumer.shutdown();
         Wire.say("done");
-        System.exit(0);
     }
 
     static void got(MessageExt message) {

@@ -117,7 +117,7 @@ def every_command(ctx: Context, admin) -> None:
     wait_until(lambda: topic not in admin("topicList").splitlines(), 20, "topicList to be without the deleted topic")
 
 
-@plain_case("tools/our-mqadmin", JAVA)
+@plain_case("tools/our-mqadmin", JAVA, alone=True)
 def our_mqadmin(ctx: Context) -> None:
     """Our mqadmin prints what the newest published one prints of the same cluster, column for column and row for row."""
     topic = topic_of(ctx, "columns")

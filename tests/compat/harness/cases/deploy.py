@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import sys
 import time
 from pathlib import Path
@@ -12,8 +11,8 @@ from pathlib import Path
 from .. import python, remoting
 from ..clusters import GROUP, MEMBERS, OurCluster
 from ..java import all_versions
-from ..paths import COMPAT, PROJECT, binaries
-from ..process import Child, Failure, check, free_port_base, run, wait_until
+from ..paths import COMPAT, PROJECT, TARGET, binaries, missing_tools
+from ..process import Child, Failure, Skip, check, free_port_base, run, wait_until
 from ..registry import JAVA, Context, plain_case
 
 BIN = PROJECT / "deploy" / "bin"
@@ -25,6 +24,14 @@ def call(cluster: OurCluster, *words, expect: int = 0) -> str:
     done = run([BIN / "fast-try.sh", *words, "--dir", cluster.folder], seconds=120)
     check(done.returncode == expect, f"fast-try.sh {' '.join(map(str, words))} exited with {done.returncode}:\n{done.stdout}")
     return done.stdout
+
+
+def require_namespaces(checked: str) -> None:
+    """Skips the rest of a case unless it can create namespaces; root in a container may not."""
+    if missing := missing_tools("unshare", "ip"):
+        raise Skip(f"not installed: {', '.join(missing)}; checked only {checked}")
+    if os.geteuid() != 0 or run(["unshare", "--net", "--pid", "--fork", "--mount-proc", "true"]).returncode != 0:
+        raise Skip(f"needs root with the right to create namespaces; checked only {checked}")
 
 
 @plain_case("deploy/fast-try", shared=False, only="ours")
@@ -94,7 +101,7 @@ def new_topic(ctx: Context) -> None:
         call(cluster, "stop")
 
 
-@plain_case("deploy/groups", JAVA, shared=False, only="ours", is_long=True)
+@plain_case("deploy/groups", JAVA, shared=False, only="ours", is_long=True, alone=True)
 def groups(ctx: Context) -> None:
     """Three groups in three processes, each led by the process that prefers it. A producer's default retries hide the death of
     any leader, without a leader endpoint too, and a restart of one process after the other."""
@@ -219,10 +226,10 @@ def require_groups_named(cluster: OurCluster) -> None:
         check(not nameless, f"{len(nameless)} of {len(lines)} lines of n{number} name no group, the first:\n{first}")
 
 
-@plain_case("deploy/endpoint", JAVA, shared=False, only="ours")
+@plain_case("deploy/endpoint", JAVA, shared=False, only="ours", waits=10)
 def endpoint(ctx: Context) -> None:
     """One group as fast-try.sh starts it: five kills of the leader are hidden by a producer's default retries."""
-    for jars in all_versions():
+    for jars in ctx.versions():
         jars.fetch()
         folder = ctx.work / jars.version
         cluster = OurCluster(folder / "cluster")
@@ -256,7 +263,7 @@ def kill_the_leader(cluster: OurCluster, jars, folder) -> None:
     gaps = [
         longest_gap([record for record in sent if int(record["at"]) < end], killed) for killed, end in zip(times, ends)
     ]
-    print(f"      {jars.version}: {len(sent)} sends, {len(failed)} failed, {kills} kills; longest gaps {gaps} ms", flush=True)
+    print(f"      deploy/endpoint: {jars.version}: {len(sent)} sends, {len(failed)} failed, {kills} kills; longest gaps {gaps} ms", flush=True)
     # 4.x clients wait for 3 s when their connection dies under a send.
     check(max(gaps) < (10_000 if jars.version.startswith("4.") else 5_000), f"the longest times without an acknowledgement are {gaps} ms; failed: {failed[:3]}")
     if not jars.version.startswith("4."):
@@ -270,9 +277,7 @@ def mqshutdown(ctx: Context) -> None:
     """mqshutdown's call forms and texts, in a process namespace of its own: it ends every broker that it can see."""
     usage = run([BIN / "mqshutdown"])
     check(usage.stdout.startswith("Usage: mqshutdown broker | namesrv"), f"usage: {usage.stdout}")
-    if os.geteuid() != 0 or not shutil.which("unshare"):
-        print("      (needs root for a namespace: only the usage was checked)", flush=True)
-        return
+    require_namespaces("the usage")
     cluster = OurCluster(ctx.work / "cluster")
     script = f"""
         {BIN}/mqshutdown broker
@@ -311,10 +316,10 @@ TUTORIAL = """
 """
 
 
-@plain_case("deploy/package", shared=False, only="ours")
+@plain_case("deploy/package", ("objcopy", "strip", "dpkg-deb"), shared=False, only="ours")
 def package(ctx: Context) -> None:
     """Both packages, unpacked somewhere, run a cluster without a toolchain; the tutorials' own commands work in a checkout and there."""
-    built = run([BIN / "package.sh", ctx.work / "packages"], seconds=120)
+    built = run([BIN / "package.sh", ctx.work / "packages"], seconds=120, env={"GZIP": "-1"})
     check(built.returncode == 0, f"package.sh exited with {built.returncode}:\n{built.stdout}")
     archive, debian = built.stdout.splitlines()[-2:]
     unpacked, root = ctx.work / "some where", ctx.work / "root"
@@ -335,9 +340,7 @@ def package(ctx: Context) -> None:
                 check(done.returncode == 0, f"fast-try.sh {words[0]} in {folder}:\n{done.stdout[-2000:]}")
         finally:
             call(cluster, "stop")
-    if os.geteuid() != 0 or not shutil.which("unshare"):
-        print("      (needs root for a namespace: the tutorials' commands were left out)", flush=True)
-        return
+    require_namespaces("the packages, not the tutorials' commands")
     for folder in (unpacked, PROJECT / "deploy"):
         home = ctx.work / f"home-{folder.name}"
         home.mkdir()
@@ -351,9 +354,10 @@ def package(ctx: Context) -> None:
             check(re.search(line, done.stdout), f"no {line} in:\n{done.stdout[-3000:]}")
 
 
-@plain_case("deploy/cargo-install", ("cargo", "git"), shared=False, only="ours")
+@plain_case("deploy/cargo-install", ("cargo", "git"), shared=False, only="ours", alone=True)
 def cargo_install(ctx: Context) -> None:
-    """cargo installs programs from a repository's address: what is committed here. A long run installs them all, others the smallest."""
+    """cargo installs programs from a repository's address: what is committed here. A long run installs them all, others the smallest.
+    A short run installs from the checkout instead, which reuses the build under test."""
     packages = {"raftmq-namesrv": ["mqnamesrv"]}
     if ctx.scale > 1:
         packages |= {"raftmq-broker": ["mqbroker"], "raftmq-admin": ["mqadmin", "quickstart"], "raftmq-storetool": ["storetool"]}
@@ -362,7 +366,10 @@ def cargo_install(ctx: Context) -> None:
     # test have to stay.
     env = {"CARGO_TARGET_DIR": str(binaries().parent / "install")}
     command = ["cargo", "install", "--locked", "--git", f"file://{PROJECT}", "--root", root, *packages]
-    done = run(command, seconds=3600, env=env)
+    if ctx.short:
+        packages, env = {"raftmq": ["raftmq"]}, {"CARGO_TARGET_DIR": str(TARGET)}
+        command = ["cargo", "install", "--debug", "--locked", "--path", "try", "--root", root]
+    done = run(command, cwd=PROJECT, seconds=3600, env=env)
     check(done.returncode == 0, f"cargo install exited with {done.returncode}:\n{done.stdout[-3000:]}")
     for program in (program for programs in packages.values() for program in programs):
         told = run([root / "bin" / program, "-h"])
@@ -373,18 +380,17 @@ def cargo_install(ctx: Context) -> None:
 def containers(ctx: Context) -> None:
     """The services of compose.yaml serve clients of this machine, and a leader that is stopped hands over. Namespaces take the
     place of a container engine."""
-    command = [sys.executable, "-B", "-m", "harness.containers", ctx.work]
-    if os.geteuid() == 0 and shutil.which("unshare"):
-        command = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", *command]
-    else:
-        print("      (needs root for namespaces: only the files were checked)", flush=True)
-    packages = python.fetch("PyYAML==6.0.3", "yaml")
-    done = run(command, env={"PYTHONPATH": f"{COMPAT}:{packages}"})
+    command = [sys.executable, "-B", "-m", "harness.containers"]
+    env = {"PYTHONPATH": f"{COMPAT}:{python.fetch('PyYAML==6.0.3')}"}
+    done = run(command, env=env)
     check(done.returncode == 0, done.stdout)
-    print(f"      {done.stdout.strip()}", flush=True)
+    require_namespaces("the files")
+    done = run(["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", *command, ctx.work], env=env)
+    check(done.returncode == 0, done.stdout)
+    print(f"      deploy/containers: {done.stdout.strip()}", flush=True)
 
 
-@plain_case("deploy/image", ("docker",), shared=False, only="ours", is_long=True)
+@plain_case("deploy/image", ("docker",), shared=False, only="ours", is_long=True, alone=True)
 def image(ctx: Context) -> None:
     """A container engine builds the image and starts compose.yaml's cluster: clients of this machine go on after the leader's
     container is killed. The first build takes a quarter of an hour and more."""

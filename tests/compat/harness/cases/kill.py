@@ -8,7 +8,7 @@ from .. import golang, remoting
 from ..checks import all_of
 from ..clusters import DELAYS
 from ..process import Child, Failure, check, wait_until
-from ..registry import JAVA, Context, plain_case
+from ..registry import JAVA, Context, own_cluster, plain_case
 from .delay import delay_of
 from .go import GO, new_topic
 from .retry import MAX, WAYS, known_group
@@ -80,7 +80,8 @@ KINDS = {
 }
 
 
-@plain_case("later/kill", JAVA)
+@plain_case("later/kill", JAVA, waits=12)
+@own_cluster
 def kill(ctx: Context) -> None:
     """Clients send messages of every kind while the leader is killed: what was acknowledged comes, none before its time, nothing
     that was rolled back or recalled, and nothing twice by the brokers' doing."""
@@ -105,7 +106,7 @@ def kill(ctx: Context) -> None:
         with contextlib.suppress(Failure):
             wait_until(lambda: not faults(children), LATE_SECONDS, "all messages", every=0.5)
         sums = ", ".join(f"{name} {len(bodies(c, 'sent'))} sent, {len(c.of('failed'))} failed" for name, c in children.items())
-        print(f"      {sums}", flush=True)
+        print(f"      later/kill: {sums}", flush=True)
         said = faults(children)
         check(not said, "\n".join(said))
     finally:

@@ -1,11 +1,13 @@
 """Single messages: found by key, unique key, id and offset, with the published mqadmin and with ours."""
 
+import contextlib
+import os
 import re
 import zlib
 from pathlib import Path
 
 from ..clusters import GROUP
-from ..process import check
+from ..process import Skip, check
 from ..registry import JAVA, Context, java_case, plain_case
 from .admin import Table, ours_printed
 from .send import produce, topic_of
@@ -13,6 +15,16 @@ from .send import produce, topic_of
 # The lines of queryMsgById's output that the cases compare.
 LABELS = ("OffsetID", "Topic", "Tags", "Keys", "Queue ID", "Queue Offset", "CommitLog Offset", "Reconsume Times")
 LABELS += ("Born Timestamp", "Store Timestamp", "Born Host", "Store Host", "System Flag", "Properties", "Message Body Path")
+
+
+def require_body_directory() -> None:
+    """Both mqadmins save bodies in one fixed directory, which all users of the machine share."""
+    bodies = Path("/tmp/rocketmq/msgbodys")
+    with contextlib.suppress(FileExistsError, PermissionError):
+        bodies.mkdir(parents=True)
+        bodies.chmod(0o1777)
+    if not os.access(bodies, os.W_OK):
+        raise Skip(f"mqadmin saves message bodies in {bodies}, which this user cannot write to")
 
 
 def fields(printed: str) -> dict[str, str]:
@@ -51,6 +63,7 @@ def every_query(ctx: Context, topic: str, sent: dict) -> list[tuple[list[str], b
 @java_case("lookup")
 def lookup(ctx: Context) -> None:
     """queryMsgByKey, queryMsgByUniqueKey, queryMsgById, queryMsgByOffset; cleanExpiredCQ and its like."""
+    require_body_directory()
     topic = topic_of(ctx, "lookup")
     sent = produce(ctx, "sync", topic, 12)
     with ctx.jars.mqadmin(ctx.work, ctx.namesrv) as admin:
@@ -74,6 +87,7 @@ def lookup(ctx: Context) -> None:
 @plain_case("tools/our-lookup", JAVA)
 def our_lookup(ctx: Context) -> None:
     """Ours prints of a message what the newest published one prints."""
+    require_body_directory()
     topic = topic_of(ctx, "our-lookup")
     sent = produce(ctx, "sync", topic, 4)[2]
     with ctx.jars.mqadmin(ctx.work, ctx.namesrv) as admin:
@@ -93,6 +107,7 @@ def our_lookup(ctx: Context) -> None:
 @plain_case("tools/compressed", JAVA)
 def compressed(ctx: Context) -> None:
     """Ours shows the bodies that producers have compressed, by whichever of RocketMQ's ways."""
+    require_body_directory()
     topic = topic_of(ctx, "compressed")
     for kind in ("ZLIB", "LZ4", "ZSTD"):
         (sent,) = produce(ctx, "size", topic, 1, name=kind, bytes=50_000, compress="true", compressType=kind)
@@ -101,3 +116,4 @@ def compressed(ctx: Context) -> None:
         check(sent["body"] == f"{len(body)}:{zlib.crc32(body):x}", f"{kind}: sent {sent['body']}, shown {len(body)} bytes")
         # The lowest bit says that it is compressed, those from 8 on how.
         check(int(shown["System Flag"]) & 1, f"{kind}: the message was not compressed: {shown}")
+        check(int(shown["System Flag"]) >> 8 & 7 == {"LZ4": 1, "ZSTD": 2, "ZLIB": 3}[kind], f"not {kind}: {shown}")

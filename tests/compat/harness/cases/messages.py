@@ -59,7 +59,7 @@ def our_connections(ctx: Context) -> None:
         consumer.finish()
 
 
-@plain_case("tools/our-nameservers", JAVA)
+@plain_case("tools/our-nameservers", JAVA, alone=True)
 def our_nameservers(ctx: Context) -> None:
     """The commands about nameservers, and the exports."""
     with ctx.jars.mqadmin(ctx.work, ctx.namesrv) as admin:

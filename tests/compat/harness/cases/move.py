@@ -38,13 +38,13 @@ class StockBroker(StockCluster):
         wait_until(lambda: self.leader() == "n0", 60, "the plain broker to be registered")
 
 
-@plain_case("import/dledger", JAVA, shared=False, only="ours", is_long=True)
+@plain_case("import/dledger", JAVA, shared=False, only="ours", is_long=True, alone=True)
 def dledger(ctx: Context) -> None:
     """The store of a DLedger leader."""
     move(ctx, StockCluster)
 
 
-@plain_case("import/plain", JAVA, shared=False, only="ours")
+@plain_case("import/plain", JAVA, shared=False, only="ours", waits=25)
 def plain(ctx: Context) -> None:
     """The store of a broker without replication."""
     move(ctx, StockBroker)
@@ -94,7 +94,7 @@ def move(ctx: Context, kind: type[StockCluster]) -> None:
         check(said["records"] == report["messages"] + len(more), f"{member} has {said['records']} messages")
 
 
-@plain_case("import/waiting", JAVA, shared=False, only="ours")
+@plain_case("import/waiting", JAVA, shared=False, only="ours", waits=60)
 def waiting(ctx: Context) -> None:
     """What waits in RocketMQ's store for its time, its next attempt or the end of its transaction comes once, in time. What
     had come before does not come again."""

@@ -9,8 +9,9 @@ from collections.abc import Callable
 from ..clusters import CLUSTER, GROUP
 from ..checks import exactly_once
 from ..process import check, wait_until
-from ..registry import JAVA, Context, java_case, plain_case
+from ..registry import JAVA, Context, java_case, own_cluster, plain_case
 from .admin import ours_printed
+from .lookup import require_body_directory
 from .send import bodies, consume, produce, topic_of
 
 Printer = Callable[..., str]
@@ -88,14 +89,17 @@ def operate(ctx: Context, printer: Printer, name: str) -> None:
         consumer.finish()
 
 
-@java_case("operate", only="ours")
+@java_case("operate", only="ours", waits=20)
+@own_cluster
 def published(ctx: Context) -> None:
     """What an operator does on day two, with the published mqadmin."""
+    require_body_directory()
     with ctx.jars.mqadmin(ctx.work, ctx.namesrv) as admin:
         operate(ctx, admin, "operate")
 
 
 @plain_case("tools/our-operate", JAVA, only="ours")
+@own_cluster
 def ours(ctx: Context) -> None:
     """The same with ours."""
     operate(ctx, lambda *command: ours_printed(ctx, list(command)), "our-operate")

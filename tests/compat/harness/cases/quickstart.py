@@ -3,7 +3,7 @@
 import re
 
 from ..process import Child, check
-from ..registry import Context, java_case
+from ..registry import Context, java_case, own_cluster
 
 COUNT = 1000
 PRODUCER = "org.apache.rocketmq.example.quickstart.Producer"
@@ -22,14 +22,14 @@ def received(consumer: Child) -> list[str]:
 
 def quickstart(ctx: Context, namesrv: str) -> None:
     """Sends 1,000 messages with the example producer and receives each once with the example consumer."""
-    with ctx.jars.start(PRODUCER, [], ctx.work, namesrv) as producer:
+    with ctx.jars.start("Warm", [PRODUCER], ctx.work, namesrv, "Producer") as producer:
         check(producer.wait(180) == 0, f"the example producer failed (log: {producer.log})")
         results = [line for line in printed(producer).splitlines() if line.startswith("SendResult")]
     check(len(results) == COUNT, f"{len(results)} of {COUNT} sends were answered (log: {producer.log})")
     check(all("sendStatus=SEND_OK" in line for line in results), f"not every send was SEND_OK (log: {producer.log})")
     sent = {re.search(r"offsetMsgId=([0-9A-F]+)", line)[1] for line in results}
     check(len(sent) == COUNT, f"{COUNT} messages have {len(sent)} different ids")
-    with ctx.jars.start(CONSUMER, [], ctx.work, namesrv) as consumer:
+    with ctx.jars.start("Warm", [CONSUMER], ctx.work, namesrv, "Consumer") as consumer:
         consumer.wait_for(lambda c: sent <= set(received(c)), 90, f"{COUNT} messages to be received")
         # The run with the other client version shares topic and group, and the example does not save its offsets when
         # it ends. So only the messages of this run count.
@@ -38,5 +38,6 @@ def quickstart(ctx: Context, namesrv: str) -> None:
 
 
 @java_case("quickstart")
+@own_cluster
 def example_pair(ctx: Context) -> None:
     quickstart(ctx, ctx.namesrv)

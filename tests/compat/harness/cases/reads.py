@@ -8,25 +8,25 @@ from ..checks import acknowledged, all_of, exactly_once
 from ..clusters import GROUP, MEMBERS, OurCluster
 from ..java import all_versions
 from ..paths import PROJECT
-from ..process import Child, check, free_port_base, run, wait_until
+from ..process import Child, check, run, wait_until
 from ..registry import JAVA, Context, plain_case
 
 BIN = PROJECT / "deploy" / "bin"
 MESSAGES = 400
 
 
-@plain_case("reads/no-leader", JAVA, shared=False, only="ours")
+@plain_case("reads/no-leader", JAVA, shared=False, only="ours", waits=25)
 def no_leader(ctx: Context) -> None:
     """A push consumer with a backlog loses two of three members. Sent to a follower before, it does not notice; reading from
     the leader, it finds the follower with its next look at the route."""
-    for jars in all_versions():
+    for jars in ctx.versions():
         jars.fetch()
         for name, settings in (
             ("follower", ("slaveReadEnable=true", "accessMessageInMemoryMaxRatio=0")),
             ("leader", ()),
         ):
             folder = ctx.work / f"{jars.version}-{name}"
-            cluster = OurCluster(folder / "cluster", free_port_base(range(0, 50)), settings)
+            cluster = OurCluster(folder / "cluster", settings=settings)
             # How often a client looks at the route; 30 s by default.
             poll = 30_000 if ctx.scale > 1 else 3_000
             with cluster:
@@ -59,7 +59,7 @@ def consume_without_leader(cluster: OurCluster, jars, folder, name: str, poll: i
         consumer.wait_for(*all_of([record["body"] for record in sent], 60))
         took = time.monotonic() - killed
         print(
-            f"      {jars.version}, reading from the {name}, route every {poll / 1000:.0f} s: {MESSAGES - before} messages left when {left} remained alone;"
+            f"      reads/no-leader: {jars.version}, reading from the {name}, route every {poll / 1000:.0f} s: {MESSAGES - before} messages left when {left} remained alone;"
             f" {ahead} more after {resumed:.1f} s, all after {took:.1f} s",
             flush=True,
         )
@@ -75,7 +75,7 @@ def consume_without_leader(cluster: OurCluster, jars, folder, name: str, poll: i
         exactly_once(sent, consumer.of("got"))
 
 
-@plain_case("reads/remembered", JAVA, shared=False, only="ours", is_long=True)
+@plain_case("reads/remembered", JAVA, shared=False, only="ours", is_long=True, alone=True)
 def remembered(ctx: Context) -> None:
     """A consumer that starts while there is no leader goes on where its group was. Older ones take a refused question for "never
     consumed", and would get the whole history again."""
@@ -114,7 +114,7 @@ def remembered(ctx: Context) -> None:
             check(not again, f"{jars.version}: {len(again)} messages came again, e.g. {again[:3]}")
 
 
-@plain_case("reads/failover", JAVA, shared=False, only="ours", is_long=True)
+@plain_case("reads/failover", JAVA, shared=False, only="ours", is_long=True, alone=True)
 def failover(ctx: Context) -> None:
     """A group of two push consumers and an orderly one read along while a producer sends, leadership is handed over three times,
     and the leader is killed."""

@@ -4,7 +4,7 @@ import re
 
 from ..checks import all_of
 from ..process import Child, check, wait_until
-from ..registry import JAVA, Context, java_case, plain_case
+from ..registry import JAVA, Context, java_case, own_cluster, plain_case
 from .send import topic_of
 
 
@@ -31,7 +31,8 @@ def request_reply(ctx: Context) -> None:
     check(not strange, f"replies without their sender's address: {strange}")
 
 
-@plain_case("reply/kill", JAVA)
+@plain_case("reply/kill", JAVA, waits=4)
+@own_cluster
 def kill(ctx: Context) -> None:
     """The leader dies. A client that asks the next one has its reply at once, long before its next heartbeat."""
     options = {"bodies": "sync", "count": 1_000_000, "pause": 50, "heartbeat": 600_000}

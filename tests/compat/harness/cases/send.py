@@ -22,7 +22,7 @@ def produce(ctx: Context, mode: str, topic: str, count: int, name: str = "Produc
 def consume(ctx: Context, topic: str, bodies, name: str = "Push", **options) -> list[dict]:
     """Runs a push consumer until it has received `bodies`, ends it cleanly, returns all that it got."""
     options.setdefault("group", f"{topic}-group")
-    with ctx.java("Push", name, topic=topic, instance=name, **options) as consumer:
+    with ctx.java("Push", name, topic=topic, instance=f"{topic}-{name}", **options) as consumer:
         consumer.wait_for(*all_of(bodies))
         check(consumer.finish() == 0, f"the consumer did not end cleanly (log: {consumer.log})")
         return consumer.of("got")
