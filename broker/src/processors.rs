@@ -111,6 +111,9 @@ impl Processors {
         });
         let retention = Arc::new(Retention::new(group.clone(), node.retention.clone()));
         let registered = Arc::new(KnownTopics::new(node.nameservers.addresses.len()));
+        if node.raft.vote_despite_loss {
+            registered.confirm_name();
+        }
         let admin = Arc::new(Admin {
             group: group.clone(),
             registered: Arc::clone(&registered),

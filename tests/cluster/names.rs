@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 
@@ -34,7 +33,6 @@ fn wait_all_named(cluster: &Cluster, name: &str, former: &str) -> Result<()> {
 /// Clients take each name for a broker of its own, and would read every message once from each.
 #[test]
 fn members_with_another_name_are_registered_under_the_leader_s() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     let leader = cluster.wait_leader()?;
     let member = (leader + 1) % 3;
@@ -61,7 +59,6 @@ fn members_with_another_name_are_registered_under_the_leader_s() -> Result<()> {
 #[test]
 fn a_second_log_gets_the_name_only_from_an_operator() -> Result<()> {
     const CONFLICT: &str = "belongs to another commit log";
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options {
         nameservers: 2,
         ..Options::single()
@@ -138,9 +135,50 @@ fn a_second_log_gets_the_name_only_from_an_operator() -> Result<()> {
     cluster.passed()
 }
 
+/// A wiped member whose config names only itself forms a second group while the others are down.
+#[test]
+fn a_second_log_accepts_no_send_while_nameservers_are_down() -> Result<()> {
+    let mut cluster = Cluster::start(Options::default().steady())?;
+    let nameserver = cluster.nameserver_addresses();
+    let binding = Request::new(GET_KV_CONFIG)
+        .field("namespace", "BROKER_LOG_ID")
+        .field("key", GROUP);
+    wait_ok("the name to be bound", WITHIN, STEP, || {
+        calls::call(&mut Connection::open(&nameserver)?, &binding)
+    })?;
+    cluster.nameservers[0].process = None;
+    cluster.kill_all();
+    let wiped = &cluster.members[0];
+    std::fs::remove_dir_all(&wiped.store)?;
+    let config = cluster.conf_of(wiped, GROUP);
+    let own = cluster.raft_address(0);
+    std::fs::write(&wiped.conf, format!("{config}dLegerPeers=n0-{own}\n"))?;
+    cluster.start_member(0)?;
+    cluster.wait_said(0, "boot success")?;
+    let rejection = cluster.probe(0).err().context("a send was accepted")?;
+    ensure!(
+        format!("{rejection:#}").contains("no nameserver has confirmed"),
+        "{rejection:#}"
+    );
+
+    // The original log needs no nameserver.
+    cluster.start_all()?;
+    cluster.wait_member(1)?;
+
+    cluster.start_nameserver(0)?;
+    cluster.wait_said(0, "belongs to another commit log")?;
+    ensure!(cluster.probe(0).is_err(), "a send was accepted");
+
+    cluster.kill(0)?;
+    std::fs::remove_dir_all(&cluster.members[0].store)?;
+    cluster.write_confs()?;
+    cluster.start_member(0)?;
+    cluster.wait_serving()?;
+    cluster.passed()
+}
+
 #[test]
 fn a_wiped_member_keeps_the_name_and_can_lead_under_it() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default().steady())?;
     let member = (cluster.wait_leader()? + 1) % 3;
     cluster.kill(member)?;

@@ -1,6 +1,7 @@
 //! Which version of the topics each nameserver knows, and whether any of them accepts this log.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -18,6 +19,8 @@ pub(crate) struct KnownTopics {
     /// Set when the broker name belongs to another log and no nameserver lists this one. Only a
     /// successful registration clears it.
     conflict: ArcSwapOption<String>,
+    /// Whether a nameserver has reported that the broker name belongs to no other log.
+    name_confirmed: AtomicBool,
 }
 
 impl KnownTopics {
@@ -25,7 +28,13 @@ impl KnownTopics {
         KnownTopics {
             topics: watch::Sender::new(vec![None; nameservers]),
             conflict: ArcSwapOption::empty(),
+            name_confirmed: AtomicBool::new(nameservers == 0),
         }
+    }
+
+    /// Allows a new log to store its first message.
+    pub(crate) fn confirm_name(&self) {
+        self.name_confirmed.store(true, Relaxed);
     }
 
     /// Notes what a nameserver knows; `None` while it does not answer.
@@ -49,9 +58,21 @@ impl KnownTopics {
         }
     }
 
-    /// Why no consumer would find a message that is stored in this log.
-    pub(crate) fn conflict(&self) -> Option<Arc<String>> {
-        self.conflict.load_full()
+    /// Why consumers might never find a message that is stored in this log.
+    ///
+    /// Invariant: a log stores its first message only after its name is confirmed. Wiped members
+    /// with an outdated config can form a second group, which producers reach by cached routes. A
+    /// log that has messages was confirmed earlier, so it serves without any nameserver.
+    pub(crate) fn unreachable(&self, has_messages: impl FnOnce() -> bool) -> Option<String> {
+        if let Some(conflict) = &*self.conflict.load() {
+            return Some(conflict.to_string());
+        }
+        let unconfirmed = !self.name_confirmed.load(Relaxed) && !has_messages();
+        unconfirmed.then(|| {
+            "this broker's store is empty, and no nameserver has confirmed yet that its brokerName \
+             belongs to no other store. Start a nameserver of namesrvAddr"
+                .to_owned()
+        })
     }
 
     /// Returns once every nameserver that answers knows this state of the topics, or after a second.

@@ -83,7 +83,11 @@ impl Session {
             let mut next = Instant::now() + self.config.period;
             if let Some(registration) = registration {
                 let outcome = match self.check_owner(&registration, &mut rival).await {
-                    Ok(()) => self.send(&registration, sent.take()).await,
+                    Ok(()) => {
+                        // Before the registration, which gives producers their route.
+                        known.confirm_name();
+                        self.send(&registration, sent.take()).await
+                    }
                     Err(failure) => Err(failure),
                 };
                 self.report(outcome.as_ref().err(), &mut reported);

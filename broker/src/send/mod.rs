@@ -105,9 +105,9 @@ impl SendProcessor {
             Ok(header) => header,
             Err(error) => return pending.refuse(error.into()),
         };
-        // Producers with a cached route still reach a broker that lost its name.
-        if let Some(why) = self.registered.conflict() {
-            let refusal = Refusal::new(response::SERVICE_NOT_AVAILABLE, why.to_string());
+        let has_messages = || self.group.store().state.has_queues();
+        if let Some(why) = self.registered.unreachable(has_messages) {
+            let refusal = Refusal::new(response::SERVICE_NOT_AVAILABLE, why);
             return self.refuse(pending, refusal);
         }
         let moment = SendContext {

@@ -16,6 +16,11 @@ impl State {
         (count, bytes)
     }
 
+    /// Whether any consume queue exists. The first message of a queue creates it.
+    pub fn has_queues(&self) -> bool {
+        !self.tables().queues.is_empty()
+    }
+
     /// The highest id among a topic's consume queues. These remain when the topic is configured
     /// with fewer queues.
     pub fn last_queue_id(&self, topic: &str) -> Option<i32> {
