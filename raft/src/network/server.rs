@@ -152,7 +152,8 @@ impl Service {
 
     /// The Raft core, once this member knows which terms to reject. Every request of a leader or
     /// candidate gets the core here, so none is acknowledged earlier: no append, and no heartbeat
-    /// for a lease or ReadIndex. Waits briefly, as recovery takes one round trip if all members run.
+    /// for a lease or ReadIndex. Waits briefly, as recovery takes one round trip if all members
+    /// run.
     async fn raft(&self) -> Result<&Raft, Status> {
         let starting = || Status::unavailable("this member does not take part in the group yet");
         let raft = self.parts.raft.get().ok_or_else(starting)?;
@@ -439,9 +440,22 @@ impl pb::raft_server::Raft for Service {
     ) -> Result<Response<pb::TransferLeaderReply>, Status> {
         let request = wire::from_transfer(self.admit(request)?)?;
         let raft = self.raft().await?;
+        let is_target = *request.to_node_id() == self.parts.identity.id();
         // The target votes for itself, and it may have lost its state since the leader checked it.
-        if *request.to_node_id() == self.parts.identity.id() && self.recovering() {
+        if is_target && self.recovering() {
             return Err(Status::unavailable("this member has not caught up"));
+        }
+        // After a restart, openraft counts the log as flushed only once a leader has confirmed it,
+        // and a leader sends no heartbeats during a transfer. So this request serves as one.
+        let last = self.parts.repair_source.log().last().map(log_id);
+        if is_target && request.last_log_id() == last.as_ref() {
+            let heartbeat = AppendEntriesRequest {
+                vote: *request.from_leader(),
+                prev_log_id: last,
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            raft.append_entries(heartbeat).await.map_err(stopped)?;
         }
         let response = raft
             .handle_transfer_leader(request)

@@ -351,6 +351,27 @@ async fn leadership_is_not_handed_to_a_member_that_could_not_take_it() {
     cluster.store("t", 0, b"y").await;
 }
 
+/// The transfer begins before the restarted member has received a heartbeat.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_is_transferred_to_a_member_that_just_restarted() {
+    let mut cluster = Cluster::started("restarted", 3).await;
+    for _ in 0..4 {
+        cluster.store("t", 0, b"x").await;
+        cluster.settled().await;
+        let leader = cluster.leader().await;
+        let to = (leader + 1) % 3;
+        cluster.stop(to).await;
+        cluster.start(to).await;
+        let transfer = async || cluster.group(leader).transfer_leader(Some(to)).await;
+        let mut outcome = transfer().await;
+        // The first request may still use the connection to the stopped member.
+        if outcome == Err(TransferError::Silent(to)) {
+            outcome = transfer().await;
+        }
+        assert_eq!(outcome, Ok(to));
+    }
+}
+
 /// A member that dies when it is told to take over costs the time of an election, not the leadership of the group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_offered_to_a_dying_member_goes_on() {
