@@ -8,6 +8,7 @@ mod pass_on;
 pub(crate) mod pending_offsets;
 mod pulled;
 mod reset;
+mod reset_state;
 mod usage;
 
 use std::collections::BTreeSet;
@@ -31,7 +32,7 @@ use crate::pending_request::{Outcome, Refusal, header};
 use crate::runtime::spawn;
 use pending_offsets::{OffsetKey, PendingOffsets, Saved};
 use pulled::Pulled;
-use reset::Resets;
+use reset_state::Resets;
 use usage::OffsetQuota;
 
 /// A saved offset waits at most this long for its batch.

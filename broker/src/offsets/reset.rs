@@ -7,11 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use raftmq_proto::body::{MessageQueue, ResetOffsetBody};
 use raftmq_proto::code::response;
 use raftmq_proto::command::{Op, SaveOffsets, Step, Write};
@@ -26,6 +25,7 @@ use tokio::time::timeout;
 
 use super::Offsets;
 use super::pending_offsets::{self, OffsetKey};
+use super::reset_state::{PullDuringReset, Reset, SWEEP_PERIOD};
 use super::usage::MeteredMap;
 use crate::leader::{LeaderService, Leadership};
 use crate::limits;
@@ -35,13 +35,6 @@ use crate::runtime::spawn;
 
 /// How long a change may take.
 const DONE_WITHIN: Duration = Duration::from_secs(4);
-/// Resets that have been open for longer are dropped: consumers that have not pulled by then will not come back.
-const AGE_MAX: Duration = Duration::from_secs(3 * 24 * 3600);
-/// How often resets that are too old are looked for.
-const SWEEP_PERIOD: Duration = Duration::from_secs(3600);
-/// How many pulls from other offsets are answered with the new one. A consumer that still pulls elsewhere ignores it, and the reset
-/// ends.
-const SENT_MAX: u32 = 3;
 /// Where consumers also pull from followers, the leader does not see how far they have come since a reset. After so long it takes what they
 /// save for their new position.
 const OLD_POSITIONS_FOR: Duration = Duration::from_secs(60);
@@ -51,137 +44,6 @@ const CHUNK: usize = 1024;
 pub(super) const DELETES_PER_ENTRY: usize = 2048;
 /// The timestamp in request 222 that stands for the end of the queue.
 const AT_THE_END: i64 = -1;
-
-/// The open resets, as the leader knows them.
-#[derive(Default)]
-pub(super) struct Resets {
-    rows: Mutex<MeteredMap<Reset>>,
-    /// The number of open resets. Every pull and every save reads this first: while it is 0, they need not lock `rows`.
-    count: AtomicUsize,
-    /// Changes with each reset, which wakes the pulls that are held.
-    told: watch::Sender<()>,
-    /// Held while rows are written, so that the end of an older reset does not delete the row of a newer one.
-    writing: Arc<tokio::sync::Mutex<()>>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Reset {
-    offset: i64,
-    /// How many pulls were answered with the offset.
-    sent: u32,
-    /// A consumer has pulled at the offset.
-    came: bool,
-    /// The row is being deleted.
-    is_ending: bool,
-    /// The offset that the group had before, if it is known.
-    before: Option<i64>,
-    /// The reset has ended, and the consumer has not come as far as before yet. If its old position were saved now, no later save would
-    /// move the group back again.
-    is_over: bool,
-    /// When this leader learned of the reset.
-    known_since: Instant,
-}
-
-impl Resets {
-    fn get(&self, key: &OffsetKey) -> Option<i64> {
-        if self.count.load(Ordering::Acquire) == 0 {
-            return None;
-        }
-        let rows = self.rows.lock();
-        let open = rows.get(key).filter(|reset| !reset.is_over);
-        open.map(|reset| reset.offset)
-    }
-
-    /// The offset that a group had before a reset, while it has not come as far again.
-    fn old_position(&self, key: &OffsetKey) -> Option<i64> {
-        if self.count.load(Ordering::Acquire) == 0 {
-            return None;
-        }
-        let rows = self.rows.lock();
-        let over = rows.get(key).filter(|reset| reset.is_over);
-        over.and_then(|reset| reset.before)
-    }
-
-    fn forget_old_position(&self, key: &OffsetKey) {
-        self.change(|rows| {
-            if rows.get(key).is_some_and(|reset| reset.is_over) {
-                rows.remove(key);
-            }
-        });
-    }
-
-    /// The reset of a queue if it is to end.
-    fn ending(&self, key: &OffsetKey) -> Option<Reset> {
-        let reset = self.rows.lock().get(key).copied();
-        reset.filter(|reset| reset.is_ending && !reset.is_over)
-    }
-
-    fn change(&self, change: impl FnOnce(&mut MeteredMap<Reset>)) {
-        let mut rows = self.rows.lock();
-        change(&mut rows);
-        self.count.store(rows.len(), Ordering::Release);
-    }
-
-    pub(super) fn remove_group(&self, group: &str) {
-        self.change(|rows| rows.retain(|key, _| *key.group != *group));
-    }
-
-    /// Notes a new reset. `before` is the offset that the group had until now.
-    fn put(&self, key: OffsetKey, offset: i64, before: Option<i64>) {
-        self.change(|rows| {
-            let earlier = rows.get(&key).and_then(|reset| reset.before);
-            let reset = Reset::new(offset, before.max(earlier));
-            rows.insert(key, reset);
-        });
-    }
-}
-
-/// What a pull from some offset means for a reset.
-#[derive(Debug, PartialEq, Eq)]
-enum PullDuringReset {
-    /// The reset is ending already: the pull is answered as usual.
-    Unaffected,
-    /// The consumer is told to pull at this offset instead.
-    Elsewhere(i64),
-    /// The reset is over: the consumer pulls at the new offset, or ignores it.
-    Ends,
-}
-
-impl Reset {
-    fn new(offset: i64, before: Option<i64>) -> Reset {
-        Reset {
-            offset,
-            sent: 0,
-            came: false,
-            is_ending: false,
-            before,
-            is_over: false,
-            known_since: Instant::now(),
-        }
-    }
-
-    /// Whether the reset is too old. `age_ms` compares wall clocks, which may be wrong. So running
-    /// consumers always get one sweep period, and a row dated in the future still expires.
-    fn is_expired(&self, age_ms: i64, now: Instant) -> bool {
-        let age = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
-        let known_for = now.saturating_duration_since(self.known_since);
-        known_for >= SWEEP_PERIOD && age.max(known_for) > AGE_MAX
-    }
-
-    fn pulled_from(&mut self, offset: i64) -> PullDuringReset {
-        if self.is_ending {
-            return PullDuringReset::Unaffected;
-        }
-        // Once a consumer has come, its next pulls are from further on. They find the reset still open if its row could not be deleted.
-        self.came |= offset == self.offset;
-        if self.came || self.sent >= SENT_MAX {
-            self.is_ending = true;
-            return PullDuringReset::Ends;
-        }
-        self.sent += 1;
-        PullDuringReset::Elsewhere(self.offset)
-    }
-}
 
 impl Offsets {
     /// The new offset of a group in a queue, while a reset is open.
@@ -672,56 +534,6 @@ mod tests {
         }
         assert_eq!(parse(b"x", &[0; 16]), None);
         assert_eq!(parse(&row_key(&OffsetKey::new("g", "t", 1)), &[0; 9]), None);
-    }
-
-    #[test]
-    fn a_wrong_clock_neither_expires_a_reset_at_once_nor_keeps_it_forever() {
-        let (reset, year_ms) = (Reset::new(3, None), 365 * 24 * 3600 * 1000);
-        let is_expired = |age_ms, after| reset.is_expired(age_ms, reset.known_since + after);
-        assert!(!is_expired(year_ms, Duration::ZERO) && is_expired(year_ms, SWEEP_PERIOD));
-        assert!(!is_expired(-year_ms, AGE_MAX) && is_expired(-year_ms, AGE_MAX * 2));
-    }
-
-    #[test]
-    fn a_consumer_is_sent_until_it_comes() {
-        let mut reset = Reset::new(3, None);
-        assert_eq!(reset.pulled_from(9), PullDuringReset::Elsewhere(3));
-        assert_eq!(reset.pulled_from(3), PullDuringReset::Ends);
-        assert_eq!(reset.pulled_from(4), PullDuringReset::Unaffected);
-    }
-
-    #[test]
-    fn a_consumer_that_came_is_not_sent_back_when_the_reset_could_not_be_ended() {
-        let mut reset = Reset::new(3, None);
-        assert_eq!(reset.pulled_from(3), PullDuringReset::Ends);
-        reset.is_ending = false;
-        assert_eq!(reset.pulled_from(4), PullDuringReset::Ends);
-        assert!(reset.came);
-    }
-
-    #[test]
-    fn the_end_of_a_reset_is_not_that_of_a_newer_one() {
-        let (resets, key) = (Resets::default(), OffsetKey::new("g", "t", 0));
-        let pulled_from = |offset| {
-            let mut rows = resets.rows.lock();
-            rows.get_mut(&key).unwrap().pulled_from(offset)
-        };
-        resets.put(key.clone(), 3, None);
-        assert_eq!(pulled_from(3), PullDuringReset::Ends);
-        assert_eq!(resets.ending(&key).map(|reset| reset.offset), Some(3));
-        resets.put(key.clone(), 7, None);
-        assert!(resets.ending(&key).is_none());
-        assert_eq!(pulled_from(4), PullDuringReset::Elsewhere(7));
-    }
-
-    #[test]
-    fn a_consumer_that_takes_no_notice_is_left_alone_in_the_end() {
-        let mut reset = Reset::new(3, None);
-        for _ in 0..SENT_MAX {
-            assert_eq!(reset.pulled_from(9), PullDuringReset::Elsewhere(3));
-        }
-        assert_eq!(reset.pulled_from(9), PullDuringReset::Ends);
-        assert!(!reset.came);
     }
 
     /// Some consumers go on saving the position that they had before a reset after they have pulled at the new one.
