@@ -2,7 +2,8 @@
 //!
 //! Each member watches its own disks. Only the leader proposes a trim, so that all members trim at the same position; a
 //! follower that needs space asks the leader. [`raftmq_store::retention`] decides which segments may go. A member removes
-//! the files once it has applied and persisted the trim. Pending records are [relocated](relocate) first.
+//! the files once it has applied and persisted the trim. Pending records are [relocated](relocate)
+//! first.
 
 mod accounting;
 mod amplification;

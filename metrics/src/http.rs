@@ -1,7 +1,8 @@
 //! The HTTP server of `/metrics`, `/healthz` and `/readyz`, which are all read-only.
 //!
-//! Each connection gets one response and is closed after a few seconds at the latest. Only a few are
-//! open at once, and a new one displaces the oldest, so silent clients cannot fail a health check.
+//! Each connection gets one response and is closed after a few seconds at the latest. Only a few
+//! are open at once, and a new one displaces the oldest, so silent clients cannot fail a health
+//! check.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -33,7 +33,8 @@ tables! {
     /// time of the reset in ms.
     RESETS = 2 "resets";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
-    /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and relocated rows.
+    /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
+    /// relocated rows.
     TIMERS = 128 "timers";
     /// Transactions that have not ended. Key: physical offset of the half message. Value: how often the producer was asked for the
     /// outcome.

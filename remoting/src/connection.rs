@@ -560,7 +560,8 @@ impl Connection {
                         self.shared.replaced.store(notice.replaced, SeqCst);
                         idle.as_mut().reset(self.quiet_at(deadline, notice.within));
                     }
-                    // The timer is not moved at every read: when it fires, it may find that it fired too early.
+                    // The timer is not moved at every read: when it fires, it may find that it
+                    // fired too early.
                     () = &mut idle => {
                         let (at, end) = match leave_by {
                             None => (self.idle_at(), End::Idle),

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Two tasks per connection and none per request. The reader takes as many frames as a read brought; the writer takes
-//! as many commands as are queued and puts them into one vectored write. Large bodies are never copied.
+//! as many commands as are queued and puts them into one vectored write. Large bodies are never
+//! copied.
 //!
 //! Everything a peer can make grow has a bound: the frame, the number and bytes of requests being worked on (the reader
 //! pauses), held requests, unsent answers (the connection is closed), silence (idle close) and the number of

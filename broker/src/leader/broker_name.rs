@@ -21,7 +21,8 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// Key in [`table::GROUP`] of the log's ID. Written once and never changed.
 const LOG_ID: &[u8] = b"logId";
 
-/// Stores the leader's `brokerName` and the log's ID in the group's state, where all members find it.
+/// Stores the leader's `brokerName` and the log's ID in the group's state, where all members find
+/// it.
 pub(crate) struct BrokerName {
     pub(crate) group: Group,
     /// `brokerName`.

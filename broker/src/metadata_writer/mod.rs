@@ -1,7 +1,9 @@
-//! Creates topics and consumer groups that requests need and that do not exist yet, and applies operators' changes of topics and groups.
+//! Creates topics and consumer groups that requests need and that do not exist yet, and applies
+//! operators' changes of topics and groups.
 //!
-//! One task proposes all changes in the order in which they were asked for, many in one entry: a thousand new consumer groups cost a few
-//! entries, and a topic made on demand never overwrites what an operator set a moment before.
+//! One task proposes all changes in the order in which they were asked for, many in one entry: a
+//! thousand new consumer groups cost a few entries, and a topic made on demand never overwrites
+//! what an operator set a moment before.
 //!
 //! Nothing else changes these tables, so this is also where their limits are enforced.
 

@@ -157,7 +157,8 @@ impl Links {
 /// attempt resolves the host name anew.
 pub(crate) struct Link {
     member: u64,
-    /// The broker's runtime, if this link forwards. A membership change reopens it from a Raft task.
+    /// The broker's runtime, if this link forwards. A membership change reopens it from a Raft
+    /// task.
     forward_runtime: Option<Handle>,
     addresses: RwLock<Vec<String>>,
     current: AtomicUsize,

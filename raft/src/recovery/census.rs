@@ -69,7 +69,8 @@ impl Census {
         })
     }
 
-    /// Whether this member is a voter, all voters responded, and those without a loss are no quorum.
+    /// Whether this member is a voter, all voters responded, and those without a loss are no
+    /// quorum.
     pub(super) fn needs_salvage(&self) -> bool {
         let intact = self.replies.iter().filter(|(_, reply)| !reply.recovering);
         let intact = intact.map(|(id, _)| *id).collect();

@@ -21,7 +21,8 @@ use crate::types::{Raft, RaftState, Types};
 use crate::vote_keeper::VoteKeeper;
 use crate::voter_state::VoterState;
 
-/// How long a member leaves it to each member with a lower id to form the group, before it does so itself.
+/// How long a member leaves it to each member with a lower id to form the group, before it does so
+/// itself.
 const FORM_AFTER: Duration = Duration::from_millis(300);
 /// Time between two rounds of questions to the other members.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -42,7 +43,8 @@ pub(crate) async fn warn_of_override(group: String, member: u64) {
     }
 }
 
-/// The task that finds out after a start whether this member may vote, and lets it vote once it may.
+/// The task that finds out after a start whether this member may vote, and lets it vote once it
+/// may.
 pub(crate) struct VotingRecovery {
     pub(crate) options: GroupOptions,
     pub(crate) raft: Raft,

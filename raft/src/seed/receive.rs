@@ -298,7 +298,8 @@ impl Receiver {
             }
         }
         // After a power cut with ASYNC_FLUSH all others are recovering, and elect no leader until
-        // this member runs. Whatever one of them has applied was committed, so it can be the source.
+        // this member runs. Whatever one of them has applied was committed, so it can be the
+        // source.
         let applied = |(id, reply): &(u64, pb::SurveyReply)| Some((reply.applied?.index, *id));
         let furthest = answers.iter().filter_map(applied).max();
         let all_responded = answers.len() == self.network.links.others().len();

@@ -47,8 +47,9 @@ impl Simulation {
         }
     }
 
-    /// Once the paused leader has a successor: a third member loses its state, the successor becomes
-    /// unreachable, and the deposed leader resumes. Independent faults rarely line up this way.
+    /// Once the paused leader has a successor: a third member loses its state, the successor
+    /// becomes unreachable, and the deposed leader resumes. Independent faults rarely line up this
+    /// way.
     pub(super) fn resume_deposed(&mut self, deposed: usize) -> Check {
         if self.healed.is_some() || !self.members[deposed].paused {
             return Ok(());
