@@ -3,13 +3,14 @@
 import contextlib
 import os
 import signal
+import struct
 import subprocess
 import time
 from pathlib import Path
 
 from . import remoting
 from .java import FAST_START, Jars
-from .paths import FAST_TRY, SERVER_VERSION, binaries
+from .paths import FAST_TRY, PROJECT, SERVER_VERSION, binaries
 from .process import Child, Failure, check, free_port_base, run, wait_until
 
 CLUSTER = "RaftCluster"
@@ -114,6 +115,7 @@ class OurCluster(Cluster):
         self.settings = settings
         self.endpoint = endpoint
         self.other_namesrv = namesrv
+        self.env: dict[str, str] = {}
         if namesrv:
             self.namesrv = namesrv
 
@@ -134,8 +136,16 @@ class OurCluster(Cluster):
         with contextlib.suppress(Failure):
             self._fast_try("stop")
 
+    def shift_clocks(self, ms: int) -> None:
+        """Servers that start from now on see a wall clock that is `ms` ahead."""
+        library, shift = self.folder / "fault.so", self.folder / "clock"
+        done = run(["cc", "-shared", "-fPIC", "-o", library, PROJECT / "tests/src/fault.c", "-ldl"])
+        check(done.returncode == 0, f"cc failed:\n{done.stdout}")
+        shift.write_bytes(struct.pack("q", ms * 1_000_000))
+        self.env = {"LD_PRELOAD": str(library), "RAFTMQ_TEST_CLOCK": str(shift)}
+
     def _fast_try(self, action: str, *options) -> str:
-        done = run([FAST_TRY, action, "--dir", self.folder, *options], seconds=120)
+        done = run([FAST_TRY, action, "--dir", self.folder, *options], seconds=120, env=self.env)
         check(done.returncode == 0, f"fast-try.sh {action} exited with {done.returncode}:\n{done.stdout[-3000:]}")
         return done.stdout
 

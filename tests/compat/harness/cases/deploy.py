@@ -11,7 +11,7 @@ from pathlib import Path
 from .. import python, remoting
 from ..clusters import GROUP, MEMBERS, OurCluster
 from ..java import all_versions
-from ..paths import COMPAT, PROJECT, TARGET, binaries, missing_tools
+from ..paths import COMPAT, PROJECT, binaries, missing_tools
 from ..process import Child, Failure, Skip, check, free_port_base, run, wait_until
 from ..registry import JAVA, Context, plain_case
 
@@ -357,7 +357,7 @@ def package(ctx: Context) -> None:
 @plain_case("deploy/cargo-install", ("cargo", "git"), shared=False, only="ours", alone=True)
 def cargo_install(ctx: Context) -> None:
     """cargo installs programs from a repository's address: what is committed here. A long run installs them all, others the smallest.
-    A short run installs from the checkout instead, which reuses the build under test."""
+    A short run does not optimize."""
     packages = {"raftmq-namesrv": ["mqnamesrv"]}
     if ctx.scale > 1:
         packages |= {"raftmq-broker": ["mqbroker"], "raftmq-admin": ["mqadmin", "quickstart"], "raftmq-storetool": ["storetool"]}
@@ -367,8 +367,7 @@ def cargo_install(ctx: Context) -> None:
     env = {"CARGO_TARGET_DIR": str(binaries().parent / "install")}
     command = ["cargo", "install", "--locked", "--git", f"file://{PROJECT}", "--root", root, *packages]
     if ctx.short:
-        packages, env = {"raftmq": ["raftmq"]}, {"CARGO_TARGET_DIR": str(TARGET)}
-        command = ["cargo", "install", "--debug", "--locked", "--path", "try", "--root", root]
+        command += ["--profile", "quick"]
     done = run(command, cwd=PROJECT, seconds=3600, env=env)
     check(done.returncode == 0, f"cargo install exited with {done.returncode}:\n{done.stdout[-3000:]}")
     for program in (program for programs in packages.values() for program in programs):

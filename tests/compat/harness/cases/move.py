@@ -3,6 +3,7 @@
 import contextlib
 import json
 import shutil
+import time
 
 from ..checks import all_of, exactly_once, in_queue_order, intact
 from ..clusters import GROUP, MEMBERS, UNHURRIED, OurCluster, StockCluster
@@ -15,9 +16,17 @@ from .send import bodies, consume, produce
 SEGMENT = 1024 * 1024
 QUEUES = 8
 
-# What waits longer than a second is still waiting when RocketMQ has stopped.
-LONG = 60000
-WAITS = (f"messageDelayLevel=1s {LONG // 1000}s {LONG // 1000}s", "transactionCheckInterval=5000", "recallMessageEnable=true")
+# Long enough that these messages are still pending when RocketMQ has stopped, on any machine. The
+# new cluster's clock is advanced instead of waiting.
+LONG = 3_600_000
+WAITS = (
+    f"messageDelayLevel=1s {LONG // 1000}s {LONG // 1000}s",
+    "transactionCheckInterval=5000",
+    "transactionCheckMax=1000",
+    "recallMessageEnable=true",
+)
+# How long before the first due time the new cluster starts, in ms.
+LEAD = 8000
 # For each client driver: what it sends, what of it comes before the move, and what after it.
 WAITING = {
     "Delay": ("1,2", {"1-0"}, {"2-0"}),
@@ -94,27 +103,30 @@ def move(ctx: Context, kind: type[StockCluster]) -> None:
         check(said["records"] == report["messages"] + len(more), f"{member} has {said['records']} messages")
 
 
-@plain_case("import/waiting", JAVA, shared=False, only="ours", waits=60)
+@plain_case("import/waiting", JAVA, shared=False, only="ours", waits=30)
 def waiting(ctx: Context) -> None:
     """What waits in RocketMQ's store for its time, its next attempt or the end of its transaction comes once, in time. What
     had come before does not come again."""
     stock = StockBroker(ctx.work / "stock", settings=(*UNHURRIED, *WAITS))
     with stock:
         before = clients(Context(stock, ctx.work / "old", ctx.scale, ctx.jars))
+    due = {record["body"]: int(record["at"]) for record in before["Timers"].of("due")}
+    due["2-0"] = int(before["Delay"].of("sent")[-1]["at"]) + LONG
+    due["once-0"] = max(int(record["at"]) for record in before["Retry"].of("got") if record["body"] == "once-0") + LONG
+    first = min(due[body] for _, _, pending in WAITING.values() for body in pending & due.keys())
     ours = OurCluster(ctx.work / "ours", settings=WAITS)
     try:
         report = import_store(ours, stock.folder / "store-n0")
         check(report["waiting"] == {"delayed": 2, "timed": 2, "half": 1}, f"these wait: {report['waiting']}")
+        ahead = first - LEAD - int(time.time() * 1000)
+        ours.shift_clocks(ahead)
         ours.start()
         after = clients(Context(ours, ctx.work / "new", ctx.scale, ctx.jars))
     finally:
         ours.stop()
-    due = {record["body"]: int(record["at"]) for record in before["Timers"].of("due")}
-    due["2-0"] = int(before["Delay"].of("sent")[-1]["at"]) + LONG
-    due["once-0"] = max(int(record["at"]) for record in before["Retry"].of("got") if record["body"] == "once-0") + LONG
     for client in after.values():
         for record in client.of("got"):
-            early = due.get(record["body"], 0) - int(record["at"])
+            early = due.get(record["body"], 0) - (int(record["at"]) + ahead)
             # The time of a send is taken when it was answered.
             check(early < 100, f"{record['body']} came {early} ms before its time")
     for number, member in enumerate(MEMBERS):

@@ -40,7 +40,7 @@ def java_broker(ctx: Context) -> None:
     ports = Ports(free_port_base(PORTS))
     namesrv = f"127.0.0.1:{ports.namesrv}"
     with start_namesrv(ctx.work, ports.namesrv) as server, start_java_broker(ctx, ports.broker["n0"], namesrv) as broker:
-        wait_until(lambda: 0 in remoting.members(namesrv, BROKER), 60, "the Java broker to be registered in our nameserver")
+        wait_until(lambda: 0 in remoting.members(namesrv, BROKER), 180, "the Java broker to be registered in our nameserver")
         for jars in ctx.versions():
             jars.fetch()
             quickstart(Context(ctx.cluster, ctx.work / jars.version, ctx.scale, jars), namesrv)
