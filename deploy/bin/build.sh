@@ -7,13 +7,7 @@
 set -euo pipefail
 
 cd "$PROJECT"
-# Cargo takes a crate for built if its files are older than the build, even if another checkout was built. After a change of checkout
-# all files have to be newer.
-mkdir -p "$CARGO_TARGET_DIR"
-if [ "$(cat "$CARGO_TARGET_DIR/checkout" 2> /dev/null)" != "$PROJECT" ]; then
-    find . -name .git -prune -o -type f -writable -exec touch {} +
-    echo "$PROJECT" > "$CARGO_TARGET_DIR/checkout"
-fi
+claim_target
 rocksdb_once "${1:-}"
 case "${1:-}" in
     --quick | --dist)
@@ -26,6 +20,5 @@ case "${1:-}" in
         exit
         ;;
 esac
-# The whole workspace is built, so that the tests find its crates built with the same features.
-cargo build --release --locked --workspace --bins "$@"
+cargo build --release --locked --workspace --exclude 'raftmq-sim*' --bins "$@"
 echo "built: $CARGO_TARGET_DIR/release/{$(IFS=,; echo "${BINARIES[*]}")}"

@@ -24,12 +24,27 @@ die() {
     exit 1
 }
 
+# Cargo considers a crate built if its files are older than the build, even if another checkout was
+# built. So after a change of checkout, all files have to be newer.
+claim_target() {
+    mkdir -p "$CARGO_TARGET_DIR"
+    if [ "$(cat "$CARGO_TARGET_DIR/checkout" 2> /dev/null)" != "$PROJECT" ]; then
+        find "$PROJECT" -name .git -prune -o -type f -writable -exec touch {} +
+        echo "$PROJECT" > "$CARGO_TARGET_DIR/checkout"
+    fi
+}
+
+# The version of librocksdb-sys that a source tree uses.
+rocksdb_version() {
+    awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); print }' "$1/Cargo.lock"
+}
+
 # RocksDB's C++ is the longest part of a build and uses none of this project's code, yet cargo would build it again for every other
 # choice of packages (their features reach its build script). So it is built once, kept beside all builds, and linked from there.
 # `rocksdb_once --quick` compiles without optimisation, in half the time; if there is an optimised library already, it uses that.
 rocksdb_once() {
     local version level=-O2
-    version="$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); print }' "$PROJECT/Cargo.lock")"
+    version="$(rocksdb_version "$PROJECT")"
     export ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$CACHE/rocksdb-$version"
     [ ! -f "$ROCKSDB_LIB_DIR/librocksdb.a" ] || return 0
     if [ "${1:-}" = --quick ]; then

@@ -116,8 +116,8 @@ pub(crate) async fn listen(address: SocketAddr) -> io::Result<Listener> {
 }
 
 /// Nothing to bind: no other process takes a simulated address.
-pub(crate) async fn reserve(_address: SocketAddr) -> io::Result<()> {
-    Ok(())
+pub(crate) async fn reserve(address: SocketAddr) -> io::Result<SocketAddr> {
+    Ok(address)
 }
 
 pub(crate) fn incoming(

@@ -2,23 +2,20 @@
 
 use std::process::Command;
 
-/// Few, as most of them show a flaw.
-const SEEDS: &str = "0..40";
-
-fn failures(flaw: &str) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"))
-        .args([SEEDS, "--flaw", flaw])
-        .output()
-        .expect("the simulation");
-    assert!(!output.status.success(), "{flaw}: no invariant noticed");
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-/// The promise that is broken is named, not just a member that does not come up.
+/// Runs seeds until one names a broken invariant, not just a member that does not come up. Most
+/// seeds show a flaw.
 fn breaks(flaw: &str, invariants: &[&str]) {
-    let failures = failures(flaw);
-    let named = |invariant: &&str| failures.contains(&format!("VIOLATION of {invariant} "));
-    assert!(invariants.iter().any(named), "{failures}");
+    let noticed = (0..40).any(|seed| {
+        // A range, so that the driver of many seeds has to report the failure too.
+        let output = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"))
+            .args([&format!("{seed}..{}", seed + 1), "--flaw", flaw])
+            .output()
+            .expect("the simulation");
+        let said = String::from_utf8_lossy(&output.stdout);
+        let named = |invariant: &&str| said.contains(&format!("VIOLATION of {invariant} "));
+        !output.status.success() && invariants.iter().any(named)
+    });
+    assert!(noticed, "{flaw}: none of {invariants:?} noticed");
 }
 
 #[test]

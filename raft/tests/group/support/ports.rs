@@ -1,21 +1,19 @@
 //! Ports for members under test.
 
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::net::{TcpListener, UdpSocket};
 
-/// A port that is free together with the two below it and the one above, and that no other test of this process is given.
-/// All lie below the range from which the system takes the ports of outgoing connections.
+/// A port that is free together with the two below it and the one above, and that no other test is
+/// given while this process runs. All lie below the range of ephemeral ports.
 pub(crate) fn free_ports() -> u16 {
-    const FIRST: u16 = 10_000;
-    const SPAN: u16 = 4_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let offset = u16::try_from(std::process::id() % u32::from(SPAN)).unwrap();
-    loop {
-        let step = NEXT.fetch_add(4, Ordering::Relaxed);
-        let port = FIRST + (offset.wrapping_add(step) % SPAN) / 4 * 4 + 2;
-        let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if (port - 2..=port + 1).all(free) {
+    let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    for port in (28_102..32_000).step_by(4) {
+        // The UDP port of the same number is the lock.
+        if let Ok(lock) = UdpSocket::bind(("127.0.0.1", port))
+            && (port - 2..=port + 1).all(free)
+        {
+            std::mem::forget(lock);
             return port;
         }
     }
+    panic!("no free port");
 }

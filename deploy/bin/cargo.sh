@@ -1,0 +1,10 @@
+#!/bin/bash
+# Runs cargo with the target directory and the prebuilt RocksDB of the other scripts.
+# shellcheck source=deploy/bin/common.sh
+. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+set -euo pipefail
+
+cd "$PROJECT"
+claim_target
+rocksdb_once --release >&2
+exec cargo "$@"
