@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{PATIENCE, response};
 use raftmq_tests::cluster::{Cluster, Options};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::{Connection, FRAME_MAX, Request, frame};
 
 use super::support::{require_service, start};
@@ -107,7 +106,6 @@ fn remoting_ports(cluster: &Cluster) -> Vec<(String, u16)> {
 
 #[test]
 fn garbage_on_a_remoting_port_closes_that_connection_only() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     for (port_name, port) in remoting_ports(&cluster) {
         let address = format!("127.0.0.1:{port}");
@@ -138,7 +136,6 @@ fn garbage_on_a_remoting_port_closes_that_connection_only() -> Result<()> {
 
 #[test]
 fn garbage_on_the_raft_port_does_not_disturb_the_group() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default().steady())?;
     let leader = cluster.wait_leader()?;
     let mut pieces = hopeless();
@@ -173,7 +170,6 @@ fn garbage_on_the_raft_port_does_not_disturb_the_group() -> Result<()> {
 /// Whole frames with odd contents: each is answered or ignored, and the connection goes on.
 #[test]
 fn odd_but_whole_frames_do_not_end_the_connection() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let header = |text: &str| frame(0, text.as_bytes(), b"");
     let frames = [
@@ -233,7 +229,6 @@ fn odd_but_whole_frames_do_not_end_the_connection() -> Result<()> {
 /// A frame that arrives byte by byte is as good as one that arrives whole, and so are many in one packet.
 #[test]
 fn frames_may_come_in_pieces_and_in_heaps() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single())?;
     let mut connection = Connection::open(&cluster.members[0].address())?;
     for byte in Request::new(9_999).to_frame(1) {

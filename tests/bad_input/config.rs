@@ -4,7 +4,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::serial::turn;
 
 use super::stores::require_start_refused;
 
@@ -23,7 +22,6 @@ fn write(cluster: &Cluster, conf: &str) -> Result<std::path::PathBuf> {
 
 #[test]
 fn confs_that_make_a_member_unsafe_are_refused() -> Result<()> {
-    let _turn = turn()?;
     let (mut cluster, conf) = prepared()?;
     let raft_port = cluster.members[0].raft_port;
     let port = cluster.members[0].port;
@@ -73,7 +71,6 @@ fn confs_that_make_a_member_unsafe_are_refused() -> Result<()> {
 /// What cannot do harm is warned about by name and does not keep the member from starting.
 #[test]
 fn odd_but_harmless_confs_start_and_warn() -> Result<()> {
-    let _turn = turn()?;
     let odd = [
         ("noSuchKey", "1"),
         ("defaultTopicQueueNums", "many"),

@@ -7,7 +7,6 @@ use raftmq_tests::calls::{self, PATIENCE, response};
 use raftmq_tests::clock::{Nanos, wall_ms};
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::later::{self, Half, SCHEDULE_TOPIC, TIMER_TOPIC, properties};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::Connection;
 
 use super::support::{
@@ -26,7 +25,6 @@ pub(crate) fn start_delaying(options: Options) -> Result<Cluster> {
 
 #[test]
 fn times_that_are_none_are_refused() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start_delaying(Options::default())?;
     let in_a_year = (wall_ms() + 365 * 24 * 3_600_000).to_string();
     let refused = [
@@ -110,7 +108,6 @@ fn times_that_are_none_are_refused() -> Result<()> {
 /// Whatever a message says of itself, it comes to the queue that it was sent to, once.
 #[test]
 fn properties_of_the_broker_in_messages_of_clients() -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default().with("recallMessageEnable", "true");
     let mut cluster = start_delaying(options)?;
     cluster.create_topic("Elsewhere", 1)?;
@@ -182,7 +179,6 @@ fn properties_of_the_broker_in_messages_of_clients() -> Result<()> {
 /// Only the broker stores messages in the system topics for messages that wait.
 #[test]
 fn nothing_is_sent_to_where_messages_wait() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start_delaying(Options::default())?;
     for address in leader_and_follower(&mut cluster)? {
         let mut connection = Connection::open(&address)?;

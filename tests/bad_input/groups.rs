@@ -3,13 +3,11 @@
 use anyhow::{Result, ensure};
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::cluster::Options;
-use raftmq_tests::serial::turn;
 
 use super::support::{SERVED, start};
 
 #[test]
 fn consumer_and_broker_both_name_a_misspelt_group() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single().with("autoCreateSubscriptionGroup", "false"))?;
     let quickstart = Binaries::locate()?.program("quickstart")?;
     let arguments = [

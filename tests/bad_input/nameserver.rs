@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{GroupAddresses, PATIENCE, request};
 use raftmq_tests::cluster::{Cluster, Options};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_for;
 use raftmq_tests::wire::Request;
 
@@ -33,7 +32,6 @@ fn all_registered(cluster: &Cluster) -> Result<GroupAddresses> {
 
 #[test]
 fn registrations_that_are_none_do_not_harm_the_routes() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let address = cluster.nameserver_addresses();
     let before = all_registered(&cluster)?;
@@ -88,7 +86,6 @@ fn registrations_that_are_none_do_not_harm_the_routes() -> Result<()> {
 /// A few hundred kilobytes that unpack to hundreds of megabytes: refused, and not unpacked in memory first.
 #[test]
 fn a_compressed_registration_that_explodes_is_refused() -> Result<()> {
-    let _turn = turn()?;
     const UNPACKED: usize = 600 << 20;
     let mut cluster = start(Options::single())?;
     let mut packer = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());

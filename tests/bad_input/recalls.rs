@@ -5,7 +5,6 @@ use raftmq_tests::calls::{self, PATIENCE, response};
 use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::{GROUP, Options};
 use raftmq_tests::later::recall_request;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::Connection;
 
 use super::delays::start_delaying;
@@ -17,7 +16,6 @@ const TOPIC: &str = "Later";
 
 #[test]
 fn handles_of_all_wrong_kinds() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start_delaying(Options::default().with("recallMessageEnable", "true"))?;
     let [leader, follower] = leader_and_follower(&mut cluster)?;
     let in_an_hour = wall_ms() + 3_600_000;
@@ -89,7 +87,6 @@ fn handles_of_all_wrong_kinds() -> Result<()> {
 
 #[test]
 fn recalls_are_forbidden_unless_they_are_allowed() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start_delaying(Options::default())?;
     let [leader, follower] = leader_and_follower(&mut cluster)?;
     for address in [&leader, &follower] {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{self, request, response};
 use raftmq_tests::cluster::{Cluster, Options};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::{Connection, Request};
 
 use super::support::{
@@ -100,7 +99,6 @@ fn required(request: &Request) -> Vec<String> {
 
 #[test]
 fn missing_and_non_numeric_fields_are_refused() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let addresses = leader_and_follower(&mut cluster)?;
     let before = stored(&mut cluster)?;
@@ -138,7 +136,6 @@ fn missing_and_non_numeric_fields_are_refused() -> Result<()> {
 
 #[test]
 fn a_body_of_exactly_the_limit_passes_and_one_byte_more_does_not() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let addresses = leader_and_follower(&mut cluster)?;
     let body: Vec<u8> = (0..=BODY_MAX)
@@ -197,7 +194,6 @@ fn a_body_of_exactly_the_limit_passes_and_one_byte_more_does_not() -> Result<()>
 
 #[test]
 fn names_that_are_no_names_are_refused() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let addresses = leader_and_follower(&mut cluster)?;
     let long = [
@@ -273,7 +269,6 @@ fn names_that_are_no_names_are_refused() -> Result<()> {
 
 #[test]
 fn an_unknown_topic_is_refused_when_auto_creation_is_off() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default().with("autoCreateTopicEnable", "false"))?;
     for address in leader_and_follower(&mut cluster)? {
         for request in [
@@ -298,7 +293,6 @@ fn an_unknown_topic_is_refused_when_auto_creation_is_off() -> Result<()> {
 
 #[test]
 fn queues_and_offsets_out_of_range() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let addresses = leader_and_follower(&mut cluster)?;
     for address in &addresses {
@@ -462,7 +456,6 @@ fn counts_out_of_range(address: &str) -> Result<()> {
 /// Batch bodies that lie about their items store nothing at all, not even the good items before the bad one.
 #[test]
 fn broken_batches_store_nothing() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let addresses = leader_and_follower(&mut cluster)?;
     let good = calls::batch_request(SERVED, 0, [("", "one"), ("", "two"), ("", "three")]);
@@ -518,7 +511,6 @@ fn broken_batches_store_nothing() -> Result<()> {
 /// Bodies that should be JSON and are not.
 #[test]
 fn heartbeats_that_are_no_heartbeats() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let addresses = leader_and_follower(&mut cluster)?;
     let deep = "[".repeat(500_000);

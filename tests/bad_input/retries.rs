@@ -9,7 +9,6 @@ use raftmq_tests::later::{
     COMMIT, Half, dead_letter_topic, end_request, give_back_request, half_request, retry_topic,
 };
 use raftmq_tests::segments::starts;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 
@@ -40,7 +39,6 @@ fn create_groups(address: &str) -> Result<()> {
 
 #[test]
 fn what_a_group_was_not_given_it_cannot_give_back() -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default().with("transactionTimeOut", "600000");
     let mut cluster = start_delaying(options)?;
     let [leader, follower] = leader_and_follower(&mut cluster)?;
@@ -119,7 +117,6 @@ fn what_a_group_was_not_given_it_cannot_give_back() -> Result<()> {
 /// A body may hold bytes that look like a record and name the position at which they stand. They are no message.
 #[test]
 fn a_message_within_a_message_is_none() -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default().with("transactionTimeOut", "600000");
     let mut cluster = start_delaying(options)?;
     let [leader, follower] = leader_and_follower(&mut cluster)?;
@@ -202,7 +199,6 @@ fn forged(topic: &str, offset: i64) -> Vec<u8> {
 #[test]
 fn trimmed_messages() -> Result<()> {
     const SEGMENT: u64 = 4 << 20;
-    let _turn = turn()?;
     let options = Options {
         segment_bytes: SEGMENT,
         ..Options::default()

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{self, PATIENCE, response};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::process::Process;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::{Connection, Reply, Request};
 
@@ -96,7 +95,6 @@ fn region(address: &str) -> Result<String> {
 
 #[test]
 fn a_setting_is_in_force_at_once_and_after_a_restart() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single())?;
     let (address, conf) = {
         let member = &cluster.members[0];
@@ -159,7 +157,6 @@ fn a_setting_is_in_force_at_once_and_after_a_restart() -> Result<()> {
 /// A text value stays the same text, however it is written: in messages, in the conf, and in what the next start reads from the conf.
 #[test]
 fn text_stays_text() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single())?;
     let (address, conf) = {
         let member = &cluster.members[0];
@@ -221,7 +218,6 @@ fn text_stays_text() -> Result<()> {
 /// CVE-2023-33246: a home folder that is a command, and a number of servers to start from there.
 #[test]
 fn no_request_makes_a_broker_run_or_write_anything() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single())?;
     let canary = cluster.root().join("canary");
     let shown = canary.display().to_string();
@@ -265,7 +261,6 @@ fn no_request_makes_a_broker_run_or_write_anything() -> Result<()> {
 /// CVE-2023-37582: a path for the conf, and settings that become the content of that file.
 #[test]
 fn no_request_makes_a_nameserver_write_elsewhere() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single())?;
     let canary = cluster.root().join("canary");
     let shown = canary.display().to_string();
@@ -312,7 +307,6 @@ fn no_request_makes_a_nameserver_write_elsewhere() -> Result<()> {
 /// The leader's settings decide how a group behaves, so the leader logs where those of other members differ.
 #[test]
 fn a_leader_names_settings_in_which_the_members_differ() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let leader = cluster.wait_leader()?;
     let [address, other] = [leader, (leader + 1) % 3].map(|index| cluster.members[index].address());

@@ -6,7 +6,6 @@ use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::serial::turn;
 
 /// Prints the settings that a conf gives a member, or refuses it.
 fn print(cluster: &Cluster, conf: &[u8], words: &[&str]) -> Result<Output> {
@@ -40,7 +39,6 @@ fn each_line(conf: &str, change: impl Fn(&str, &str) -> String) -> String {
 
 #[test]
 fn a_conf_says_the_same_however_it_was_saved() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options::default())?;
     let conf = cluster.conf_of(&cluster.members[0], GROUP);
     let conf =
@@ -148,7 +146,6 @@ fn a_conf_says_the_same_however_it_was_saved() -> Result<()> {
 /// value and what is allowed.
 #[test]
 fn a_conf_that_cannot_be_read_is_refused_with_the_cause() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options::default())?;
     let conf = cluster.conf_of(&cluster.members[0], GROUP);
     let line = format!("line {}", conf.lines().count() + 1);
@@ -188,7 +185,6 @@ fn a_conf_that_cannot_be_read_is_refused_with_the_cause() -> Result<()> {
 /// Confs of RocketMQ's master-slave replication, and its command line as tutorials have it.
 #[test]
 fn confs_and_commands_of_rocketmq_s_other_setups() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options::default())?;
     let conf = "brokerClusterName=DefaultCluster\nbrokerName=broker-a\ndeleteWhen=04\nfileReservedTime=48\nflushDiskType=ASYNC_FLUSH\n";
     let slave = print(

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use raftmq_tests::calls::{self, PATIENCE};
 use raftmq_tests::cluster::Options;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::{Connection, Request};
 use serde_json::json;
 
@@ -32,7 +31,6 @@ fn pull_request(kind: &str, expression: &str) -> Request {
 
 #[test]
 fn expressions_that_are_none() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default().with("enablePropertyFilter", "true"))?;
     let deep = format!("{}a = 1{}", "(".repeat(5000), ")".repeat(5000));
     let long = format!("a = '{}'", "x".repeat(100_000));
@@ -78,7 +76,6 @@ fn expressions_that_are_none() -> Result<()> {
 /// SQL92 expressions are off by default, as in RocketMQ. The refusal names the key that allows them.
 #[test]
 fn expressions_where_they_are_switched_off() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single())?;
     let mut connection = Connection::open(&cluster.members[0].address())?;
     for request in [

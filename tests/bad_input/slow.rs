@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::say;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::pause;
 use raftmq_tests::wire::Connection;
 
@@ -15,7 +14,6 @@ use super::support::{SERVED, require_service, start};
 /// Hundreds of connections that say nothing, half a length, half a header or half a body, and stay.
 #[test]
 fn half_open_connections_cost_nobody_else() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let request = calls::send_request(SERVED, 0, "", &[b'x'; 10_000]).to_frame(1);
     let nameserver = cluster.nameserver_addresses();
@@ -45,7 +43,6 @@ fn half_open_connections_cost_nobody_else() -> Result<()> {
 /// Clients that ask for gigabytes and read nothing: the answers must not pile up in the broker's memory.
 #[test]
 fn clients_that_never_read_are_bounded() -> Result<()> {
-    let _turn = turn()?;
     const CLIENTS: usize = 8;
     const PULLS: usize = 400;
     let mut cluster = start(Options::default())?;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::process::spawn_piped;
-use raftmq_tests::serial::turn;
 use raftmq_tests::suite::leave_out;
 use raftmq_tests::wait::wait_for;
 
@@ -85,7 +84,6 @@ fn conf_with_store(cluster: &mut Cluster, store: &Path) -> String {
 /// A second process with the id, and so the Raft address, of a member that runs.
 #[test]
 fn a_second_member_with_the_same_id_is_refused() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     let spare = raftmq_tests::ports::free_port()?;
     let store = cluster.root().join("twin");
@@ -100,7 +98,6 @@ fn a_second_member_with_the_same_id_is_refused() -> Result<()> {
 /// A store that another process has open, with ports that do not collide.
 #[test]
 fn a_store_in_use_is_refused() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::single())?;
     let other = Cluster::prepare(Options::single())?;
     let folder = cluster.members[0].store.clone();
@@ -117,7 +114,6 @@ fn a_store_in_use_is_refused() -> Result<()> {
 /// The store of another group, or of another member of the same group, is not taken over.
 #[test]
 fn a_store_of_somebody_else_is_refused() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start(Options::default())?;
     cluster.kill_all();
     let conf = cluster.conf_of(&cluster.members[0], "AnotherGroup");
@@ -176,7 +172,6 @@ impl Drop for Mount {
 
 #[test]
 fn a_store_that_cannot_be_written_is_refused() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options::single())?;
 
     let file = cluster.root().join("a-file");
@@ -210,7 +205,6 @@ fn a_store_that_cannot_be_written_is_refused() -> Result<()> {
 fn a_store_that_became_full_comes_back_with_room() -> Result<()> {
     const WITHIN: Duration = Duration::from_secs(30);
     const STEP: Duration = Duration::from_millis(50);
-    let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options::single())?;
     let at = cluster.root().join("small");
     // Above the minimum of 128 MiB plus two segments.

@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{self, PATIENCE, response};
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::later::{COMMIT, Half, ROLLBACK, UNKNOWN, end_request, half_request};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::{Connection, Reply};
 
 use super::delays::start_delaying;
@@ -27,7 +26,6 @@ fn start_transacting() -> Result<Cluster> {
 
 #[test]
 fn ends_of_transactions_of_others() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start_transacting()?;
     let [leader, follower] = leader_and_follower(&mut cluster)?;
     let mut wanted = vec!["plain"];
@@ -101,7 +99,6 @@ fn ends_of_transactions_of_others() -> Result<()> {
 /// Several producers end the same transaction at once, through all members: one of them does.
 #[test]
 fn ends_at_the_same_time() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start_transacting()?;
     let [leader, _] = leader_and_follower(&mut cluster)?;
     let addresses = cluster.addresses();

@@ -13,7 +13,6 @@ use raftmq_tests::disk::enter_private_mounts;
 use raftmq_tests::figures::say;
 use raftmq_tests::linearizability;
 use raftmq_tests::network;
-use raftmq_tests::serial::turn;
 use raftmq_tests::suite::Suite;
 
 /// The faults that bear most on retention and pending messages.
@@ -52,15 +51,17 @@ fn cases() -> [(&'static str, RunOptions); 3] {
 }
 
 fn main() -> ExitCode {
-    linearizability::fetch();
+    let mut suite = Suite::from_args();
+    if !suite.lists() {
+        linearizability::fetch();
+    }
     let namespaces = network::enter()
         .and_then(|()| enter_private_mounts())
         .context("no namespace can be made here");
-    let mut suite = Suite::from_args();
     for (name, wanted) in cases() {
         suite.run(name, namespaces.as_ref().err(), || {
             let again = || format!("to run it again: cargo run --release --bin chaos -- {wanted}");
-            let report = turn().and_then(|_turn| run(&wanted)).with_context(again)?;
+            let report = run(&wanted).with_context(again)?;
             say(&report);
             ensure!(
                 report.findings.is_empty(),

@@ -5,14 +5,12 @@ use std::time::Duration;
 use anyhow::Result;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::say;
-use raftmq_tests::serial::turn;
 use raftmq_tests::soak::{Elected, soak};
 
 /// The short form of the `soak` program. A machine that stands still for half a second has any group elect, and rightly so, but
 /// hardly three times in a row.
 #[test]
 fn as_much_load_as_the_machine_takes_makes_no_election() -> Result<()> {
-    let _turn = turn()?;
     for _ in 0..2 {
         match soak(Options::default(), Duration::from_secs(10)) {
             Err(error) if error.is::<Elected>() => say(format!("once more: {error}")),

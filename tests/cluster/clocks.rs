@@ -7,7 +7,6 @@ use raftmq_tests::calls::{self, PATIENCE, Sent, request};
 use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::later;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::Connection;
 
@@ -80,7 +79,6 @@ fn wait_delivered(broker: &mut Connection, count: i64) -> Result<()> {
 
 #[test]
 fn a_wrong_leader_clock_fires_no_timer_and_deletes_no_segment() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start()?;
     let leader = cluster.wait_leader()?;
     let broker = &mut Connection::open(&cluster.members[leader].address())?;
@@ -105,7 +103,6 @@ fn a_wrong_leader_clock_fires_no_timer_and_deletes_no_segment() -> Result<()> {
 
 #[test]
 fn a_group_recovers_when_all_clocks_are_corrected() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start()?;
     let leader = cluster.wait_leader()?;
     let broker = &mut Connection::open(&cluster.members[leader].address())?;

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN, leader_of};
 use raftmq_tests::figures::{Failovers, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{pause, wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -27,7 +26,6 @@ fn with_endpoint() -> Options {
 #[test]
 fn a_java_producer_rides_through_kills_of_the_leader() -> Result<()> {
     const KILLS: usize = 4;
-    let _turn = turn()?;
     let mut trial = Trial::begin(
         with_endpoint(),
         Load {
@@ -63,7 +61,6 @@ fn send_over(address: &str) -> Result<u16> {
 /// accepted, and new connections reach the next leader.
 #[test]
 fn the_address_has_one_owner_at_a_time() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(with_endpoint())?;
     let endpoint = cluster.endpoint.clone().context("there is one")?;
     cluster.create_topic("Followed", 1)?;
@@ -119,7 +116,6 @@ fn the_address_has_one_owner_at_a_time() -> Result<()> {
 /// member can lead any more connections are refused, so that clients know at once.
 #[test]
 fn nobody_is_refused_while_a_leader_can_come() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(with_endpoint())?;
     let endpoint = cluster.endpoint.clone().context("there is one")?;
     cluster.create_topic("Followed", 1)?;

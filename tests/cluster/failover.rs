@@ -5,15 +5,22 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{Failovers, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
+
+/// The system test of `test.sh --quick`.
+#[test]
+fn the_leader_is_killed_once() -> Result<()> {
+    let mut trial = Trial::begin(Options::default(), Load::default())?;
+    trial.wait_everybody()?;
+    trial.kill_leader()?;
+    trial.finish()
+}
 
 /// Ten times `kill -9` of the leader, each followed by its restart. Everything acknowledged is read back through
 /// consumers, before and after a restart of all members, and the members' segments are compared byte for byte.
 #[test]
 fn the_leader_is_killed_ten_times() -> Result<()> {
     const KILLS: usize = 10;
-    let _turn = turn()?;
     let mut trial = Trial::begin(
         Options::default(),
         Load {

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use raftmq_tests::calls::{self, Refusal};
 use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::wait_for;
 use raftmq_tests::wire::Connection;
@@ -15,7 +14,6 @@ const STEP: Duration = Duration::from_millis(20);
 /// Each follower is killed and restarted in turn under load; it catches up, and clients do not notice.
 #[test]
 fn followers_are_killed_and_catch_up() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default(), Load::default())?;
     for _ in 0..2 {
         for step in 1..=2 {
@@ -39,7 +37,6 @@ fn followers_are_killed_and_catch_up() -> Result<()> {
 /// it knows may be out of date. When one follower is back, it serves again.
 #[test]
 fn a_leader_without_followers_serves_nothing() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     cluster.create_topic("Alone", 1)?;
     let leader = cluster.wait_leader()?;

@@ -6,7 +6,6 @@ use anyhow::{Context, Result, bail, ensure};
 use raftmq_tests::calls::{self, PATIENCE, request, response};
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
 
@@ -16,7 +15,6 @@ const GROUP: &str = "ForwardedGroup";
 /// Every request of a producer's or consumer's daily life, through each follower.
 #[test]
 fn a_follower_takes_every_request() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default().steady())?;
     let leader = cluster.wait_leader()?;
     let mut at_leader = Connection::open(&cluster.members[leader].address())?;
@@ -169,7 +167,6 @@ fn membership(follower: &mut Connection, leader: &mut Connection, client: &str) 
 /// A pull held at a follower is woken by a message that arrives at the leader, and is answered when the leader dies.
 #[test]
 fn a_held_pull_at_a_follower_is_answered() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     cluster.create_topic(TOPIC, 1)?;
     let leader = cluster.wait_leader()?;
@@ -209,7 +206,6 @@ fn a_held_pull_at_a_follower_is_answered() -> Result<()> {
 /// 3 s that a stock client waits: by the next leader, or with a refusal if a repetition could carry the request out twice.
 #[test]
 fn a_frozen_leader_keeps_no_request() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     cluster.create_topic(TOPIC, 1)?;
     // There are three attempts, as the machine may stall, too, or the first election fail.
@@ -268,7 +264,6 @@ fn wait_held(leader: &mut Connection) -> Result<()> {
 /// The fast port, two below, takes sends but no pulls.
 #[test]
 fn the_fast_port_takes_sends() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     for member in &cluster.members {
         let mut fast = Connection::open(&format!("127.0.0.1:{}", member.port - 2))?;

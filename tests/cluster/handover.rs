@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 
 /// Each member is made the leader by command, stopped and started again, while our producers, plain ones that try once,
@@ -21,7 +20,6 @@ fn a_rolling_restart_costs_no_send() -> Result<()> {
 }
 
 fn rolling_restart(java_poll: Duration, go: bool, forward_ms: &str) -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default().with("shutdownForwardMs", forward_ms);
     let load = Load {
         java: true,

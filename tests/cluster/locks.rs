@@ -7,7 +7,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP as BROKER, Options, SERVING_WITHIN};
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{pause, wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
 use serde_json::{Value, json};
@@ -52,7 +51,6 @@ fn at(cluster: &Cluster, member: usize) -> Result<Connection> {
 /// another consumer, renews them for their owner, and grants the other one those that the owner unlocks.
 #[test]
 fn owners_survive_the_leader() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     let leader = cluster.wait_leader()?;
     let mut connection = at(&cluster, leader)?;
@@ -97,7 +95,6 @@ fn owners_survive_the_leader() -> Result<()> {
 /// Four clients want the same queue, take it in turns and give it up, while leaders are killed: never do two have it.
 #[test]
 fn never_two_owners() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     cluster.wait_leader()?;
     let addresses = cluster.addresses();
@@ -185,7 +182,6 @@ fn take_turns(
 /// it hears its next heartbeat.
 #[test]
 fn the_next_leader_knows_the_consumers() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     cluster.create_topic(TOPIC, 1)?;
     let leader = cluster.wait_leader()?;

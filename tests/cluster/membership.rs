@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::figures::say;
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -21,7 +20,6 @@ const REMOVED: &str = "this member does not belong to the group (any more)";
 /// of the first three is left, and after a restart of all the members are those in the log, not those in the confs.
 #[test]
 fn members_come_and_go_under_load() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default().steady(), Load::default())?;
     refusals(&trial.cluster)?;
 
@@ -106,7 +104,6 @@ fn members_come_and_go_under_load() -> Result<()> {
 /// A member is stopped and started at another address. Only the group is told; the confs of the others stay as they are.
 #[test]
 fn a_member_moves_under_load() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default().steady(), Load::default())?;
     let leader = trial.cluster.wait_leader()?;
     let (mover, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -143,7 +140,6 @@ fn a_member_moves_under_load() -> Result<()> {
 /// A learner that does not answer, or lacks too much, gets no vote and nothing else changes, until it has caught up.
 #[test]
 fn a_learner_that_is_behind_gets_no_vote() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default().steady())?;
     let leader = cluster.wait_leader()?;
     let learner = cluster.prepare_joining()?;
@@ -189,7 +185,6 @@ fn a_learner_that_is_behind_gets_no_vote() -> Result<()> {
 #[test]
 fn the_status_tells_who_lacks_what() -> Result<()> {
     const MESSAGES: u64 = 1_000;
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default().steady())?;
     let leader = cluster.wait_leader()?;
     let (frozen, other) = ((leader + 1) % 3, (leader + 2) % 3);

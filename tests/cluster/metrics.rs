@@ -10,7 +10,6 @@ use anyhow::{Context, Result, bail, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::ports::free_port;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 use serde_json::Value;
@@ -202,7 +201,6 @@ fn require_described(figures: &Figures) -> Result<()> {
 /// ask for, show what happened: roles, terms, and sums of messages.
 #[test]
 fn figures_stay_true_through_failovers() -> Result<()> {
-    let _turn = turn()?;
     let mut told = MeteredCluster::start()?;
     let first = told.cluster.wait_leader()?;
     told.cluster.create_topic(TOPIC, 1)?;
@@ -283,7 +281,6 @@ fn figures_stay_true_through_failovers() -> Result<()> {
 /// A port that the conf names must be free, or its metrics would be another process's. The default one may be taken.
 #[test]
 fn a_given_port_that_is_taken_keeps_the_broker_from_starting() -> Result<()> {
-    let _turn = turn()?;
     let cluster = Cluster::prepare(Options::single())?;
     let taken = std::net::TcpListener::bind(("127.0.0.1", 0))?;
     let port = taken.local_addr()?.port();

@@ -7,7 +7,6 @@ use raftmq_client::{Message, Producer, ProducerOptions};
 use raftmq_tests::calls::{self, request};
 use raftmq_tests::cluster::{Cluster, GROUP, Options, leader_of};
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
 use serde_json::{Value, json};
@@ -34,7 +33,6 @@ fn two_nameservers() -> Result<Cluster> {
 /// failover is as quick as ever.
 #[test]
 fn a_dead_or_hanging_nameserver_slows_nobody() -> Result<()> {
-    let _turn = turn()?;
     for (fault, signal) in [("killed", libc::SIGKILL), ("hanging", libc::SIGSTOP)] {
         let mut cluster = two_nameservers()?;
         let process = cluster.nameservers[0].process.as_ref().context("it runs")?;
@@ -107,7 +105,6 @@ fn new_client_sends(nameservers: &str) -> Result<Duration> {
 /// A nameserver that was away knows everything again soon after its return, and hears of leaders that changed meanwhile.
 #[test]
 fn a_restarted_nameserver_learns_the_routes() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = two_nameservers()?;
     let process = cluster.nameservers[0].process.as_mut().context("it runs")?;
     process.kill_9();
@@ -134,7 +131,6 @@ fn a_restarted_nameserver_learns_the_routes() -> Result<()> {
 /// leader of an earlier term. The route does not change.
 #[test]
 fn stale_messages_do_not_move_the_route() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default().steady())?;
     cluster.create_topic(TOPIC, 1)?;
     let old = cluster.wait_leader()?;
@@ -214,7 +210,6 @@ fn large_topic_tables_are_registered_in_pages_and_increments() -> Result<()> {
     const TOPICS: usize = 4500;
     const UPDATE_AND_CREATE_TOPIC_LIST: i32 = 18;
     const DELETE_TOPIC_IN_NAMESRV: i32 = 216;
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::single().with("registerNameServerPeriod", "60000"))?;
     let (broker, nameserver) = (cluster.members[0].address(), cluster.nameserver_addresses());
     let call = |address: &str, request| calls::call(&mut Connection::open(address)?, &request);

@@ -11,7 +11,6 @@ use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN};
 use raftmq_tests::figures::say;
 use raftmq_tests::history::History;
 use raftmq_tests::preload::preload;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{pause, wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
 
@@ -39,7 +38,6 @@ fn start() -> Result<Cluster> {
 /// at least what had been acknowledged before it, and never less than what was read before.
 #[test]
 fn consumer_offsets_survive_the_leader() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start()?;
     let addresses = cluster.addresses();
     let (stop, saved) = (
@@ -174,7 +172,6 @@ fn require_growing(cluster: &Cluster, killed: usize, found: i64) -> Result<i64> 
 /// kill, and no member ever answers with less than was read before.
 #[test]
 fn offsets_saved_one_way_survive_the_leader() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = start()?;
     let (mut first, mut most) = (1, 0);
     for round in 1..=3 {
@@ -228,7 +225,6 @@ fn save_one_way(cluster: &Cluster, member: usize, first: i64) -> Result<Vec<(Nan
 /// A topic whose creation was acknowledged is there, with its settings, whatever happens right afterwards.
 #[test]
 fn a_created_topic_survives_the_leader() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     for round in 0..3_i32 {
         let leader = cluster.wait_leader()?;

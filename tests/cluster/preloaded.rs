@@ -6,14 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 
 /// Five kills of different kinds on a store of a million messages; then all of it is read back, the members are
 /// restarted, and all of it is read again.
 #[test]
 fn a_million_messages_survive_five_kills() -> Result<()> {
-    let _turn = turn()?;
     let load = Load {
         preloaded: 1_000_000,
         ..Load::default()

@@ -8,7 +8,6 @@ use raftmq_tests::cluster::{self, Cluster, Options};
 use raftmq_tests::figures::{ms, say};
 use raftmq_tests::history::History;
 use raftmq_tests::preload::preload;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
 
@@ -93,7 +92,6 @@ fn read_all(connection: &mut Connection, from: i64) -> Result<Pulled> {
 /// lies beyond the follower's end it asks the leader for, and offsets that come along are saved.
 #[test]
 fn a_consumer_far_behind_reads_from_a_follower() -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default()
         .with("slaveReadEnable", "true")
         .with("accessMessageInMemoryMaxRatio", "0");
@@ -169,7 +167,6 @@ fn a_consumer_far_behind_reads_from_a_follower() -> Result<()> {
 /// goes on.
 #[test]
 fn the_last_member_serves_reads_and_refuses_the_rest() -> Result<()> {
-    let _turn = turn()?;
     let (mut cluster, mut leader) = begin(Options::default())?;
     for leader_is_left in [false, true] {
         let left = if leader_is_left {
@@ -308,7 +305,6 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T>) -> Result<Refusal> {
 /// Whatever it answers, no consumer is sent back.
 #[test]
 fn a_follower_that_lags_sends_nobody_back() -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default().with("slaveReadEnable", "true");
     let (mut cluster, leader) = begin(options)?;
     let follower = (leader + 1) % 3;

@@ -9,7 +9,6 @@ use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::fault::Flush;
 use raftmq_tests::figures::say;
 use raftmq_tests::later;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
 
@@ -24,7 +23,6 @@ const FLUSH: Duration = Duration::from_millis(400);
 /// the next leader, which does not have the message any more. By then the message's due time is over.
 #[test]
 fn a_recall_that_outlives_its_leader_is_answered_truly() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options {
         faulty: true,
         ..Options::default().with("recallMessageEnable", "true")

@@ -9,7 +9,6 @@ use raftmq_tests::leadership::{Leadership, fixed};
 use raftmq_tests::linearizability;
 use raftmq_tests::registers::{self, Plan, Registers};
 use raftmq_tests::routes::{LATE, RouteWatch};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::pause;
 
 /// Three times `kill -9` of the leader. What was read and written in the meantime must have an order that explains it, and
@@ -17,7 +16,6 @@ use raftmq_tests::wait::pause;
 #[test]
 fn registers_are_linearizable_while_the_leader_is_killed() -> Result<()> {
     const KILLS: usize = 3;
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     let leader = cluster.wait_leader()?;
     registers::prepare(&cluster.members[leader].address())?;

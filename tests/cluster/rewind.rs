@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 
@@ -101,7 +100,6 @@ fn reset_request(timestamp: i64) -> Request {
 /// Back to an offset, with the leader killed before the consumer has come there; then to the end and to the beginning by time.
 #[test]
 fn a_group_goes_where_it_is_sent() -> Result<()> {
-    let _turn = turn()?;
     let mut rewound = Rewound::start()?;
     let request = reset_request(0).field("queueId", 0).field("offset", 10);
     calls::call(&mut rewound.member(1)?, &request)?;
@@ -132,7 +130,6 @@ fn a_group_goes_where_it_is_sent() -> Result<()> {
 /// Tools of older releases name an offset with the same request by which consumers save theirs.
 #[test]
 fn a_tool_means_the_offset_that_it_names_and_a_consumer_never_goes_back() -> Result<()> {
-    let _turn = turn()?;
     let mut rewound = Rewound::start()?;
     let save = |offset: i64| {
         Request::new(UPDATE_CONSUMER_OFFSET)
@@ -172,7 +169,6 @@ fn a_tool_means_the_offset_that_it_names_and_a_consumer_never_goes_back() -> Res
 /// The new topic is new for every group, whatever consumers remember of the old one.
 #[test]
 fn a_topic_that_is_made_again_is_read_from_its_beginning() -> Result<()> {
-    let _turn = turn()?;
     let mut rewound = Rewound::start()?;
     let delete = Request::new(DELETE_TOPIC).field("topic", TOPIC);
     calls::call(&mut rewound.member(0)?, &delete)?;

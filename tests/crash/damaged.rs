@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::segments::{last_entry, scribble};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, TOPIC, Trial};
 use raftmq_tests::wire::Connection;
 
@@ -14,7 +13,6 @@ use raftmq_tests::wire::Connection;
 /// that would fit. None of it is read as a message, none of it keeps a member from starting.
 #[test]
 fn what_stands_behind_the_last_entry_is_never_replayed() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default(), Load::default())?;
     for round in 0..3 {
         trial.run_for(Duration::from_millis(600))?;
@@ -62,7 +60,6 @@ fn half_of_the_next(last: &[u8], end: u64) -> Vec<u8> {
 #[test]
 fn the_state_is_rebuilt_from_the_log() -> Result<()> {
     const GROUP: &str = "RebuiltGroup";
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default(), Load::default())?;
     trial.run_for(Duration::from_millis(800))?;
     let leader = trial.cluster.wait_leader()?;

@@ -6,14 +6,12 @@ use anyhow::{Context, Result};
 use raftmq_tests::clock::Nanos;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::pause;
 
 /// `kill -9` of all three under load, several times; in some rounds again while they recover.
 #[test]
 fn all_members_are_killed_under_load() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default(), Load::default())?;
     for round in 1..=5 {
         trial.run_for(Duration::from_millis(800))?;
@@ -46,7 +44,6 @@ fn back(trial: &mut Trial, round: usize) -> Result<()> {
 /// processes, as opposed to machines, still loses nothing.
 #[test]
 fn asynchronous_flush_survives_the_death_of_processes() -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default().with("flushDiskType", "ASYNC_FLUSH");
     let mut trial = Trial::begin(options, Load::default())?;
     for round in 1..=2 {
@@ -63,7 +60,6 @@ fn asynchronous_flush_survives_the_death_of_processes() -> Result<()> {
 /// together which of them has the longest log. Here nothing was lost.
 #[test]
 fn a_group_that_flushes_late_is_back_after_an_outage() -> Result<()> {
-    let _turn = turn()?;
     let options = Options::default().with("flushDiskType", "ASYNC_FLUSH");
     let mut trial = Trial::begin(options, Load::default())?;
     for round in 1..=2 {
@@ -82,7 +78,6 @@ fn a_group_that_flushes_late_is_back_after_an_outage() -> Result<()> {
 /// One member on its own keeps what it acknowledged, without anyone to help it.
 #[test]
 fn a_group_of_one_is_killed_under_load() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::single(), Load::default())?;
     for round in 1..=4 {
         trial.run_for(Duration::from_millis(600))?;

@@ -6,7 +6,6 @@ use anyhow::{Result, bail, ensure};
 use raftmq_tests::calls::{self, Refusal, request, response};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::wire::{Connection, Request};
 
@@ -18,7 +17,6 @@ const ASKED: usize = 16;
 /// them on; what it must not do is answer from before the freeze.
 #[test]
 fn a_frozen_leader_wakes_and_answers_nothing_stale() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default(), Load::default())?;
     for round in 1..=4 {
         trial.run_for(Duration::from_millis(500))?;
@@ -117,7 +115,6 @@ fn require_fresh_pull(mut connection: Connection, queue: i32, last: i64) -> Resu
 /// A follower is frozen, and then all members are: none may lose anything or fall out of the group.
 #[test]
 fn frozen_followers_and_a_frozen_group_go_on() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(Options::default(), Load::default())?;
     for _ in 0..2 {
         let leader = trial.cluster.wait_leader()?;

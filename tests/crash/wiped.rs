@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
 
@@ -25,7 +24,6 @@ fn send(cluster: &Cluster, member: usize, body: &[u8]) -> Result<i64> {
 
 #[test]
 fn a_wiped_member_does_not_help_a_deposed_leader() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::start(Options::default())?;
     cluster.create_topic(TOPIC, 1)?;
     for member in 0..3 {

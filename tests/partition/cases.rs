@@ -12,7 +12,6 @@ use raftmq_tests::figures::{Failovers, ms, say};
 use raftmq_tests::history::History;
 use raftmq_tests::network::Network;
 use raftmq_tests::preload::preload;
-use raftmq_tests::serial::turn;
 use raftmq_tests::suite::{Case, leave_out};
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::virtual_ip::{self, VirtualIp};
@@ -117,7 +116,6 @@ fn while_watched(
 /// The leader loses both others, clients still reach it: it acknowledges nothing any more and answers nothing stale, the
 /// others go on, and after the cut all members agree.
 fn leader_cut_off() -> Result<()> {
-    let _turn = turn()?;
     let (network, mut trial) = begin()?;
     for round in 1..=3 {
         trial.run_for(Duration::from_millis(500))?;
@@ -153,7 +151,6 @@ enum Half {
 
 /// The leader's network fails in one direction. Acknowledgements need a quorum that it reaches in both.
 fn leader_half_cut_off(half: Half) -> Result<()> {
-    let _turn = turn()?;
     let (network, mut trial) = begin()?;
     for round in 1..=2 {
         trial.run_for(Duration::from_millis(500))?;
@@ -183,7 +180,6 @@ fn leader_half_cut_off(half: Half) -> Result<()> {
 
 /// A follower that was alone comes back without an election: it must not have pushed its term up meanwhile.
 fn follower_cut_off() -> Result<()> {
-    let _turn = turn()?;
     let (network, mut trial) = begin_with(Options::steady)?;
     for _ in 0..2 {
         let leader = trial.cluster.wait_leader()?;
@@ -205,7 +201,6 @@ fn follower_cut_off() -> Result<()> {
 
 /// The leader and one follower do not see each other, the third sees both: there is a leader, and sends succeed.
 fn chain() -> Result<()> {
-    let _turn = turn()?;
     let (network, mut trial) = begin()?;
     for step in 1..=2 {
         let leader = trial.cluster.wait_leader()?;
@@ -260,7 +255,6 @@ fn ask(
 /// question for offsets once its lease is over, soon refuses at once, and goes on serving what it has applied. A consumer
 /// that was further already is not sent back, and gets the rest when the network is whole again.
 fn alone() -> Result<()> {
-    let _turn = turn()?;
     let network = Network::new(3)?;
     let mut cluster = Cluster::start(network.options())?;
     cluster.create_topic(TOPIC, 1)?;
@@ -404,7 +398,6 @@ fn alone() -> Result<()> {
 /// Cuts of every kind, one after another without waiting for order to return, with kills in between. `RAFTMQ_SEED` repeats
 /// a sequence.
 fn storm() -> Result<()> {
-    let _turn = turn()?;
     let given = std::env::var("RAFTMQ_SEED")
         .ok()
         .and_then(|seed| seed.parse::<u32>().ok());
@@ -446,7 +439,6 @@ fn storm() -> Result<()> {
 /// keepalived moves one address to the leader, as the documentation has it: the published Java producer, which asks for its
 /// route every 30 s, goes on after each kill although the killed member stays dead until then.
 fn virtual_ip() -> Result<()> {
-    let _turn = turn()?;
     if Command::new("keepalived")
         .arg("--version")
         .output()

@@ -14,9 +14,11 @@ use raftmq_tests::suite::Suite;
 use raftmq_tests::{java, network};
 
 fn main() -> ExitCode {
-    java::fetch();
-    let network = network::enter().context("no network namespace can be made here");
     let mut suite = Suite::from_args();
+    if !suite.lists() {
+        java::fetch();
+    }
+    let network = network::enter().context("no network namespace can be made here");
     for (name, case) in cases::ALL {
         suite.run(name, network.as_ref().err(), case);
     }

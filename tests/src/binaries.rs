@@ -113,3 +113,12 @@ pub fn crate_dir() -> &'static Path {
     });
     &DIR
 }
+
+/// Where builds and what they need are kept, as in `deploy/bin/common.sh`.
+pub fn cache() -> Result<PathBuf> {
+    if let Some(folder) = std::env::var_os("RAFTMQ_CACHE") {
+        return Ok(folder.into());
+    }
+    let home = std::env::var_os("HOME").context("HOME is not set")?;
+    Ok(Path::new(&home).join(".cache/raftmq"))
+}

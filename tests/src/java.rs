@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::binaries::crate_dir;
+use crate::binaries::{cache, crate_dir};
 use crate::foreign::{PublishedProducer, Task};
 use crate::history::History;
+use crate::serial::lock;
 use crate::suite::leave_out;
 
 /// The release whose client and servers are used.
@@ -58,6 +59,11 @@ pub fn start(
 fn compile(jars: &Path, classes: &Path) -> Result<()> {
     let source = crate_dir().join("cluster/java/AckedSends.java");
     let output = Command::new("javac")
+        .args([
+            "-J-XX:+UseSerialGC",
+            "-J-XX:TieredStopAtLevel=1",
+            "-proc:none",
+        ])
         .arg("-cp")
         .arg(format!("{}/*", jars.display()))
         .arg("-d")
@@ -75,11 +81,10 @@ fn compile(jars: &Path, classes: &Path) -> Result<()> {
 
 /// The folder of the published jars, shared with the compatibility tests; fetched by Maven when missing.
 pub(crate) fn jars() -> Result<Option<PathBuf>> {
-    let home = std::env::var_os("HOME").context("HOME is not set")?;
-    let jars = Path::new(&home)
-        .join(".cache/raftmq/java")
-        .join(RELEASE)
-        .join("lib");
+    let jars = cache()?.join("java").join(RELEASE).join("lib");
+    std::fs::create_dir_all(&jars).context("create the directory of the jars")?;
+    // A parallel test must not use a partial download.
+    let _lock = lock(&jars.with_extension("lock"))?;
     let there = || {
         jars.join(format!("rocketmq-client-{RELEASE}.jar"))
             .is_file()

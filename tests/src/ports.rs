@@ -1,26 +1,28 @@
 //! Free ports below the range from which the system takes the ports of outgoing connections: a port of a killed broker
 //! must still be free when the broker is started again.
 
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 use anyhow::{Result, bail};
 
-const FIRST: u16 = 14_000;
-const LAST: u16 = 30_000;
-
-static NEXT: AtomicU16 = AtomicU16::new(0);
+/// tests/README.md lists the ranges of all suites.
+const FIRST: u16 = 23_100;
+const LAST: u16 = 28_000;
 
 /// A port `p` such that `p` and `p - 2` are free: a broker also listens two below its listen port.
+/// No other test is given it while this process runs.
 pub fn free_port() -> Result<u16> {
-    let span = LAST - FIRST;
-    // Several runs on one machine start at different places.
-    let offset = u16::try_from(std::process::id() % 1_000).unwrap_or(0) * 13;
-    for _ in 0..span {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        // Steps of four keep `p - 2` clear of every other port handed out.
-        let port = FIRST + (offset.wrapping_add(step).wrapping_mul(4)) % span + 2;
-        if is_free(port) && is_free(port - 2) {
+    // Steps of four keep `p - 2` clear of every other port handed out.
+    let ports = (FIRST + 2..LAST).step_by(4);
+    // Processes start at different places, so that a port is not reused at once.
+    let (count, start) = (ports.len(), std::process::id() as usize * 13);
+    for port in ports.cycle().skip(start % count).take(count) {
+        // The UDP port of the same number is the lock. It also covers a server that is down.
+        if let Ok(lock) = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
+            && is_free(port)
+            && is_free(port - 2)
+        {
+            std::mem::forget(lock);
             return Ok(port);
         }
     }

@@ -7,7 +7,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::figures::say;
 use raftmq_tests::segments::{file, flip, flip_byte, starts};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -23,7 +22,6 @@ const REPAIRED: &str = "damage in the log is repaired";
 /// Two members have damage in closed segments, each at other places. No consumer is ever given damaged bytes, and each member
 /// repairs its log from the others.
 pub(crate) fn in_the_log() -> Result<()> {
-    let _turn = turn()?;
     let options = options().with("storeScrubRate", "1073741824");
     let mut trial = Trial::begin(options, Load::default())?;
     let leader = trial.cluster.wait_leader()?;
@@ -96,7 +94,6 @@ fn wait_voting(trial: &Trial, member: usize) -> Result<()> {
 
 /// A follower is stopped, loses something, and comes up by itself each time.
 pub(crate) fn while_stopped() -> Result<()> {
-    let _turn = turn()?;
     let options = options().with("storeScrubRate", "1073741824");
     let mut trial = Trial::begin(options, Load::default())?;
     let leader = trial.cluster.wait_leader()?;

@@ -6,7 +6,6 @@ use anyhow::{Result, bail};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::fault::Flush;
 use raftmq_tests::figures::say;
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::wait_for;
 
@@ -27,7 +26,6 @@ fn begin() -> Result<Trial> {
 
 /// The leader's flushes hang: it steps down, everyone goes on; and it is a sound member once they end.
 pub(crate) fn hanging() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = begin()?;
     let slow = trial.cluster.wait_leader()?;
     trial
@@ -47,7 +45,6 @@ pub(crate) fn hanging() -> Result<()> {
 /// A flush fails: what it was to make durable is never acknowledged by that member, which ends with the reason. Started
 /// again on a disk that works it is as good as before.
 pub(crate) fn failing() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = begin()?;
     let leader = trial.cluster.wait_leader()?;
     for victim in [leader, (leader + 1) % 3] {

@@ -7,7 +7,6 @@ use raftmq_tests::calls::{self, Refusal};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::disk::{fill, relieve};
 use raftmq_tests::figures::say;
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -22,7 +21,6 @@ const DISK: u64 = 200 << 20;
 /// The leader's disk runs full: another leads, and everything goes on. All disks run full: sends are refused with the reason,
 /// consumers go on. With room again, everything goes on by itself.
 pub(crate) fn of_the_leader_and_of_all() -> Result<()> {
-    let _turn = turn()?;
     let options = Options {
         disk_bytes: Some(DISK),
         ..options()

@@ -5,7 +5,6 @@ use raftmq_tests::binaries::Binaries;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::disk::resize;
 use raftmq_tests::later::{self, COMMIT, Half, ROLLBACK};
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::Connection;
 use raftmq_tests::{calls, record, segments};
 
@@ -29,7 +28,6 @@ fn turn_log_over(broker: &mut Connection) -> Result<()> {
 /// Handles and positions outlive several relocations and a failover. Deliveries, recalls, commits
 /// and checks that run during relocations take effect exactly once.
 pub(crate) fn relocated() -> Result<()> {
-    let _turn = turn()?;
     // Cleaning starts long before this disk is full, so the log is short and sends never stop.
     let options = disks_of(256)
         .with("diskSpaceCleanForciblyRatio", "30")
@@ -76,7 +74,6 @@ pub(crate) fn relocated() -> Result<()> {
 
 /// New pending messages are rejected first; sends continue, at a bounded cost in copies.
 pub(crate) fn quota() -> Result<()> {
-    let _turn = turn()?;
     let (mut cluster, mut broker) = start(Options {
         members: 1,
         ..disks_of(256)
@@ -114,7 +111,6 @@ pub(crate) fn quota() -> Result<()> {
 
 /// A group that pending messages stopped under format 2 recovers with a rolling upgrade.
 pub(crate) fn stuck_group_upgraded() -> Result<()> {
-    let _turn = turn()?;
     let Some(earlier) = crate::earlier::programs(2)? else {
         return Ok(());
     };
@@ -149,7 +145,6 @@ pub(crate) fn stuck_group_upgraded() -> Result<()> {
 
 /// A record that no member can repair is kept and reported until the operator accepts its loss.
 pub(crate) fn corrupt() -> Result<()> {
-    let _turn = turn()?;
     let (mut cluster, mut broker) = start(Options {
         members: 1,
         ..disks_of(160)

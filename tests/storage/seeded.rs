@@ -8,7 +8,6 @@ use raftmq_tests::cluster::GROUP;
 use raftmq_tests::figures::say;
 use raftmq_tests::ports::free_port;
 use raftmq_tests::segments::{file, last_entry, starts};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{pause, wait_for};
 
@@ -23,7 +22,6 @@ const VOTES: &str = "has caught up and votes again";
 
 /// A member is down while the log it would need is trimmed. It is seeded from another one, by itself.
 pub(crate) fn past_the_log() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(options(), Load::default())?;
     trial.run_for(Duration::from_millis(500))?;
     let leader = trial.cluster.wait_leader()?;
@@ -52,7 +50,6 @@ pub(crate) fn past_the_log() -> Result<()> {
 
 /// A wiped member is seeded although no address in its config file reaches a member any more.
 pub(crate) fn outdated_config() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(options(), Load::default())?;
     let leader = trial.cluster.wait_leader()?;
     wait_segments(&trial, leader, 3)?;
@@ -80,7 +77,6 @@ pub(crate) fn outdated_config() -> Result<()> {
 /// until it is done the group does not count on it.
 pub(crate) fn wiped_and_killed() -> Result<()> {
     const KILLS: usize = 3;
-    let _turn = turn()?;
     // Slow enough to be killed in the middle: all of it takes most of a minute.
     let slow = (SEGMENT / 16).to_string();
     let options = options().with("seedRateMax", &slow);
@@ -147,7 +143,6 @@ pub(crate) fn wiped_and_killed() -> Result<()> {
 
 /// A member that is added finds that the log it would need is trimmed: it is seeded from another one, and then gets a vote.
 pub(crate) fn a_new_member() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(options(), Load::default())?;
     let leader = trial.cluster.wait_leader()?;
     wait_segments(&trial, leader, 3)?;

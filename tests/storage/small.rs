@@ -5,7 +5,6 @@ use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::disk::{fill, resize};
 use raftmq_tests::later::COMMIT;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wire::Connection;
 
 use crate::traffic::{
@@ -15,7 +14,6 @@ use crate::traffic::{
 
 /// The rejected start leaves nothing behind that fixes the segment size.
 pub(crate) fn too_small_for_its_segments() -> Result<()> {
-    let _turn = turn()?;
     let mut cluster = Cluster::prepare(Options {
         members: 1,
         segment_bytes: 128 * MIB,
@@ -32,7 +30,6 @@ pub(crate) fn too_small_for_its_segments() -> Result<()> {
 /// A follower that fell behind by more than its disk holds catches up without being seeded, and
 /// the leader does not outrun a quorum of small followers.
 pub(crate) fn followers() -> Result<()> {
-    let _turn = turn()?;
     let (mut cluster, mut broker) = start(disks_of(1024))?;
     let leader = cluster.wait_leader()?;
     let [small, other] = [1, 2].map(|nth| (leader + nth) % 3);
@@ -57,7 +54,6 @@ pub(crate) fn followers() -> Result<()> {
 /// The trimmed segments are newer than the durable state, and the disk lacks the margin that
 /// persisting normally requires.
 pub(crate) fn full_before_the_state_is_durable() -> Result<()> {
-    let _turn = turn()?;
     let (mut cluster, mut broker) = start(Options {
         members: 1,
         ..disks_of(256)
@@ -74,7 +70,6 @@ pub(crate) fn full_before_the_state_is_durable() -> Result<()> {
 /// Something else takes every free byte of every disk, and keeps it. The members restart,
 /// relocate, trim and accept sends again.
 pub(crate) fn full_to_the_last_byte() -> Result<()> {
-    let _turn = turn()?;
     let (mut cluster, mut broker) = start(disks_of(256).with("cleanFileForciblyEnable", "false"))?;
     let half = begin(&mut broker, b"half")?;
     let delivered = begin(&mut broker, &LARGE)?;

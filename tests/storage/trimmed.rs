@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{self, response};
 use raftmq_tests::figures::say;
 use raftmq_tests::segments::starts;
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -70,7 +69,6 @@ pub(crate) fn trim(trial: &mut Trial) -> Result<u64> {
 /// Trims twice: all members remove segments and free their space, the queues' minimum offsets rise, and a consumer that is
 /// behind is sent on.
 pub(crate) fn under_load() -> Result<()> {
-    let _turn = turn()?;
     let mut trial = Trial::begin(options(), Load::default())?;
     for round in 1..=2 {
         let leader = trial.cluster.wait_leader()?;

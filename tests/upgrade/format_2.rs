@@ -12,7 +12,6 @@ use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::later::{self, Half};
 use raftmq_tests::pending::wait_check;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 use serde_json::{Value, json};
@@ -39,10 +38,7 @@ const LOCK_BATCH_MQ: i32 = 41;
 
 #[test]
 fn a_store_of_format_2_opens_intact() -> Result<()> {
-    let _turn = turn()?;
-    let Some(archive) = earlier::store(2)? else {
-        return Ok(());
-    };
+    let archive = earlier::store(2);
     let options = Options {
         faulty: true,
         ..Options::default()

@@ -7,7 +7,6 @@ use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::figures::{ms, say};
-use raftmq_tests::serial::turn;
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::Connection;
@@ -44,7 +43,6 @@ fn groups_of_format_2_change_their_version_with_pending_messages() -> Result<()>
 
 /// Two groups at once: most of the time a member that stops waits for its clients to go.
 fn change_version(format: u64) -> Result<()> {
-    let _turn = turn()?;
     let Some(earlier) = earlier::programs(format)? else {
         return Ok(());
     };
@@ -100,7 +98,6 @@ fn taken_back(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()>
 /// version.
 #[test]
 fn a_member_that_goes_back_too_late_keeps_its_store() -> Result<()> {
-    let _turn = turn()?;
     for format in earlier::FORMATS {
         downgrade_too_late(format).with_context(|| format!("back to format {format}"))?;
     }

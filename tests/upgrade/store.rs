@@ -11,7 +11,6 @@ use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls::{self, response};
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::record::Record;
-use raftmq_tests::serial::turn;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 use serde_json::Value;
@@ -47,10 +46,7 @@ const ALL_GROUPS: i32 = 201;
 /// store's consumer group goes on where it was.
 #[test]
 fn a_store_of_format_1_opens_whole() -> Result<()> {
-    let _turn = turn()?;
-    let Some(archive) = earlier::store(1)? else {
-        return Ok(());
-    };
+    let archive = earlier::store(1);
     let (mut cluster, _) = prepare(&archive, RAFT_PORTS, RECORDS, Options::default())?;
     cluster.launch()?;
     require_registers(&mut cluster)?;
@@ -112,7 +108,8 @@ pub(crate) fn prepare(
     Ok((cluster, reports))
 }
 
-/// Has `storetool` check each member's store, in which it must find nothing wrong; returns its reports.
+/// Has `storetool` check each member's store, in which it must find nothing wrong; returns its
+/// reports.
 pub(crate) fn verify(cluster: &Cluster) -> Result<Vec<Value>> {
     let storetool = Binaries::locate()?.program("storetool")?;
     let mut reports = Vec::new();

@@ -2,7 +2,6 @@
 
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::serial::turn;
 use raftmq_tests::subject::Subject;
 use serde_json::Value;
 
@@ -13,7 +12,6 @@ const MESSAGES: usize = 300;
 /// The earlier `quickstart` sends and consumes, and the earlier `mqadmin` shows the cluster, the topic and the members.
 #[test]
 fn earlier_clients_and_tools_work_with_current_members() -> Result<()> {
-    let _turn = turn()?;
     for format in earlier::FORMATS {
         run_tools(format).with_context(|| format!("the tools of format {format}"))?;
     }

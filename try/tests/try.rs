@@ -48,7 +48,7 @@ impl Drop for Try {
 fn port_base() -> Option<u16> {
     let free =
         |base: &u16| (0..=53).all(|above| TcpListener::bind(("127.0.0.1", base + above)).is_ok());
-    (21_000..30_000).step_by(60).find(free)
+    (21_000..22_900).step_by(60).find(free)
 }
 
 #[test]

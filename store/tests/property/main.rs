@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `RAFTMQ_PROPERTY_CASES` | number of cases; 3000 of the log and 200 of the state if not given |
 //! | `RAFTMQ_PROPERTY_SEED` | runs this one case, as a failure prints it, and prints its steps |
+//! | `PROPTEST_RNG_SEED` | seed of the first case; taken from the clock if not given |
 
 mod log;
 mod state;
@@ -45,10 +46,10 @@ fn run_cases(default: u64, run: impl Fn(Random, bool)) {
         run(Random(seed), true);
         return;
     }
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .expect("a clock after 1970");
-    let first = now.as_micros() as u64;
+    let first = number("PROPTEST_RNG_SEED").unwrap_or_else(|| {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        now.expect("a clock after 1970").as_micros() as u64
+    });
     let cases = number("RAFTMQ_PROPERTY_CASES").unwrap_or(default);
     for seed in first..first + cases {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(Random(seed), false))) {

@@ -126,7 +126,8 @@ impl Cluster {
             self.start_nameserver(index)?;
         }
         self.start_all()?;
-        self.wait_serving()
+        self.wait_serving()?;
+        self.wait_all_vote()
     }
 
     /// Writes the confs and starts nothing.

@@ -122,6 +122,23 @@ impl Cluster {
         })
     }
 
+    /// Waits until every running member votes. One that started after the group was formed has to
+    /// catch up first.
+    pub fn wait_all_vote(&mut self) -> Result<()> {
+        for member in &mut self.members {
+            let (address, what) = (member.address(), format!("{} to vote", member.name()));
+            wait_ok(&what, SERVING_WITHIN, Duration::from_millis(10), || {
+                // Format 1 does not report it.
+                let recovering = member.is_running()
+                    && calls::runtime_info(&mut Connection::open(&address)?, "raftRecovering")
+                        .is_ok_and(|value| value == "true");
+                ensure!(!recovering, "it has not caught up");
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
     /// Waits until a message can be sent through every member that runs, and the nameservers that run name a leader.
     pub fn wait_serving(&mut self) -> Result<()> {
         for index in 0..self.members.len() {

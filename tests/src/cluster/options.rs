@@ -58,7 +58,8 @@ pub struct Options {
     pub disk_bytes: Option<u64>,
     /// A member that logs more bytes than this repeats something without end, and the test fails.
     pub log_bytes_max: u64,
-    /// Lets a test make the flushes of members slow or fail and shift their clocks, see [`Library`].
+    /// Lets a test make the flushes of members slow or fail and shift their clocks, see
+    /// [`crate::fault::Library`].
     pub faulty: bool,
 }
 
