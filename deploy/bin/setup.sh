@@ -9,7 +9,8 @@ case "${1:-}" in
     *) die "usage: setup.sh [--tests]" ;;
 esac
 
-has() { command -v "$1" >/dev/null 2>&1; }
+# Debian leaves sbin out of an ordinary user's PATH.
+has() { PATH="$PATH:/usr/sbin" command -v "$1" >/dev/null 2>&1; }
 
 PACKAGES=()
 
@@ -56,6 +57,10 @@ if $TESTS; then
     need go golang-go
     # A test has keepalived move a virtual IP to the leader.
     need keepalived keepalived
+    need ip iproute2
+    need shellcheck shellcheck
+    need checkstyle checkstyle
+    need npm npm
 fi
 
 if [ ${#PACKAGES[@]} -gt 0 ] || $LIBCLANG_WANTED; then

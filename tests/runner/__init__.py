@@ -1,0 +1,1 @@
+"""The program behind `deploy/bin/test.sh`."""

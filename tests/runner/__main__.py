@@ -1,0 +1,94 @@
+"""Builds, lints and tests RaftMQ. Continues after a failed test, and then exits with 1."""
+
+import argparse
+import os
+import shutil
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+from . import jobs, rust, steps
+from .paths import BINARIES, LOGS, PROJECT
+from .report import Report
+
+# Most tests wait for timers, so several share a core. Beyond the maximum, the disk is the limit.
+SLOTS = min(2 * len(os.sched_getaffinity(0)), 12)
+# The caller's environment takes precedence over these. Only `--full` draws new seeds.
+SHORT = {"PROPTEST_RNG_SEED": "1"}
+FULL = {"RAFTMQ_TESTS_FULL": "1", "RAFTMQ_STOCK_INTERVALS": "1", "SIM_SEEDS": "2000"}
+
+
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        "test.sh",
+        description=__doc__,
+        epilog="steps:\n" + "\n".join(f"  {name:8} {what}" for name, what in steps.STEPS.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    size = parser.add_mutually_exclusive_group()
+    size.add_argument("--quick", action="store_true", help="format, clippy, unit, one leader kill")
+    size.add_argument("--full", action="store_true", help="add long runs and all client versions")
+    option = parser.add_argument
+    option("--only", metavar="STEP", choices=steps.STEPS, action="append", help="can be repeated")
+    option("--verbose", action="store_true", help="print the output of every test")
+    option("filter", metavar="FILTER", nargs="?", help="only tests whose names contain this")
+    arguments = parser.parse_args()
+    if arguments.quick and set(arguments.only or []) - steps.QUICK:
+        parser.error(f"--quick has only the steps {', '.join(sorted(steps.QUICK))}")
+    return arguments
+
+
+def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
+    quick, full = arguments.quick, arguments.full
+    chosen = set(arguments.only or (steps.QUICK if quick else steps.STEPS))
+    for job in steps.preparation(chosen, quick, full):
+        print(f"==== {job.name}", flush=True)
+        report.add(*jobs.run([job], SLOTS, LOGS))
+        if report.failed:
+            return
+
+    built = report.outcomes[-1].log.read_text(errors="replace")
+    todo = [*rust.tests(built, chosen), *steps.programs(scratch, full)]
+    todo.sort(key=lambda job: (list(steps.STEPS).index(job.step), -job.slots, job.name))
+    todo = [job for job in steps.checks(quick) + todo if job.step in chosen]
+    if arguments.filter:
+        todo = [job for job in todo if not job.parser or arguments.filter in job.name]
+        if not any(job.parser for job in todo):
+            sys.exit(f"test.sh: no test name contains {arguments.filter!r}")
+    elif quick and "system" in chosen:
+        (kill,) = (job for job in todo if job.name == rust.LEADER_KILL)
+        todo = [kill, *(job for job in todo if job.step != "system")]
+
+    print(f"==== {len(todo)} jobs; slow, skipped and failed ones are listed", flush=True)
+    for outcome in jobs.run(todo, SLOTS, LOGS):
+        report.add(outcome)
+
+
+def main() -> int:
+    arguments = _arguments()
+    for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        signal.signal(number, lambda received, _frame: sys.exit(128 + received))
+    shutil.rmtree(LOGS, ignore_errors=True)
+    scratch = Path(tempfile.mkdtemp(prefix="raftmq-"))
+    # Some tests run a server under another account.
+    scratch.chmod(0o755)
+    # Some tests expect panics, whose backtraces would hide the message.
+    os.environ.update(TMPDIR=str(scratch), RAFTMQ_BIN_DIR=str(BINARIES), RUST_BACKTRACE="0")
+    os.environ.update({**(FULL if arguments.full else SHORT), **os.environ})
+    # Here nothing that a test needs is missing, so a skip is a failure.
+    if os.geteuid() == 0 and (PROJECT / "../shared/releases").is_dir():
+        os.environ["RAFTMQ_TESTS_COMPLETE"] = "1"
+    report = Report(arguments.verbose)
+    try:
+        _run(arguments, scratch, report)
+    finally:
+        # Failed tests leave their stores and logs there.
+        if not report.failed:
+            shutil.rmtree(scratch, ignore_errors=True)
+    report.summarize()
+    return int(report.failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

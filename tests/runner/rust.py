@@ -1,0 +1,53 @@
+"""Finds the Rust tests and makes a job of each."""
+
+import json
+import re
+import subprocess
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from . import verdicts
+from .jobs import Job
+from .paths import PROJECT
+
+ALONE = 1_000
+# Tests that saturate the CPU or the disk, and would make others miss their deadlines.
+SLOTS = {
+    r"tests/cluster calm::": ALONE,
+    r"tests/cluster preloaded::": ALONE,
+}
+# The system test that `--quick` runs.
+LEADER_KILL = "tests/cluster failover::the_leader_is_killed_once"
+
+
+def tests(build_output: str, steps: Collection[str]) -> Iterator[Job]:
+    """The tests of these steps, from the JSON messages of `cargo build --tests`."""
+    for line in build_output.splitlines():
+        artifact = json.loads(line) if line.startswith('{"reason":"compiler-artifact"') else None
+        if not artifact or not artifact["profile"]["test"]:
+            continue
+        package = Path(artifact["manifest_path"]).parent
+        target, executable = artifact["target"], artifact["executable"]
+        suite = str(package.relative_to(PROJECT))
+        step = "unit"
+        if target["kind"] == ["test"]:
+            step = {"tests": "system", "tests/sim": "sim"}.get(suite, step)
+        if target["kind"] != ["lib"]:
+            suite += f"/{target['name']}"
+        if step not in steps:
+            continue
+        env = {"CARGO_MANIFEST_DIR": str(package)}
+        listing = subprocess.check_output([executable, "--list"], text=True)
+        for test in re.findall(r"^(.+): test$", listing, re.MULTILINE):
+            name = f"{suite} {test}"
+            yield Job(
+                step,
+                name,
+                [executable, "--exact", test, "--nocapture"],
+                verdicts.rust,
+                package,
+                env,
+                slots=next((n for pattern, n in SLOTS.items() if re.match(pattern, name)), 1),
+                background=step == "sim",
+                limit_seconds=7200 if step == "sim" else 600,
+            )

@@ -1,0 +1,93 @@
+"""The steps of a test run, and their jobs other than single Rust tests."""
+
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from . import verdicts
+from .jobs import Job
+from .paths import BINARIES, PROJECT, SCRIPTS, TARGET
+from .rust import ALONE
+
+STEPS = {
+    "format": "rustfmt",
+    "clippy": "Rust lints",
+    "doc": "cargo doc with its link check, and the documentation tests",
+    "lint": "Python, shell, Java, Go and JavaScript linters and type checkers",
+    "tools": "tests of this runner and of the linearizability checker",
+    "build": "binaries and tests, with overflow checks and debug assertions",
+    "unit": "unit, property and in-process tests",
+    "system": "real processes under faults, and the README's first command",
+    "compat": "published Java, Go and Python clients",
+    "sim": "deterministic simulation",
+    "bench": "one second of each benchmark and overload scene",
+}
+QUICK = {"format", "clippy", "unit", "system"}
+NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
+# Time limit for jobs that compile or download.
+LONG = 7200
+
+
+def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:
+    # Another selection of packages would change their features and rebuild everything. The
+    # simulator adds no feature.
+    without = ["--exclude", "raftmq-sim*"] if quick else []
+    return [SCRIPTS / "cargo.sh", verb, "--locked", "--workspace", *without, *options]
+
+
+def preparation(steps: set[str], quick: bool, full: bool) -> list[Job]:
+    """Jobs that run first, one after the other. The last one builds the tests, if any need it."""
+    jobs = [Job("setup", "setup", [SCRIPTS / "setup.sh", "--tests"])]
+    if steps & (NEED_BUILD | {"clippy"}):
+        jobs.append(Job("setup", "RocksDB", [SCRIPTS / "cargo.sh", "--version"]))
+    if full and "system" in steps:
+        jobs.append(Job("build", "earlier releases", [PROJECT / "tests/upgrade/build-releases.sh"]))
+    if full and steps & {"build", "system", "compat"}:
+        jobs.append(Job("build", "release build", [SCRIPTS / "build.sh"]))
+    if steps & NEED_BUILD:
+        options = ["--bins", "--tests", "--message-format=json-render-diagnostics"]
+        jobs.append(Job("build", "build", _cargo("build", *options, quick=quick)))
+    return [replace(job, limit_seconds=LONG) for job in jobs]
+
+
+def checks(quick: bool) -> list[Job]:
+    """Jobs that do not depend on timing."""
+    python = [sys.executable, "-B", "-m"]
+    targets = ["--lib", "--bins", "--tests", "--examples"]
+    runner = [*python, "unittest", "-v", "tests.runner.test_runner"]
+    checker = PROJECT / "tests/linearizability"
+    jobs = [
+        Job("format", "format", ["cargo", "fmt", "--all", "--check"]),
+        Job("clippy", "clippy", _cargo("clippy", *targets, "--", "-D", "warnings", quick=quick)),
+        Job("lint", "lint", [*python, "tests.runner.lint"]),
+        Job("doc", "cargo doc", _cargo("doc", "--no-deps", "--lib", "--keep-going", quick=True)),
+        Job("doc", "doctest", _cargo("test", "--doc", quick=True)),
+        Job("tools", "runner", runner, verdicts.unittest),
+        Job("tools", "linearizability", ["go", "test", "-count=1", "-v"], verdicts.go, checker),
+    ]
+    return [replace(job, background=True, limit_seconds=LONG) for job in jobs]
+
+
+def programs(scratch: Path, full: bool) -> list[Job]:
+    """Test programs that start real processes."""
+    run: list[str | Path] = [SCRIPTS / "run.sh", "--stop", "--port-base", "19600"]
+    compat = [f"{PROJECT}/tests/compat/run.sh", *([] if full else ["--short"])]
+    bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1"]
+    pressure = [f"{BINARIES}/pressure", "--seconds", "1"]
+    release = {"RAFTMQ_BIN_DIR": str(TARGET / "release")} if full else {}
+    # Without this variable, run.sh builds the binaries itself.
+    own = {"RAFTMQ_BIN_DIR": ""} if full else {}
+    return [
+        Job("system", "first command", [*run, "--dir", scratch / "run"], verdicts.program, env=own),
+        Job(
+            "compat",
+            "compat",
+            compat,
+            verdicts.compat,
+            env=release,
+            slots=ALONE,
+            limit_seconds=LONG,
+        ),
+        Job("bench", "bench", bench, verdicts.benchmark, slots=ALONE),
+        Job("bench", "pressure", pressure, verdicts.program, slots=ALONE),
+    ]

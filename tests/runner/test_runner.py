@@ -1,0 +1,67 @@
+"""The runner reports failures and skips, and each linter rejects a faulty file."""
+
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+from . import jobs, verdicts
+from .jobs import Job
+
+PASSED = "echo 'test result: ok. 1 passed'"
+
+
+def run(script, parser, **options):
+    job = Job("step", "job", ["sh", "-c", script], parser, **options)
+    with tempfile.TemporaryDirectory() as logs:
+        (outcome,) = jobs.run([job], 1, Path(logs))
+    return [(verdict.status.name, verdict.reason) for verdict in outcome.verdicts]
+
+
+class Runner(unittest.TestCase):
+    def test_only_a_complete_test_passes(self):
+        for script, expected in [
+            (PASSED, ("PASS", "")),
+            (f"echo 'SKIPPED: no root'; {PASSED}", ("SKIP", "no root")),
+            ("echo 'test a ... ignored, slow'", ("SKIP", "ignored, slow")),
+            ("echo 'SKIPPED: no Go'; exit 101", ("FAIL", "exit code 101")),
+            ("echo 'test result: ok. 0 passed'", ("FAIL", "no test ran")),
+        ]:
+            self.assertEqual(run(script, verdicts.rust), [expected])
+
+    def test_a_hanging_job_fails(self):
+        self.assertEqual(run("sleep 600", None, limit_seconds=1), [("FAIL", "timed out")])
+
+    def test_a_suite_that_crashes_fails(self):
+        self.assertEqual(
+            run("echo 'PASS  a'; echo 'SKIP  b: no Go'; exit 3", verdicts.compat),
+            [("PASS", ""), ("SKIP", "no Go"), ("FAIL", "exit code 3")],
+        )
+
+    def test_an_oversized_job_runs_alone(self):
+        small, large = Job("s", "small", []), Job("s", "large", [], slots=9)
+        self.assertIs(jobs.next_job([small], [small], 2), small)
+        self.assertIsNone(jobs.next_job([large, small], [small], 2))
+        self.assertIs(jobs.next_job([large, small], [], 2), large)
+        self.assertIsNone(jobs.next_job([small], [large], 2))
+
+    def test_each_linter_rejects_its_fault(self):
+        printf = 'package a\n\nimport "fmt"\n\nfunc F() { fmt.Printf("%d") }\n'
+        for name, text, complaint in [
+            ("a.py", "import os\n", "F401"),
+            ("a.py", "def f(x):\n    return x\n", "no-untyped-def"),
+            ("script", "#!/bin/sh\nrm $1\n", "SC2086"),
+            ("A.java", "import java.util.List;\n\nclass A {}\n", "UnusedImports"),
+            ("a.go", "package  a\n", "a.go"),
+            ("a.go", printf, "Printf"),
+            ("a.js", "debugger;\n", "no-debugger"),
+            ("a.js", "Math.abs('1');\n", "TS2345"),
+        ]:
+            with tempfile.TemporaryDirectory() as directory:
+                Path(directory, "go.mod").write_text("module a\n")
+                Path(directory, name).write_text(text)
+                command = [sys.executable, "-B", "-m", "tests.runner.lint", Path(directory, name)]
+                done = subprocess.run(command, capture_output=True, text=True)
+            self.assertIn(complaint, done.stdout + done.stderr)
+            self.assertEqual(done.returncode, 1, name)
