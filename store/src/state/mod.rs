@@ -13,6 +13,7 @@
 mod apply;
 mod block;
 mod checkpoint;
+mod database;
 mod digest;
 mod keys;
 pub(crate) mod open;
@@ -36,7 +37,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard};
-use rocksdb::DB;
 
 use crate::durations::{DurationCounts, Durations};
 use crate::entry::StoredEntry;
@@ -113,7 +113,7 @@ pub struct State {
 struct Inner {
     path: PathBuf,
     /// Declared before `log`, so that it is closed first: the log's last handle unlocks the store.
-    db: DB,
+    db: database::Database,
     log: CommitLog,
     /// The format in the store's identity files, which rises with the state's feature level. `None`
     /// for a state that is opened without a store.

@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::log::CommitLog;
 
 use super::block;
+use super::database::Database;
 use super::keys::{self, KeyIndex};
 use super::queue::Queue;
 use super::rows::{self, Key, Meta};
@@ -22,15 +23,17 @@ use super::tables::{Tables, TopicQueues, entry};
 const DAMAGED: &str = "damaged";
 
 /// Opens the state database of a log, and reads the part of it that is kept in memory.
-pub(super) fn open(path: &Path, log: &CommitLog) -> Result<(DB, Tables, KeyIndex)> {
+pub(super) fn open(path: &Path, log: &CommitLog) -> Result<(Database, Tables, KeyIndex)> {
     std::fs::create_dir_all(path).map_err(Error::io("create", path))?;
     if let Ok(what) = std::fs::read_to_string(path.join(DAMAGED)) {
         return Err(damaged(path, what.trim().to_owned()));
     }
     let mut table = table_options();
     table.set_block_cache(&BLOCK_CACHE);
-    let db = DB::open_cf_descriptors(&options(&table), path, families(&table));
-    let db = db.map_err(|error| failure(path, error))?;
+    let db = Database::open(|| {
+        DB::open_cf_descriptors(&options(&table), path, families(&table))
+            .map_err(|error| failure(path, error))
+    })?;
     let mut tables = load(&db, path)?;
     check_log(&tables, log, path)?;
     // With a full disk, segments may have been removed although the database had no room to store
@@ -50,14 +53,16 @@ fn families(table: &BlockBasedOptions) -> [ColumnFamilyDescriptor; 2] {
 /// Opens a database for reading only, and returns its column families that this version knows.
 /// [`BLOCK_CACHE`] is not used: it would answer with blocks that the database in use has read, and
 /// everything is to be read from the files.
-pub(crate) fn open_read_only(path: &Path) -> Result<(DB, Vec<String>)> {
+pub(crate) fn open_read_only(path: &Path) -> Result<(Database, Vec<String>)> {
     let mut table = table_options();
     table.disable_cache();
     let names = DB::list_cf(&options(&table), path).map_err(|error| failure(path, error))?;
     let there = families(&table).into_iter();
     let there = there.filter(|family| names.iter().any(|name| name == family.name()));
-    let db = DB::open_cf_descriptors_read_only(&options(&table), path, there, false);
-    let db = db.map_err(|error| failure(path, error))?;
+    let db = Database::open(|| {
+        DB::open_cf_descriptors_read_only(&options(&table), path, there, false)
+            .map_err(|error| failure(path, error))
+    })?;
     let known = |name: &String| db.cf_handle(name).is_some();
     let names = names.iter().filter(|name| known(name)).cloned().collect();
     Ok((db, names))
