@@ -85,7 +85,7 @@ impl NewStore {
     /// removed.
     ///
     /// # Errors
-    /// [`Error::Inconsistent`] when the folders contain anything else; [`Error::LockedFolders`],
+    /// [`Error::Inconsistent`] when the folders contain anything else; [`Error::Locked`],
     /// [`Error::Io`].
     pub fn begin(options: &StoreOptions) -> Result<NewStore> {
         check_segment_bytes(options.segment_bytes)?;

@@ -137,7 +137,7 @@ impl Load {
             Servers::RocketMqCluster(_) => 100,
             // Its client is a fourth JVM. After 150 s compilers still had a third of the CPU time.
             Servers::Kafka(_) => 240,
-            _ => 3,
+            _ => seconds.min(3),
         };
         Ok(Load {
             client,

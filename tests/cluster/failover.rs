@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{Failovers, say};
+use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, Trial};
 
 /// The system test of `test.sh --quick`.
@@ -16,11 +17,11 @@ fn the_leader_is_killed_once() -> Result<()> {
     trial.finish()
 }
 
-/// Ten times `kill -9` of the leader, each followed by its restart. Everything acknowledged is read back through
-/// consumers, before and after a restart of all members, and the members' segments are compared byte for byte.
+/// `kill -9` of several leaders, each followed by its restart. Everything acknowledged is read back
+/// through consumers, before and after a restart of all members, and the members' segments are
+/// compared byte for byte.
 #[test]
-fn the_leader_is_killed_ten_times() -> Result<()> {
-    const KILLS: usize = 10;
+fn the_leader_is_killed_repeatedly() -> Result<()> {
     let mut trial = Trial::begin(
         Options::default(),
         Load {
@@ -29,7 +30,7 @@ fn the_leader_is_killed_ten_times() -> Result<()> {
         },
     )?;
     let mut figures = Failovers::default();
-    for number in 1..=KILLS {
+    for number in 1..=sized(4, 10) {
         trial.run_for(Duration::from_millis(700))?;
         let (victim, failover) = trial.kill_leader()?;
         figures.add(number, victim, failover);

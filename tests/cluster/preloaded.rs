@@ -1,24 +1,25 @@
-//! The same promises on a store that already holds a million messages: recovery has to find the right offsets in a
-//! long log.
+//! The same promises on a store that already holds many messages: recovery has to find the right
+//! offsets in a long log.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{ms, say};
+use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, Trial};
 
-/// Five kills of different kinds on a store of a million messages; then all of it is read back, the members are
+/// Five kills of different kinds on a large store; then all of it is read back, the members are
 /// restarted, and all of it is read again.
 #[test]
-fn a_million_messages_survive_five_kills() -> Result<()> {
+fn a_large_store_survives_five_kills() -> Result<()> {
     let load = Load {
-        preloaded: 1_000_000,
+        preloaded: sized(250_000, 1_000_000),
         ..Load::default()
     };
     let mut trial = Trial::begin(
         Options {
-            segment_bytes: 64 << 20,
+            segment_bytes: sized(16 << 20, 64 << 20),
             ..Options::default().steady()
         },
         load,

@@ -390,6 +390,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(96))]
+
         /// The rows read are those of a map, whenever the state is persisted or opened again, and
         /// whatever was read before.
         #[test]

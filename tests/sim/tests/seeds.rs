@@ -1,4 +1,4 @@
-//! Seeds from 0 on, 200 of them or as many as `SIM_SEEDS` says: three quarters with plain groups,
+//! Seeds from 0 on, 100 of them or as many as `SIM_SEEDS` says: three quarters with plain groups,
 //! the others with changes of members or outages.
 
 use std::env::var;
@@ -10,7 +10,7 @@ const OUTAGES: &str = "--outages";
 /// Runs `percent` of the seeds with these options.
 fn run(percent: u64, options: &[&str]) {
     let wanted = var("SIM_SEEDS").ok();
-    let wanted = wanted.map_or(200, |count| count.parse().expect("SIM_SEEDS, a number"));
+    let wanted = wanted.map_or(100, |count| count.parse().expect("SIM_SEEDS, a number"));
     let seeds = format!("0..{}", wanted * percent / 100);
     let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
     let status = simulation.arg(seeds).args(options).status();

@@ -14,6 +14,8 @@ from .send import bodies, consume, produce
 
 # Small segments, so that RocketMQ's log has several.
 SEGMENT = 1024 * 1024
+# storetool reads the unused rest of a segment too, which by default is most of a GiB.
+SMALL_SEGMENTS = f"mappedFileSizeCommitLog={16 * SEGMENT}"
 QUEUES = 8
 
 # Long enough that these messages are still pending when RocketMQ has stopped, on any machine. The
@@ -24,6 +26,7 @@ WAITS = (
     "transactionCheckInterval=5000",
     "transactionCheckMax=1000",
     "recallMessageEnable=true",
+    SMALL_SEGMENTS,
 )
 # How long before the first due time the new cluster starts, in ms.
 LEAD = 8000
@@ -74,7 +77,7 @@ def move(ctx: Context, kind: type[StockCluster]) -> None:
         check(leader, "RocketMQ has no leader")
     store = stock.folder / f"store-{leader}"
 
-    ours = OurCluster(ctx.work / "ours")
+    ours = OurCluster(ctx.work / "ours", settings=(SMALL_SEGMENTS,))
     try:
         report = import_store(ours, store)
         sent = len(consumed) + len(left) + len(other)
