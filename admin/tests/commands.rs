@@ -310,10 +310,13 @@ async fn members_of_a_group_stand_below_rocketmq_s_header() {
 async fn a_message_is_shown_though_its_body_cannot_be_saved() {
     let key = format!("TAKEN{}", std::process::id());
     let taken = std::path::Path::new("/tmp/rocketmq/msgbodys").join(&key);
-    std::fs::create_dir_all(&taken).unwrap();
+    // Another user's directory prevents the save just as well.
+    let created = std::fs::create_dir_all(&taken);
     let line = format!("queryMsgByUniqueKey -t T -i {key}");
     let said = tools().run(&line).await;
-    std::fs::remove_dir(&taken).unwrap();
+    if created.is_ok() {
+        std::fs::remove_dir(&taken).unwrap();
+    }
     let said = said.unwrap();
     assert!(said.contains("Message Body Path:   not saved: "), "{said}");
     assert!(said.ends_with("WARN: No Consumer\n"), "{said}");
