@@ -60,6 +60,8 @@ _java: list[tuple] = []
 _other: list[tuple] = []
 
 JAVA = ("java", "javac", "mvn")
+# Cases that a short run does not repeat with older clients, because their JVMs cost the most.
+NEWEST_WHEN_SHORT = {"quickstart", "operate", "lookup", "trace", "rebalance", "retry-orderly"}
 
 
 def java_case(name: str, only: str | None = None, waits: int = 0):
@@ -100,7 +102,10 @@ def own_cluster(action):
 def cases(versions: list[Jars]) -> list[Case]:
     """All cases in the order of their registration."""
     found = [
-        Case(f"java-{jars.version}/{name}", action, jars, JAVA, True, only, waits)
+        Case(
+            f"java-{jars.version}/{name}", action, jars, JAVA, True, only, waits,
+            is_long=name in NEWEST_WHEN_SHORT and jars is not versions[-1],
+        )
         for jars in versions
         for name, action, only, waits in _java
     ]
