@@ -6,6 +6,7 @@ import re
 import socket
 import struct
 
+QUERY_CONSUMER_OFFSET = 14
 GET_MAX_OFFSET = 30
 GET_ROUTEINFO_BY_TOPIC = 105
 GET_BROKER_CLUSTER_INFO = 106
@@ -55,6 +56,15 @@ def stored(broker: str, topic: str, queue: int = 0) -> int:
     """How many messages a queue has had so far; 0 while its topic does not exist."""
     try:
         return int(exchange(broker, GET_MAX_OFFSET, {"topic": topic, "queueId": str(queue)}, b"", 3)[0]["offset"])
+    except (OSError, RemoteError):
+        return 0
+
+
+def committed(broker: str, group: str, topic: str, queue: int) -> int:
+    """A consumer group's committed offset in a queue; 0 while it has none."""
+    fields = {"consumerGroup": group, "topic": topic, "queueId": str(queue)}
+    try:
+        return int(exchange(broker, QUERY_CONSUMER_OFFSET, fields, b"", 3)[0]["offset"])
     except (OSError, RemoteError):
         return 0
 

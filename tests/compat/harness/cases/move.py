@@ -5,10 +5,11 @@ import json
 import shutil
 import time
 
+from .. import remoting
 from ..checks import all_of, exactly_once, in_queue_order, intact
 from ..clusters import GROUP, MEMBERS, UNHURRIED, OurCluster, StockCluster
 from ..paths import binaries
-from ..process import check, run, wait_until
+from ..process import Child, check, run, wait_until
 from ..registry import JAVA, Context, plain_case
 from .send import bodies, consume, produce
 
@@ -68,8 +69,11 @@ def move(ctx: Context, kind: type[StockCluster]) -> None:
     with stock:
         old = Context(stock, ctx.work / "old", ctx.scale, ctx.jars)
         consumed = produce(old, "sync", "moved", 60 * ctx.scale, queues=QUEUES, prefix="consumed")
-        got = consume(old, "moved", bodies(consumed), name="Push-old", group="moved-group")
-        exactly_once(consumed, got)
+        with old.java("Push", "Push-old", topic="moved", group="moved-group", instance="moved-old") as consumer:
+            consumer.wait_for(*all_of(bodies(consumed)))
+            wait_committed(old, consumer, "moved")
+            check(consumer.finish() == 0, f"the consumer did not end cleanly (log: {consumer.log})")
+        exactly_once(consumed, consumer.of("got"))
         left = produce(old, "batch", "moved", 95 * ctx.scale, name="Produce-left", prefix="left")
         # Enough for more than one segment.
         other = produce(old, "async", "moved-other", 6000 * ctx.scale, name="Produce-other")
@@ -160,6 +164,7 @@ def clients(ctx: Context) -> dict:
             client.wait_for(*all_of(expected[name], 150))
             if not is_new:
                 client.wait_for(lambda c: c.of("all-sent"), 60, "everything to be sent")
+                wait_committed(ctx, client, f"waiting-{name.lower()}")
         for name, client in running.items():
             check(client.finish() == 0, f"{name} did not end cleanly (log: {client.log})")
             # The drivers begin with a message that makes their topic.
@@ -167,6 +172,17 @@ def clients(ctx: Context) -> dict:
             got = sorted(record["body"] for record in client.of("got") if record["body"] in sent)
             check(got == sorted(expected[name]), f"{name} received {got} instead of {sorted(expected[name])}")
     return running
+
+
+def wait_committed(ctx: Context, client: Child, topic: str) -> None:
+    """Waits for the periodic offset commit. The one at shutdown is one-way, and can be lost."""
+    broker = f"127.0.0.1:{ctx.cluster.ports.broker[ctx.cluster.leader()]}"
+
+    def is_committed(record: dict) -> bool:
+        offset = remoting.committed(broker, f"{topic}-group", topic, int(record["queue"]))
+        return offset > int(record["offset"])
+
+    wait_until(lambda: all(map(is_committed, client.of("got"))), 60, f"offsets of {topic}", 0.5)
 
 
 def import_store(ours: OurCluster, store) -> dict:
