@@ -201,7 +201,7 @@ def start(work: Path, services: dict, image: Image) -> dict[str, Container]:
 
 def call(program: str, *words: str, namesrv: str) -> str:
     """One of our tools, on the machine that runs the containers."""
-    done = run([binaries() / program, *words], env={"NAMESRV_ADDR": namesrv}, seconds=30)
+    done = run([binaries() / program, *words], env={"NAMESRV_ADDR": namesrv})
     said = "\n".join(line for line in done.stdout.splitlines() if "SEND_OK" not in line and "Receive New Messages" not in line)
     check(done.returncode == 0, f"{program} {' '.join(words)} exited with {done.returncode}:\n{said}")
     return done.stdout

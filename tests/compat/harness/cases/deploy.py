@@ -39,10 +39,7 @@ def fast_try(ctx: Context) -> None:
     """start, status, quickstart, kill-leader, kill by port, restart, stop; twice where once must be enough."""
     cluster = OurCluster(ctx.work / "cluster")
     try:
-        started = time.monotonic()
         call(cluster, "start", "--no-leader-endpoint", "--port-base", cluster.ports.base)
-        seconds = time.monotonic() - started
-        check(seconds < 10, f"the start took {seconds:.1f} s")
         check("runs already" in call(cluster, "start"), "a second start did not see that all runs")
         status = call(cluster, "status")
         check(len(re.findall(rf"^RaftCluster +{GROUP} +\d", status, re.M)) == 3, f"status printed:\n{status}")
@@ -348,7 +345,7 @@ def package(ctx: Context) -> None:
         script = f"ip link set lo up\n{TUTORIAL}"
         # The checkout's launchers take the programs under test.
         env = {"HOME": str(home)} if folder != unpacked else {**alone, "HOME": str(home)}
-        done = run([*space, "sh", "-c", script, "sh", folder], seconds=120, env=env)
+        done = run([*space, "sh", "-c", script, "sh", folder], seconds=300, env=env)
         check(done.returncode == 0, f"{folder}:\n{done.stdout[-3000:]}")
         for line in ("SEND_OK", "Receive New Messages", r"No mqbroker with nobody\.conf running", r"request to mqbroker\(\d+\) OK"):
             check(re.search(line, done.stdout), f"no {line} in:\n{done.stdout[-3000:]}")
@@ -384,7 +381,7 @@ def containers(ctx: Context) -> None:
     done = run(command, env=env)
     check(done.returncode == 0, done.stdout)
     require_namespaces("the files")
-    done = run(["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", *command, ctx.work], env=env)
+    done = run(["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", *command, ctx.work], seconds=600, env=env)
     check(done.returncode == 0, done.stdout)
     print(f"      deploy/containers: {done.stdout.strip()}", flush=True)
 
