@@ -3,6 +3,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.common.message.Message;
@@ -48,7 +49,16 @@ public final class AckedSends {
         producer.setCompressMsgBodyOverHowmuch(Integer.MAX_VALUE);
         producer.start();
         // Loads the client's classes and the route: on a busy machine that takes longer than a first send may.
-        producer.fetchPublishMessageQueues(topic);
+        // It can also take longer than the lookup's own timeout. The harness has the deadline.
+        while (!stopped.get()) {
+            try {
+                producer.fetchPublishMessageQueues(topic);
+                break;
+            } catch (MQClientException e) {
+                System.err.println("no route yet: " + e.getCause());
+                Thread.sleep(100);
+            }
+        }
         for (int seq = 0; !stopped.get(); seq++) {
             String key = "p" + producerNumber + "-" + seq;
             byte[] body = body(key, producerNumber, seq, 200);
