@@ -41,7 +41,9 @@ def kill(ctx: Context) -> None:
         killed = re.search(r"killed (n\d)", ctx.cluster.kill_leader()).group(1)
         wait_until(lambda: ctx.cluster.leader() not in (None, killed), 30, "another member to lead")
         before = len(client.of("reply"))
-        client.wait_for(lambda c: len(c.of("reply")) >= before + 20, 30, f"replies after the death of {killed}")
+        # If another thread reconnects first, the Java client does not fail the pulls in flight on
+        # the closed connection. The consumer then resumes after their 30 s timeout.
+        client.wait_for(lambda c: len(c.of("reply")) >= before + 20, 90, f"replies after the death of {killed}")
         ctx.cluster.restart(killed)
         ctx.cluster.wait_ready(60)
         client.write("enough")
