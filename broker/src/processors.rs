@@ -129,9 +129,11 @@ impl Processors {
             locks: Arc::clone(&locks),
             retention: Arc::clone(&retention),
             settings,
+            join_saved: false.into(),
             started_ms: now_ms(),
         });
         runtime.spawn(Admin::compare_settings(Arc::downgrade(&admin)));
+        runtime.spawn(Admin::protect_config(Arc::downgrade(&admin)));
         let timers = Arc::new(Timers::new(
             group.clone(),
             node.delays.clone(),

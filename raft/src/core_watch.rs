@@ -135,11 +135,6 @@ impl CoreWatch {
         tracing::info!(group = %self.group, member = self.id,
             "dLegerPeers is {}, but the group's membership is {}, which counts",
             show(&self.configured), show(&nodes));
-        if self.configured.len() == 1 && nodes.len() > 1 {
-            tracing::warn!(group = %self.group, member = self.id,
-                "add the other members to this member's config file: if it lost its store, it \
-                could form a second group");
-        }
         *told = Some(nodes);
     }
 }

@@ -7,6 +7,7 @@ mod endpoint;
 mod failover;
 mod followers;
 mod forwarding;
+mod grown;
 mod handover;
 mod locks;
 mod membership;

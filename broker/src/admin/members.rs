@@ -28,6 +28,9 @@ impl Admin {
         if let MemberChange::Add { id, address } = &change {
             check_reachable(&self.names.broker, &self.group.peers(), *id, address)?;
         }
+        if let MemberChange::Promote { .. } | MemberChange::Replace { .. } = change {
+            self.require_protected_configs().await?;
+        }
         match self.group.change_members(change).await {
             Ok(()) => self.member_status().await,
             Err(error @ MemberError::NotLeader(_)) => Err(Refusal::not_leader(error.to_string())),

@@ -9,6 +9,7 @@ pub(crate) mod groups;
 pub(crate) mod lag;
 mod members;
 mod messages;
+mod outgrown;
 pub(crate) mod queues;
 mod resume;
 pub(crate) mod runtime;
@@ -22,6 +23,7 @@ mod units;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use raftmq_proto::body::{LockBatchRequestBody, LockBatchResponseBody};
 use raftmq_proto::frame::RemotingCommand;
@@ -56,6 +58,8 @@ pub(crate) struct Admin {
     pub(crate) retention: Arc<Retention>,
     /// Every configuration key with the value that it had at the start.
     pub(crate) settings: BTreeMap<String, String>,
+    /// Whether `raftJoin=true` was added to the config file since the start.
+    pub(crate) join_saved: AtomicBool,
     pub(crate) started_ms: i64,
 }
 

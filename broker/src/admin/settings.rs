@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use raftmq_proto::header::GetBrokerConfigResponseHeader;
 use raftmq_proto::message::name;
 use raftmq_proto::properties_file;
 
-use super::Admin;
+use super::{Admin, outgrown};
 use crate::config::agreement::{self, MemberSettings};
 use crate::config::running::ChangeError;
 use crate::metadata_writer::{Change, put_topic};
@@ -40,8 +41,7 @@ impl Admin {
     pub(crate) async fn change_settings(&self, request: &RemotingCommand) -> Outcome {
         let running = Arc::clone(self.topics.owner());
         let body = request.body.to_bytes().to_vec();
-        let file = self.settings.get("brokerConfigPath");
-        let file = file.filter(|path| !path.is_empty()).map(PathBuf::from);
+        let file = self.config_file();
         let change = move || running.change(&body, file.as_deref(), now_ms());
         let changed = spawn_blocking(change).await;
         let changed = changed.map_err(|error| Refusal::error(error.to_string()))?;
@@ -67,6 +67,12 @@ impl Admin {
             answer.remark = Some(text);
         }
         Ok(answer)
+    }
+
+    /// The config file that this member was started with.
+    pub(super) fn config_file(&self) -> Option<PathBuf> {
+        let file = self.settings.get("brokerConfigPath");
+        file.filter(|path| !path.is_empty()).map(PathBuf::from)
     }
 
     /// Creates the topics that the settings call for, if this member leads. Those that cannot be created now are created by the
@@ -122,6 +128,9 @@ impl Admin {
         let mut settings = self.settings.clone();
         let changed = self.topics.owner().texts().into_iter();
         settings.extend(changed.map(|(key, value)| (key.to_owned(), value)));
+        if self.join_saved.load(Relaxed) {
+            settings.insert(outgrown::JOIN.to_owned(), "true".to_owned());
+        }
         settings
     }
 
@@ -140,7 +149,7 @@ impl Admin {
             }
             led = leads;
             let found = match leads {
-                true => admin.differences().await,
+                true => agreement::differences(&admin.settings_of_members().await),
                 false => BTreeMap::new(),
             };
             let mut known = admin.topics.owner().differences();
@@ -155,7 +164,8 @@ impl Admin {
         }
     }
 
-    async fn differences(&self) -> BTreeMap<&'static str, String> {
+    /// The settings of this member, and of the others that respond.
+    pub(super) async fn settings_of_members(&self) -> Vec<MemberSettings> {
         let question = RemotingCommand::request(request::GET_BROKER_CONFIG);
         let answers = self.group.ask_others(&question, TOLD_WITHIN).await;
         let told = answers.iter().map(|answer| {
@@ -166,8 +176,6 @@ impl Admin {
                 .map(|e| (e.key, e.value))
                 .collect()
         });
-        let members: Vec<MemberSettings> =
-            std::iter::once(self.all_settings()).chain(told).collect();
-        agreement::differences(&members)
+        std::iter::once(self.all_settings()).chain(told).collect()
     }
 }

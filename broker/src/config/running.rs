@@ -218,6 +218,23 @@ impl LiveSettings {
             lost_at_restart,
         })
     }
+
+    /// Writes a setting to the config file, for the next start. Blocks on the disk.
+    ///
+    /// # Errors
+    /// Why the next start would not have it.
+    pub(crate) fn persist(
+        &self,
+        key: &'static str,
+        value: &str,
+        file: Option<&Path>,
+    ) -> Result<(), String> {
+        let _one_at_a_time = self.changing.lock();
+        let values = self.texts.lock().values.clone();
+        let setting = BTreeMap::from([(key, value.to_owned())]);
+        let lost = keep(&setting, &values, file).map_err(|error| error.to_string())?;
+        lost.map_or(Ok(()), Err)
+    }
 }
 
 /// Takes the settings of a request that may change, and returns their names.
