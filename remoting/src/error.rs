@@ -51,3 +51,13 @@ pub enum ClientError {
         limit: usize,
     },
 }
+
+impl ClientError {
+    /// Whether the request certainly did not reach the peer, so that a retry cannot duplicate it.
+    pub fn is_unsent(&self) -> bool {
+        match self {
+            Self::Connect { .. } | Self::TooManyInFlight { .. } | Self::TooLarge { .. } => true,
+            Self::Timeout { .. } | Self::Closed { .. } => false,
+        }
+    }
+}

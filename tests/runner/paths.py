@@ -1,11 +1,11 @@
-"""Directories, as `deploy/bin/common.sh` exports them."""
+"""Directories, with the defaults of `deploy/bin/common.sh`."""
 
 import os
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]
-CACHE = Path(os.environ["RAFTMQ_CACHE"]).resolve()
-TARGET = Path(os.environ["CARGO_TARGET_DIR"]).resolve()
+CACHE = Path(os.environ.get("RAFTMQ_CACHE", Path.home() / ".cache/raftmq")).resolve()
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", CACHE / "target")).resolve()
 SCRIPTS = PROJECT / "deploy/bin"
 BINARIES = TARGET / "debug"
 LOGS = TARGET / "test-logs"

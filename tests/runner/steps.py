@@ -1,5 +1,6 @@
 """The steps of a test run, and their jobs other than single Rust tests."""
 
+import shlex
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +13,7 @@ from .rust import ALONE
 STEPS = {
     "format": "rustfmt",
     "clippy": "Rust lints",
-    "doc": "cargo doc with its link check, and the documentation tests",
+    "doc": "cargo doc with its link check, the client crate's API, and the documentation tests",
     "lint": "Python, shell, Java, Go and JavaScript linters and type checkers",
     "tools": "tests of this runner and of the linearizability checker",
     "build": "binaries and tests, with overflow checks and debug assertions",
@@ -55,12 +56,14 @@ def checks(quick: bool) -> list[Job]:
     python = [sys.executable, "-B", "-m"]
     targets = ["--lib", "--bins", "--tests", "--examples"]
     runner = [*python, "unittest", "-v", "tests.runner.test_runner"]
+    doc = _cargo("doc", "--no-deps", "--lib", "--keep-going", quick=True)
+    api = shlex.join([*python, "tests.runner.api"])
     checker = PROJECT / "tests/linearizability"
     jobs = [
         Job("format", "format", ["cargo", "fmt", "--all", "--check"]),
         Job("clippy", "clippy", _cargo("clippy", *targets, "--", "-D", "warnings", quick=quick)),
         Job("lint", "lint", [*python, "tests.runner.lint"]),
-        Job("doc", "cargo doc", _cargo("doc", "--no-deps", "--lib", "--keep-going", quick=True)),
+        Job("doc", "cargo doc and the client API", ["sh", "-c", f'"$@" && {api}', "sh", *doc]),
         Job("doc", "doctest", _cargo("test", "--doc", quick=True)),
         Job("tools", "runner", runner, verdicts.unittest),
         Job("tools", "linearizability", ["go", "test", "-count=1", "-v"], verdicts.go, checker),

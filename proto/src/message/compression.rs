@@ -66,6 +66,9 @@ pub enum CompressionError {
         /// The bits found.
         bits: i32,
     },
+    /// The type is known but not built in. Never returned: all known types are built in.
+    #[error("compression type {0:?} is not supported")]
+    Unsupported(CompressionType),
 }
 
 impl CompressionError {
