@@ -3,6 +3,7 @@
 # builds a single program that contains all of them, and a link to it for each name:
 #   --quick   into quick: compiled in half the time, for a first look. It is slower, and not for production.
 #   --dist    into dist: what packages hold, with more optimisation, which takes longer to compile.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 set -euo pipefail
 

@@ -1,5 +1,6 @@
 #!/bin/bash
 # A whole cluster on one machine: one nameserver and three broker processes, a member of every group in each. See fast-try.sh help.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/common.sh"
 set -uo pipefail
 

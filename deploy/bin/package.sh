@@ -2,6 +2,7 @@
 # Builds packages that need no toolchain: raftmq-VERSION-ARCH.tar.gz with RocketMQ's layout (bin conf lib docs); a Debian package
 # with the same files, systemd units and a system user; an archive of debug symbols; and raftmq-try, a single file that contains
 # all programs.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/common.sh"
 set -euo pipefail
 
@@ -31,7 +32,7 @@ for program in "${BINARIES[@]}"; do
     ln -s raftmq "$ROOT/lib/$program"
     cp "$PROJECT/deploy/bin/$program" "$ROOT/bin"
 done
-cp "$PROJECT"/deploy/bin/{launch.sh,common.sh,fast-try.sh,mqshutdown,os.sh,tools.sh} "$ROOT/bin"
+cp -r "$PROJECT"/deploy/bin/{dledger,launch.sh,common.sh,fast-try.sh,mqshutdown,os.sh,tools.sh} "$ROOT/bin"
 cp -r "$PROJECT"/deploy/conf/. "$ROOT/conf"
 cp -r "$PROJECT/deploy/observability" "$ROOT/conf"
 cp "$PROJECT"/docs/*.{md,svg} "$ROOT/docs"

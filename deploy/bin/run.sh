@@ -1,6 +1,7 @@
 #!/bin/bash
 # From a fresh machine to a running cluster: installs what is missing, builds, starts a nameserver and three members, sends and
 # consumes 1,000 messages, prints clusterList. The cluster keeps running; with --stop it is stopped at the end.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 BIN="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 set -euo pipefail
 

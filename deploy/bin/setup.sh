@@ -1,5 +1,6 @@
 #!/bin/bash
 # Installs what is missing to build RaftMQ on Debian or Ubuntu; with --tests also what its tests need.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 set -euo pipefail
 

@@ -1,5 +1,6 @@
 #!/bin/bash
 # Installs what the tests need, then builds, lints and tests. See `test.sh --help`.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 # shellcheck source=deploy/bin/common.sh
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 set -euo pipefail

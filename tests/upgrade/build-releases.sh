@@ -1,5 +1,6 @@
 #!/bin/bash
 # Builds the binaries of earlier releases from git history, unless the upgrade tests find them.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 # shellcheck source=deploy/bin/common.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../../deploy/bin/common.sh"
 set -euo pipefail

@@ -21,7 +21,7 @@ PREFERRED = {f"RaftNode0{number}": member for number, member in enumerate(MEMBER
 
 
 def call(cluster: OurCluster, *words, expect: int = 0) -> str:
-    done = run([BIN / "fast-try.sh", *words, "--dir", cluster.folder], seconds=120)
+    done = run(["sh", BIN / "dledger" / "fast-try.sh", *words, "--dir", cluster.folder], seconds=120)
     check(done.returncode == expect, f"fast-try.sh {' '.join(map(str, words))} exited with {done.returncode}:\n{done.stdout}")
     return done.stdout
 
@@ -316,7 +316,7 @@ TUTORIAL = """
 @plain_case("deploy/package", ("objcopy", "strip", "dpkg-deb"), shared=False, only="ours")
 def package(ctx: Context) -> None:
     """Both packages, unpacked somewhere, run a cluster without a toolchain; the tutorials' own commands work in a checkout and there."""
-    built = run([BIN / "package.sh", ctx.work / "packages"], seconds=120, env={"GZIP": "-1"})
+    built = run(["sh", BIN / "package.sh", ctx.work / "packages"], seconds=120, env={"GZIP": "-1"})
     check(built.returncode == 0, f"package.sh exited with {built.returncode}:\n{built.stdout}")
     archive, debian = built.stdout.splitlines()[-2:]
     unpacked, root = ctx.work / "some where", ctx.work / "root"
@@ -332,8 +332,8 @@ def package(ctx: Context) -> None:
     for number, folder in enumerate((unpacked, root / "opt" / "raftmq")):
         cluster = OurCluster(ctx.work / f"cluster-{number}")
         try:
-            for words in (["start", "--port-base", cluster.ports.base], ["quickstart"]):
-                done = run([folder / "bin" / "fast-try.sh", *words, "--dir", cluster.folder], env=alone)
+            for script, words in (("dledger/fast-try.sh", ["start", "--port-base", cluster.ports.base]), ("fast-try.sh", ["quickstart"])):
+                done = run(["sh", f"bin/{script}", *words, "--dir", cluster.folder], env=alone, cwd=folder)
                 check(done.returncode == 0, f"fast-try.sh {words[0]} in {folder}:\n{done.stdout[-2000:]}")
         finally:
             call(cluster, "stop")
