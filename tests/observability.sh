@@ -2,6 +2,7 @@
 # The dashboard and the alerts in deploy/observability against a real Prometheus (Debian's package has it) and a cluster whose leader is
 # killed: each expression has to be valid, and the figures have to show the kill. Takes the folder of prometheus and promtool as
 # argument if they are not on the PATH.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 set -euo pipefail
 PROJECT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 PATH="${1:+$1:}$PATH"
@@ -34,6 +35,7 @@ cp "$PROJECT/deploy/observability/alerts.yml" "$DIR"
 sed "s/scrape_interval: 15s/scrape_interval: 1s/; s/30950/$((BASE + 50))/; s/30951/$((BASE + 51))/; s/30952/$((BASE + 52))/; s/30953/$((BASE + 53))/" \
     "$PROJECT/deploy/observability/prometheus.yml" >"$DIR/prometheus.yml"
 promtool check config "$DIR/prometheus.yml" >"$DIR/check" || { cat "$DIR/check"; exit 1; }
+promtool test rules "$PROJECT/deploy/observability/alerts.test.yml"
 prometheus --config.file="$DIR/prometheus.yml" --storage.tsdb.path="$DIR/data" --web.listen-address="127.0.0.1:$PORT" \
     2>"$DIR/prometheus.log" &
 PROMETHEUS=$!

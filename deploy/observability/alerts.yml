@@ -3,7 +3,10 @@ groups:
   - name: raftmq
     rules:
       - alert: RaftMQNoLeader
-        expr: max by (group) (raftmq_raft_serving) == 0
+        # Members that are down or starting have no raftmq_raft_serving, so groups are remembered.
+        expr: >-
+          max by (group) (max_over_time(raftmq_member_up[1d]))
+          unless max by (group) (raftmq_raft_serving) == 1
         for: 30s
         labels:
           severity: critical
