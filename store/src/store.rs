@@ -382,8 +382,11 @@ fn check_foreign(disk: &Arc<dyn Disk>, root: &Path, log_dir: &Path) -> Result<()
     let names = disk.list(root).map_err(Error::io("list", root))?;
     let is_java = |name: &&String| {
         let named = *name == "consumequeue" || name.starts_with("dledger-");
+        let path = root.join(name);
+        // Tutorials have users create RocketMQ's directories before the first start.
+        let is_empty = || disk.list(&path).is_ok_and(|names| names.is_empty());
         // The conf may put RaftMQ's own log into such a folder.
-        named && !log_dir.starts_with(root.join(name))
+        named && !log_dir.starts_with(&path) && !is_empty()
     };
     let (path, has) = match names.iter().find(is_java) {
         Some(name) => (root, name.as_str()),

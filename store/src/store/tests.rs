@@ -388,6 +388,15 @@ fn unusable_folders_are_refused() {
     std::fs::write(java.join("commitlog/00000000000000000000"), "x").unwrap();
     assert!(refused(mine(&java)).contains("no store of RaftMQ"));
 
+    let prepared = dir.path().join("prepared");
+    for name in ["commitlog", "consumequeue", "index"] {
+        std::fs::create_dir_all(prepared.join(name)).unwrap();
+    }
+    std::fs::create_dir(prepared.join("consumequeue/T")).unwrap();
+    assert!(refused(mine(&prepared)).contains("it has consumequeue, but"));
+    std::fs::remove_dir(prepared.join("consumequeue/T")).unwrap();
+    drop(Store::open(mine(&prepared)).unwrap());
+
     let dledger = dir.path().join("dledger");
     std::fs::create_dir_all(dledger.join("dledger-n0/data")).unwrap();
     assert!(refused(mine(&dledger)).contains("it has dledger-n0, but"));
