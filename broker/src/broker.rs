@@ -15,13 +15,14 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
+use crate::addresses::Addresses;
 use crate::config::{Config, EndpointConfig};
 use crate::dispatch::FromPeers;
 use crate::endpoint::{Access, Endpoint};
 use crate::metrics::MemberFigures;
 use crate::offsets::{self, Offsets};
 use crate::options::{group_options, store_options};
-use crate::ports::ClientPorts;
+use crate::ports::{ClientPorts, ENDPOINT_KEY};
 use crate::processors::Processors;
 use crate::pull::Waker;
 use crate::register::{BrokerInfo, Changes, Registrar};
@@ -78,7 +79,9 @@ impl Broker {
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect();
             let stats = Arc::clone(&observer.stats);
-            let parts = Processors::new(&group, &group_config, &node, settings, stats);
+            let (access_tx, access) = watch::channel(Access::None);
+            let addresses = Arc::new(Addresses::new(&node, access.clone()));
+            let parts = Processors::new(&group, &group_config, &node, settings, stats, addresses);
             // The dispatch exists before any request can come: from peers, then from clients.
             drop(from_peers.dispatch.set(Arc::downgrade(&parts.dispatch)));
             let own = ServerOptions::new(SocketAddr::new(node.listen.bind, node.listen.port));
@@ -102,9 +105,8 @@ impl Broker {
                 ha_address: node.listen.ha_address(),
                 endpoint: node.endpoint.as_ref().map(EndpointConfig::address),
                 self_id: node.self_id,
-                permission: node.send.get().permission,
+                permission: node.permission,
             };
-            let (access_tx, access) = watch::channel(Access::None);
             let endpoint = node.endpoint.clone().map(|endpoint| {
                 let options = ServerOptions {
                     drain: ENDPOINT_DRAIN,
@@ -112,7 +114,7 @@ impl Broker {
                     ..ServerOptions::new(SocketAddr::new(endpoint.bind, endpoint.port))
                 };
                 let peers = group_config.peers.iter().map(|peer| peer.id).collect();
-                let ports = ClientPorts::new(&node, options, "leaderEndpoint", &parts.dispatch);
+                let ports = ClientPorts::new(&node, options, ENDPOINT_KEY, &parts.dispatch);
                 Endpoint::start(group.clone(), ports, peers, access_tx)
             });
             let figures = MemberFigures::new(&parts.dispatch, &servers, endpoint.as_ref());

@@ -12,15 +12,16 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::IS_PROGRESS_FIELD;
+use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
+use raftmq_proto::message::properties;
 use raftmq_raft::{ForwardHandler, Group};
 use raftmq_remoting::{Connection, Responder};
 
 use crate::admin::Admin;
 use crate::clients::Clients;
 use crate::forward::{Forwarder, Found, Unanswered};
-use crate::offsets::Offsets;
-use crate::pending_request::{PeerReply, PendingRequest, Refusal};
+use crate::offsets::{Offsets, REWINDS_FIELD};
+use crate::pending_request::{Outcome, PeerReply, PendingRequest, Refusal};
 use crate::pull::{PullProcessor, Role};
 use crate::requests::{self, AnsweredBy, Handler, Row};
 use crate::runtime::Runtime;
@@ -145,8 +146,18 @@ impl Dispatch {
         });
     }
 
+    /// Handles `RECALL_MESSAGE` (370). Clients trace a recall with the region in its response.
+    pub(crate) async fn recall(&self, request: &RemotingCommand) -> Outcome {
+        let response = match self.timers.recall(request).await {
+            Err(refusal) if refusal.ask_leader => return Err(refusal),
+            outcome => outcome.unwrap_or_else(Refusal::into_response),
+        };
+        Ok(response.with_field(properties::MSG_REGION, &self.sends.rules.send.get().region))
+    }
+
     /// Answers `UPDATE_CONSUMER_OFFSET` (15). Most saves are one-way: they are noted at once, and cost no task.
     pub(crate) fn save_offset(self: &Arc<Self>, pending: PendingRequest) {
+        let pending = self.mark_rewind(pending);
         if pending.request.is_oneway()
             && let Ok(answer) = self.offsets.update(&pending.request)
         {
@@ -164,6 +175,25 @@ impl Dispatch {
             })
         });
         self.answer_later(pending, save, Role::Leader, true);
+    }
+
+    fn mark_rewind(&self, mut pending: PendingRequest) -> PendingRequest {
+        let Ok(commit) = pending.header::<UpdateConsumerOffsetRequestHeader>() else {
+            return pending;
+        };
+        let is_only_consumer = || {
+            let registry = self.clients.registry();
+            let group = registry.consumer_group(&commit.consumer_group);
+            let member = group.zip(pending.connection());
+            member.is_some_and(|(group, own)| group.has(own.id()) && group.members().count() == 1)
+        };
+        if self
+            .offsets
+            .is_rewind(&commit, pending.client(), is_only_consumer)
+        {
+            pending.request = pending.request.with_field(REWINDS_FIELD, "true");
+        }
+        pending
     }
 
     /// Marks a save as a consumer's progress if the client consumes in that group. Only the member that the client is connected to
@@ -221,11 +251,14 @@ pub(crate) struct Port {
     pub(crate) dispatch: Arc<Dispatch>,
     /// The fast port serves all requests except those that may be held.
     pub(crate) fast: bool,
+    pub(crate) is_endpoint: bool,
 }
 
 impl raftmq_remoting::Handler for Port {
     fn handle(&self, request: RemotingCommand, responder: Responder) {
-        let pending = PendingRequest::from_client(request, responder, &self.dispatch.admin.stats);
+        let mut pending =
+            PendingRequest::from_client(request, responder, &self.dispatch.admin.stats);
+        pending.via_endpoint = self.is_endpoint;
         let is_held = || requests::find(pending.request.code).is_some_and(|row| row.held);
         if share::is_asked(&pending.request) || self.fast && is_held() {
             return not_supported(pending);

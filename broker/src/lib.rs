@@ -12,6 +12,7 @@
 //! Rules that hold throughout: checks are pure and come first; whatever must survive a change of leader is proposed to
 //! the group; a request is answered once, and a refusal names the limit or the key that made it.
 
+mod addresses;
 mod admin;
 mod background;
 mod broker;
@@ -30,6 +31,7 @@ pub mod metrics;
 mod offsets;
 pub mod options;
 mod pending_request;
+mod permission;
 mod ports;
 pub mod process;
 mod processors;

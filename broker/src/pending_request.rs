@@ -95,6 +95,8 @@ pub(crate) type PeerReply = Box<dyn FnOnce(RemotingCommand) + Send>;
 /// A request, and where its answer goes. If it is dropped without an answer, the client is told so.
 pub(crate) struct PendingRequest {
     pub(crate) request: RemotingCommand,
+    /// Whether the client has connected to the leader endpoint of this member.
+    pub(crate) via_endpoint: bool,
     client: SocketAddr,
     arrived: Instant,
     /// If it is not known whether an earlier attempt at the request was successful: why.
@@ -130,6 +132,7 @@ impl PendingRequest {
         let client = responder.connection().peer();
         PendingRequest {
             request,
+            via_endpoint: false,
             client,
             arrived: Instant::now(),
             unknown_outcome: None,
@@ -146,6 +149,7 @@ impl PendingRequest {
     ) -> PendingRequest {
         PendingRequest {
             request,
+            via_endpoint: false,
             client,
             arrived: Instant::now(),
             unknown_outcome: None,
@@ -264,7 +268,8 @@ impl PendingRequest {
     /// Answers with whatever a processor returned.
     pub(crate) fn finish(self, outcome: Outcome) {
         match outcome {
-            Ok(answer) => self.answer(answer),
+            // A response with header fields may be a rejection too.
+            Ok(answer) => self.pass_on(answer),
             Err(refusal) => self.refuse(refusal),
         }
     }

@@ -12,6 +12,9 @@ use crate::start_error::StartError;
 /// How far the main port and the fast port are below the configured port.
 const BELOW: [u16; 2] = [0, 2];
 
+/// The configuration key of the leader endpoint.
+pub(crate) const ENDPOINT_KEY: &str = "leaderEndpoint";
+
 /// Sockets that listen on the two ports.
 pub(crate) type Pair = [TcpListener; 2];
 
@@ -65,6 +68,7 @@ impl ClientPorts {
             let port = Port {
                 dispatch: Arc::clone(&self.dispatch),
                 fast: BELOW[nth] > 0,
+                is_endpoint: self.key == ENDPOINT_KEY,
             };
             Server::serve(listener, self.options[nth].clone(), Arc::new(port))
                 .map_err(|error| self.unusable(nth, error))

@@ -1,7 +1,6 @@
 //! Creates the processors of a member, and connects them with each other.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -9,6 +8,7 @@ use parking_lot::Mutex;
 use raftmq_raft::Group;
 use tokio::task::JoinHandle;
 
+use crate::addresses::Addresses;
 use crate::admin::{Admin, Names};
 use crate::clients::registry::Registry;
 use crate::clients::{Clients, Listening};
@@ -64,6 +64,7 @@ impl Processors {
         node: &NodeConfig,
         settings: BTreeMap<String, String>,
         stats: Arc<Stats>,
+        addresses: Arc<Addresses>,
     ) -> Processors {
         let runtime = Runtime::current();
         let names = Names {
@@ -95,7 +96,7 @@ impl Processors {
             group: group.clone(),
             rules: pull::checks::Rules {
                 host: node.listen.host.clone(),
-                permission: node.send.get().permission,
+                send: node.send.clone(),
                 lite_pull: node.pull.get().lite_pull,
                 expressions: Arc::new(Expressions::new(node.pull.get().property_filter)),
             },
@@ -106,6 +107,7 @@ impl Processors {
             stats: Arc::clone(&stats),
             holds: Mutex::new(HoldTable::new(node.pull.get().held_max)),
             recent_bytes,
+            addresses: Arc::clone(&addresses),
             has_endpoint: node.endpoint.is_some(),
             runtime: runtime.clone(),
         });
@@ -118,7 +120,7 @@ impl Processors {
             group: group.clone(),
             registered: Arc::clone(&registered),
             names: names.clone(),
-            client_address: client_address(node),
+            addresses: Arc::clone(&addresses),
             topics: node.topics.clone(),
             query: node.query.clone(),
             metadata: metadata.clone(),
@@ -130,15 +132,18 @@ impl Processors {
             retention: Arc::clone(&retention),
             settings,
             join_saved: false.into(),
+            configured_permission: node.permission,
+            adopting_permission: tokio::sync::Mutex::default(),
             started_ms: now_ms(),
         });
         runtime.spawn(Admin::compare_settings(Arc::downgrade(&admin)));
+        runtime.spawn(Admin::follow_permission(Arc::downgrade(&admin)));
         runtime.spawn(Admin::protect_config(Arc::downgrade(&admin)));
         let timers = Arc::new(Timers::new(
             group.clone(),
             node.delays.clone(),
             names.broker.clone(),
-            node.listen.store_host,
+            addresses.leader,
             Arc::clone(&stats),
         ));
         let transactions = Arc::new(Transactions {
@@ -147,7 +152,7 @@ impl Processors {
             reserved: Live::new(node.retention.owner(), |settings| {
                 &settings.retention.options.reserved
             }),
-            store_host: node.listen.store_host,
+            store_host: addresses.leader,
             clients: Arc::clone(&clients),
             metadata: metadata.clone(),
             timers: Arc::clone(&timers),
@@ -164,7 +169,7 @@ impl Processors {
                 },
                 stamp: Stamp {
                     cluster: names.cluster.clone(),
-                    store_host: node.listen.store_host,
+                    store_host: addresses.leader,
                     send: node.send.clone(),
                     delays: node.delays.clone(),
                 },
@@ -211,16 +216,6 @@ impl Processors {
             registered,
         }
     }
-}
-
-/// The address at which clients reach this member when it leads: the leader endpoint's, if there is one and it is an IP address (a
-/// record cannot hold a host name), else the member's own.
-fn client_address(node: &NodeConfig) -> SocketAddr {
-    let endpoint = node.endpoint.as_ref().and_then(|endpoint| {
-        let ip = endpoint.host.parse().ok()?;
-        Some(SocketAddr::new(ip, endpoint.port))
-    });
-    endpoint.unwrap_or(node.listen.store_host)
 }
 
 /// The machine's memory.

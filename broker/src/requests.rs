@@ -108,14 +108,14 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         CONSUMER_SEND_MSG_BACK              => row(Leader(Never),               Later(|d, r| Box::pin(d.sends.give_back(r)))),
         END_TRANSACTION                     => row(Leader(Idempotent),          Later(|d, r| Box::pin(d.transactions.end(r)))),
         CHECK_TRANSACTION_STATE             => row(Here,                        Now(|d, r| d.transactions.pass_on(r))),
-        RESUME_CHECK_HALF_MESSAGE           => row(Leader(Never),               Later(|d, r| Box::pin(d.admin.resume_check(r)))),
-        RECALL_MESSAGE                      => row(Leader(Idempotent),          Later(|d, r| Box::pin(d.timers.recall(r)))),
+        RESUME_CHECK_HALF_MESSAGE           => row(Leader(Never),               Later(|d, r| Box::pin(d.transactions.resume(r)))),
+        RECALL_MESSAGE                      => row(Leader(Idempotent),          Later(|d, r| Box::pin(d.recall(r)))),
         GET_ALL_DELAY_OFFSET                => row(LeaderElseHere,              Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.config)))),
         GET_TIMER_METRICS                   => row(LeaderElseHere,              Later(|d, _| Box::pin(d.admin.timer_metrics()))),
         PULL_MESSAGE                        => PULL,
         LITE_PULL_MESSAGE                   => PULL,
         QUERY_MESSAGE                       => row(LeaderElseHere,              Later(|d, r| Box::pin(d.admin.query_messages(r)))),
-        VIEW_MESSAGE_BY_ID                  => row(LeaderElseHere,              Now(|d, r| d.admin.view_message(r))),
+        VIEW_MESSAGE_BY_ID                  => VIEW,
 
         // Clients
         HEART_BEAT                          => row(Here,                        Take(|d, r, _| d.clients.heartbeat(r))),
@@ -132,7 +132,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         // Queues and consumer offsets
         QUERY_CONSUMER_OFFSET               => QUERY_OFFSET,
         UPDATE_CONSUMER_OFFSET              => SAVE_OFFSET,
-        INVOKE_BROKER_TO_RESET_OFFSET       => row(ConfirmedLeader(Never),      Later(|d, r| Box::pin(d.offsets.reset(r)))),
+        INVOKE_BROKER_TO_RESET_OFFSET       => row(ConfirmedLeader(Never),      Later(|d, r| Box::pin(d.offsets.reset(r, &d.clients)))),
         CLONE_GROUP_OFFSET                  => row(ConfirmedLeader(Never),      Later(|d, r| Box::pin(d.offsets.clone_group(r)))),
         GET_MAX_OFFSET                      => row(ConfirmedLeader(Reads),      Now(|d, r| d.admin.max_offset(r))),
         GET_MIN_OFFSET                      => row(ConfirmedLeader(Reads),      Now(|d, r| d.admin.min_offset(r))),
@@ -171,7 +171,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         GET_BROKER_CONFIG                   => row(Here,                        Now(|d, _| d.admin.configuration())),
         UPDATE_BROKER_CONFIG                => row(Here,                        Later(|d, r| Box::pin(d.admin.change_settings(r)))),
         VIEW_BROKER_STATS_DATA              => row(LeaderElseHere,              Now(|d, r| d.admin.stats_item(r))),
-        GET_BROKER_RUNTIME_INFO             => row(Here,                        Now(|d, _| d.admin.runtime_info())),
+        GET_BROKER_RUNTIME_INFO             => row(Here,                        Now(|d, r| d.admin.runtime_info(r))),
         CLEAN_EXPIRED_CONSUMEQUEUE          => row(Here,                        Later(|d, _| Box::pin(d.admin.clean_expired_queues()))),
         CLEAN_UNUSED_TOPIC                  => row(Leader(Never),               Later(|d, _| Box::pin(d.admin.clean_unused_topics()))),
         DELETE_EXPIRED_COMMITLOG            => row(Leader(Never),               Now(|d, _| d.admin.delete_expired_log())),
@@ -217,6 +217,14 @@ const PULL: Row = Row {
     }),
     held: true,
     follower_first: Some(|d, r| d.pull_on_follower(d.admin.allowed(r)?)),
+    without_leader: None,
+};
+
+const VIEW: Row = Row {
+    answered_by: LeaderElseHere,
+    handler: Now(|d, r| d.admin.view_message(r)),
+    held: false,
+    follower_first: Some(|d, r| d.admin.view_on_follower(r)),
     without_leader: None,
 };
 
@@ -383,6 +391,7 @@ mod tests {
                 SEND_MESSAGE,
                 PULL_MESSAGE,
                 UPDATE_CONSUMER_OFFSET,
+                VIEW_MESSAGE_BY_ID,
                 SEND_MESSAGE_V2,
                 LITE_PULL_MESSAGE,
             ]

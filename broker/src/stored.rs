@@ -39,10 +39,18 @@ impl<'a> MessageCopy<'a> {
     pub(crate) fn to_real_queue(record: RecordRef<'a>) -> Option<MessageCopy<'a>> {
         let topic = record.property(properties::REAL_TOPIC)?;
         let queue_id = record.property(properties::REAL_QID)?.parse().ok()?;
-        let mut copy = MessageCopy::new(record, Arc::from(topic), queue_id);
-        copy.properties.remove(properties::REAL_TOPIC);
-        copy.properties.remove(properties::REAL_QID);
-        Some(copy)
+        Some(MessageCopy::new(record, Arc::from(topic), queue_id))
+    }
+
+    /// Sets an informational property if there is room for it. A message whose properties were
+    /// accepted at the limit must still be deliverable.
+    pub(crate) fn annotate(&mut self, name: &str, value: impl ToString) {
+        let value = value.to_string();
+        let old = self.properties.get(name);
+        let kept = self.properties.as_str().len() - old.map_or(0, |old| name.len() + old.len() + 2);
+        if kept + name.len() + value.len() + 2 <= properties::PROPERTIES_MAX {
+            self.properties.set(name, &value);
+        }
     }
 
     /// Has the copy stored under a system topic, to wait there. Its properties note the topic and the queue that it goes to later.

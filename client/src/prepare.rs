@@ -124,7 +124,9 @@ impl Preparer<'_> {
             if message.topic != topic {
                 return Err(Error::Invalid("a batch must be of one topic".to_owned()));
             }
-            if message.properties.contains_key(properties::DELAY) {
+            // A dead letter has the level 0 or -1.
+            let level = message.properties.get(properties::DELAY);
+            if level.is_some_and(|level| level.parse::<i32>().map_or(true, |level| level > 0)) {
                 return Err(Error::Invalid("a batch cannot be delayed".to_owned()));
             }
             total = total.saturating_add(message.body.len());

@@ -110,7 +110,7 @@ pub struct OffsetRow {
     /// The queue offset to consume next.
     #[prost(int64, tag = "4")]
     pub offset: i64,
-    /// Whether the offset may go back: an operator's reset does, a consumer's progress never.
+    /// Whether the offset may go back: after an operator's reset, or a rewind by the queue's owner.
     #[prost(bool, tag = "5")]
     pub reset: bool,
 }

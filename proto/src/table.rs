@@ -27,11 +27,15 @@ tables! {
     /// Index of the records to which rows of other tables belong. Key: the record's physical offset, the table's number, the rest of
     /// the row's key. The store maintains it, no [`Step`](crate::command::Step) can write it.
     NEEDED = 0 "needed";
-    /// Settings of the whole group. Keys: [`FEATURE_LEVEL`], [`BROKER_NAME`], [`TIMER_TIME`].
+    /// Settings of the whole group. Keys: [`FEATURE_LEVEL`], [`BROKER_NAME`], [`TIMER_TIME`],
+    /// [`BROKER_PERMISSION`].
     GROUP = 1 "group";
     /// Offset resets that the consumer group has not followed yet. Key: consumer group, topic and queue. Value: the new offset, and the
     /// time of the reset in ms.
     RESETS = 2 "resets";
+    /// Transactions that were given up, and that their producer may still end. Key and value are
+    /// those of the former row in [`TRANSACTIONS`]. The row does not keep its half message.
+    GIVEN_UP = 3 "givenUp";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -46,6 +50,9 @@ pub const FEATURE_LEVEL: &[u8] = b"featureLevel";
 
 /// Key in [`GROUP`] of the leader's `brokerName`, under which all members are registered.
 pub const BROKER_NAME: &[u8] = b"brokerName";
+
+/// Key in [`GROUP`] of the `brokerPermission` that overrides the members' config files, one byte.
+pub const BROKER_PERMISSION: &[u8] = b"brokerPermission";
 
 /// Key in [`GROUP`] of the highest time at which [`TIMERS`] changed, in ms as a big-endian `i64`.
 /// Apply maintains it. It tells a new leader that the clocks were once ahead.

@@ -29,7 +29,7 @@ const CHUNK: usize = 1024;
 /// The row of a pending record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingRow {
-    /// [`table::TIMERS`] or [`table::TRANSACTIONS`].
+    /// [`table::TIMERS`], [`table::TRANSACTIONS`] or [`table::GIVEN_UP`].
     pub table: u16,
     /// The row's key.
     pub key: Vec<u8>,
@@ -121,7 +121,19 @@ impl State {
     /// # Errors
     /// As [`row`](Self::row).
     pub fn open_transaction(&self, origin: u64) -> Result<Option<PendingRow>> {
-        let (table, key) = (table::TRANSACTIONS, table::record_key(&[], origin));
+        self.transaction_in(table::TRANSACTIONS, origin)
+    }
+
+    /// As [`open_transaction`](Self::open_transaction), for a transaction that was given up.
+    ///
+    /// # Errors
+    /// As [`row`](Self::row).
+    pub fn given_up_transaction(&self, origin: u64) -> Result<Option<PendingRow>> {
+        self.transaction_in(table::GIVEN_UP, origin)
+    }
+
+    fn transaction_in(&self, table: u16, origin: u64) -> Result<Option<PendingRow>> {
+        let key = table::record_key(&[], origin);
         if let Some(value) = self.row(table, &key)? {
             return Ok(Some(PendingRow { table, key, value }));
         }

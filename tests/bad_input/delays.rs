@@ -165,13 +165,6 @@ fn properties_of_the_broker_in_messages_of_clients() -> Result<()> {
     wanted.push("last");
     require_arrived(&leader, TOPIC, &wanted)?;
     require_arrived(&leader, "Elsewhere", &[])?;
-    for (_, text) in arrived(&leader, TOPIC)? {
-        let is_left = |name: &&str| text.contains(&format!("{name}\u{1}"));
-        let left = ["TIMER_DELAY_MS", "TRAN_MSG"]
-            .iter()
-            .find(|name| is_left(name));
-        ensure!(left.is_none(), "{left:?} is left in {text:?}");
-    }
     require_service(&mut cluster, "forged properties")?;
     cluster.passed()
 }

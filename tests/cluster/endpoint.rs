@@ -51,10 +51,21 @@ fn a_java_producer_rides_through_kills_of_the_leader() -> Result<()> {
     trial.finish()
 }
 
+/// Sends a message, and returns the own port of the member that accepted the connection.
 fn send_over(address: &str) -> Result<u16> {
+    const GET_BROKER_CONFIG: i32 = 26;
     let request = calls::send_request("Followed", 0, "", b"message");
-    let sent = calls::send(&mut Connection::open(address)?, &request)?;
-    Ok(sent.ids.first().context("a send without an id")?.port)
+    let mut connection = Connection::open(address)?;
+    calls::send(&mut connection, &request)?;
+    let config = calls::call(
+        &mut connection,
+        &raftmq_tests::wire::Request::new(GET_BROKER_CONFIG),
+    )?;
+    let config = String::from_utf8_lossy(&config.body).into_owned();
+    let port = config
+        .lines()
+        .find_map(|line| line.strip_prefix("listenPort="));
+    Ok(port.context("no listenPort")?.parse()?)
 }
 
 /// A leader told to stop closes its connections, and the next one is there at once. One that is frozen keeps what it has

@@ -3,6 +3,7 @@
 
 mod calm;
 mod clocks;
+mod drain;
 mod endpoint;
 mod failover;
 mod followers;

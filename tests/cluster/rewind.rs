@@ -129,7 +129,7 @@ fn a_group_goes_where_it_is_sent() -> Result<()> {
 
 /// Tools of older releases name an offset with the same request by which consumers save theirs.
 #[test]
-fn a_tool_means_the_offset_that_it_names_and_a_consumer_never_goes_back() -> Result<()> {
+fn a_tool_means_the_offset_that_it_names_and_a_late_consumer_does_not_go_back() -> Result<()> {
     let mut rewound = Rewound::start()?;
     let save = |offset: i64| {
         Request::new(UPDATE_CONSUMER_OFFSET)
@@ -138,8 +138,11 @@ fn a_tool_means_the_offset_that_it_names_and_a_consumer_never_goes_back() -> Res
             .field("queueId", 0)
             .field("commitOffset", offset)
     };
-    // A client that has sent heartbeats for the group counts as its consumer, at any member: its save does not move the group back.
+    // A client that has sent heartbeats for the group counts as its consumer, at any member: it is no tool, and as one of
+    // two consumers that has never pulled the queue, its save does not move the group back.
     for index in 0..3 {
+        let mut other = rewound.member(index)?;
+        calls::call(&mut other, &calls::heartbeat_request("other", GROUP, TOPIC))?;
         let mut consumer = rewound.member(index)?;
         calls::call(
             &mut consumer,

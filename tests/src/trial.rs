@@ -22,9 +22,7 @@ use crate::segments::require_identical;
 use crate::tail::Tail;
 use crate::wait::{pause, wait_for, wait_ok};
 use crate::wire::Connection;
-use crate::workload::{
-    GO_FIRST, JAVA_FIRST, PRELOAD_FIRST, Plan, Workload, acked_elsewhere, kind_of,
-};
+use crate::workload::{Acks, GO_FIRST, JAVA_FIRST, PRELOAD_FIRST, Plan, Workload, kind_of};
 
 /// The topic of every trial.
 pub const TOPIC: &str = "Trial";
@@ -172,7 +170,7 @@ impl Trial {
         };
         if trial.java.is_some() {
             let started = Nanos::now();
-            trial.wait_java(started, None)?;
+            trial.wait_java(started, Acks::Any)?;
         }
         Ok(trial)
     }
@@ -206,7 +204,7 @@ impl Trial {
     pub fn wait_progress(&mut self) -> Result<()> {
         // No member listens on port 0, so acknowledgements of all members count.
         self.workload()
-            .wait_acked(Nanos::now(), 0, Duration::from_secs(30))
+            .wait_acked(Nanos::now(), Acks::Any, Duration::from_secs(30))
             .map(|_| ())
     }
 
@@ -336,9 +334,9 @@ impl Trial {
             },
         )?;
         let port = self.cluster.members[victim].port;
-        let (first, last) = self
-            .workload()
-            .wait_acked(gone, port, Duration::from_secs(30))?;
+        let (first, last) =
+            self.workload()
+                .wait_acked(gone, self.acks_without(port), Duration::from_secs(30))?;
         Ok(Failover {
             registered: registered.since(gone),
             first_ack: first.since(gone),
@@ -349,13 +347,23 @@ impl Trial {
 
     fn java_ack(&self, gone: Nanos, port: u16) -> Result<Option<Duration>> {
         match &self.java {
-            Some(_) => Ok(Some(self.wait_java(gone, Some(port))?.since(gone))),
+            Some(_) => Ok(Some(
+                self.wait_java(gone, self.acks_without(port))?.since(gone),
+            )),
             None => Ok(None),
         }
     }
 
-    /// When the Java producer was first acknowledged after `time` by another member than the one on port `not_from`.
-    fn wait_java(&self, time: Nanos, not_from: Option<u16>) -> Result<Nanos> {
+    /// The acknowledgements that cannot be from the member on `port`, which has gone.
+    fn acks_without(&self, port: u16) -> Acks {
+        match self.cluster.endpoint {
+            Some(_) => Acks::OfLaterSends,
+            None => Acks::NotFrom(port),
+        }
+    }
+
+    /// When the Java producer was first acknowledged after `time`.
+    fn wait_java(&self, time: Nanos, acks: Acks) -> Result<Nanos> {
         // An unmodified client polls routes every 30 s.
         wait_for(
             "an acknowledged send of the Java producer",
@@ -365,7 +373,7 @@ impl Trial {
                 self.history.with(|sends| {
                     let acked = since(sends, time).filter(|send| {
                         (JAVA_FIRST..PRELOAD_FIRST).contains(&send.key.producer)
-                            && acked_elsewhere(send, not_from)
+                            && acks.include(send, time)
                     });
                     acked.map(|send| send.finished).min()
                 })

@@ -139,20 +139,15 @@ impl Workload {
         })
     }
 
-    /// When each of our client's producers was first acknowledged after `time` by a member other than the one on port
-    /// `not_from`: the earliest and the latest of these. Waits until all have been.
-    pub fn wait_acked(
-        &self,
-        time: Nanos,
-        not_from: u16,
-        within: Duration,
-    ) -> Result<(Nanos, Nanos)> {
+    /// When each of our client's producers was first acknowledged after `time`:
+    /// the earliest and the latest of these. Waits until all have been.
+    pub fn wait_acked(&self, time: Nanos, acks: Acks, within: Duration) -> Result<(Nanos, Nanos)> {
         wait_for(
             "every producer to be acknowledged again",
             within,
             Duration::from_millis(2),
             || {
-                let first = self.first_acks(time, not_from);
+                let first = self.first_acks(time, acks);
                 if first.len() < self.producers as usize {
                     return None;
                 }
@@ -161,11 +156,11 @@ impl Workload {
         )
     }
 
-    fn first_acks(&self, time: Nanos, not_from: u16) -> Vec<Nanos> {
+    fn first_acks(&self, time: Nanos, acks: Acks) -> Vec<Nanos> {
         let mut first = std::collections::BTreeMap::new();
         self.history.with(|sends| {
             for send in since(sends, time) {
-                if send.key.producer < PLAIN_FIRST && acked_elsewhere(send, Some(not_from)) {
+                if send.key.producer < PLAIN_FIRST && acks.include(send, time) {
                     let earliest = first.entry(send.key.producer).or_insert(send.finished);
                     *earliest = send.finished.min(*earliest);
                 }
@@ -200,10 +195,26 @@ impl Drop for Workload {
     }
 }
 
-/// Whether a send was acknowledged, by another member than the one on port `not_from`.
-pub fn acked_elsewhere(send: &Send, not_from: Option<u16>) -> bool {
-    send.ack()
-        .is_some_and(|ack| not_from.is_none() || ack.id.map(|id| id.port) != not_from)
+/// Which acknowledgements show that sends succeed again.
+#[derive(Debug, Clone, Copy)]
+pub enum Acks {
+    /// All of them.
+    Any,
+    /// Those of another member than the one on this port.
+    NotFrom(u16),
+    /// Those of sends that began after the fault. With a leader endpoint, IDs name no member.
+    OfLaterSends,
+}
+
+impl Acks {
+    /// Whether a send has such an acknowledgement, for a fault at `time`.
+    pub fn include(self, send: &Send, time: Nanos) -> bool {
+        send.ack().is_some_and(|ack| match self {
+            Acks::Any => true,
+            Acks::NotFrom(port) => ack.id.map(|id| id.port) != Some(port),
+            Acks::OfLaterSends => send.started >= time,
+        })
+    }
 }
 
 async fn send_with_client(

@@ -1,6 +1,6 @@
 //! Messages found by key (request 12) and by physical offset (33). RocketMQ: `QueryMessageProcessor`.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
@@ -10,6 +10,7 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_store::State;
 
 use super::{Admin, wire};
+use crate::addresses::with_store_host;
 use crate::pending_request::{Outcome, PendingRequest, Refusal, header};
 
 /// Field that marks a query for a unique key. Such a query finds as many messages as the broker's settings allow, whatever it
@@ -43,7 +44,7 @@ impl Admin {
                 response::QUERY_NOT_FOUND,
                 "can not find message, maybe time range not correct",
             );
-            answer = answer.with_header(&found);
+            answer = answer.with_header(&QueryMessageResponseHeader::default());
             return Ok(answer);
         }
         Ok(RemotingCommand::success()
@@ -54,21 +55,30 @@ impl Admin {
     /// A record whose store host is the address that nameservers give for the leader. Tools take a message with another store
     /// host for one that has not been consumed yet.
     pub(super) fn stored_here(&self, record: Bytes) -> Bytes {
-        let parsed = RecordRef::parse(&record).ok();
-        let shown = parsed
-            .filter(|parsed| parsed.store_host() != self.client_address)
-            .and_then(|parsed| parsed.stored_by(self.client_address));
-        shown.map_or(record, BytesMut::freeze)
+        with_store_host(record, self.addresses.leader)
     }
 
-    /// Answers `VIEW_MESSAGE_BY_ID` (33).
+    /// Answers `VIEW_MESSAGE_BY_ID` (33). An ID is an address and a position. The client has
+    /// connected to that address, so with it as the store host the message has the ID asked for.
     pub(crate) fn view_message(&self, pending: &PendingRequest) -> Outcome {
-        match self.record(pending)? {
-            Ok(record) => Ok(RemotingCommand::success().with_body(self.stored_here(record))),
-            Err(offset) => Err(Refusal::error(format!(
-                "can not find message by the offset, {offset}"
-            ))),
-        }
+        let record = self.record(pending)?.map_err(|offset| {
+            Refusal::error(format!("can not find message by the offset, {offset}"))
+        })?;
+        let record = match (pending.is_forwarded(), pending.via_endpoint) {
+            (true, _) => record,
+            (false, true) => with_store_host(record, self.addresses.leader),
+            (false, false) => with_store_host(record, self.addresses.own),
+        };
+        Ok(RemotingCommand::success().with_body(record))
+    }
+
+    /// Answers on a follower that has the message, or returns the request.
+    pub(crate) fn view_on_follower(&self, pending: PendingRequest) -> Option<PendingRequest> {
+        let Ok(response) = self.view_message(&pending) else {
+            return Some(pending);
+        };
+        pending.answer(response);
+        None
     }
 
     /// The record asked for, or its physical offset when there is none.

@@ -4,6 +4,7 @@
 mod ask;
 mod cleaning;
 pub(crate) mod connections;
+mod drain;
 mod exports;
 pub(crate) mod groups;
 pub(crate) mod lag;
@@ -11,7 +12,6 @@ mod members;
 mod messages;
 mod outgrown;
 pub(crate) mod queues;
-mod resume;
 pub(crate) mod runtime;
 mod settings;
 mod size;
@@ -21,7 +21,6 @@ pub(crate) mod topics;
 mod units;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -29,6 +28,7 @@ use raftmq_proto::body::{LockBatchRequestBody, LockBatchResponseBody};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::Group;
 
+use crate::addresses::Addresses;
 use crate::clients::Clients;
 use crate::config::{QueryConfig, TopicConfigs};
 use crate::locks::Locks;
@@ -44,8 +44,7 @@ use crate::stats::Stats;
 pub(crate) struct Admin {
     pub(crate) group: Group,
     pub(crate) names: Names,
-    /// Where clients reach this member while it leads.
-    pub(crate) client_address: SocketAddr,
+    pub(crate) addresses: Arc<Addresses>,
     pub(crate) topics: TopicConfigs,
     pub(crate) query: QueryConfig,
     pub(crate) metadata: MetadataWriter,
@@ -60,6 +59,9 @@ pub(crate) struct Admin {
     pub(crate) settings: BTreeMap<String, String>,
     /// Whether `raftJoin=true` was added to the config file since the start.
     pub(crate) join_saved: AtomicBool,
+    /// `brokerPermission` as the config file has it.
+    pub(crate) configured_permission: i32,
+    pub(crate) adopting_permission: tokio::sync::Mutex<()>,
     pub(crate) started_ms: i64,
 }
 

@@ -12,7 +12,7 @@ use raftmq_store::{CommitLog, DurationCounts, StoredEntry};
 use super::Admin;
 use super::size::size_text;
 use crate::config::running::Live;
-use crate::pending_request::Outcome;
+use crate::pending_request::{Outcome, PendingRequest};
 use crate::stats::requests::Timed;
 use crate::stats::{Key, Totals};
 use crate::time::{local_hour, now_ms};
@@ -22,9 +22,10 @@ const VERSION_TEXT: &str = "V5_3_3";
 
 impl Admin {
     /// Answers `GET_BROKER_RUNTIME_INFO` (28). Tools parse nearly all values as numbers, so none may be missing.
-    pub(crate) fn runtime_info(&self) -> Outcome {
+    pub(crate) fn runtime_info(&self, pending: &PendingRequest) -> Outcome {
         let mut table = BTreeMap::new();
-        self.add_counters(&mut table);
+        let as_follower = self.addresses.serves_endpoint() && !pending.via_endpoint;
+        self.add_counters(&mut table, as_follower);
         self.add_latencies(&mut table);
         self.add_store(&mut table);
         self.add_health(&mut table);
@@ -44,23 +45,27 @@ impl Admin {
 
     /// Counters of messages stored and delivered. The leader reports those of the whole group, which all members count, so that a new
     /// leader knows them too. The counts by day come from the leader only: their sum over all brokers of a cluster has each message
-    /// once.
-    fn add_counters(&self, table: &mut BTreeMap<&'static str, String>) {
+    /// once. `as_follower`: the request came to the second of this leader's two addresses.
+    fn add_counters(&self, table: &mut BTreeMap<&'static str, String>, as_follower: bool) {
         let now = now_ms();
-        let serving = self.group.role().borrow().serving;
+        let is_active = self.group.role().borrow().serving;
+        let serving = is_active && !as_follower;
         let totals = self.stats.totals();
         let stored = move |totals: &Totals| if serving { totals.stored } else { 0 };
         let bytes = if serving { totals.stored_bytes } else { 0 };
         let average = bytes as f64 / stored(&totals).max(1) as f64;
         let tps = |of: &dyn Fn(&Totals) -> u64| {
-            let [short, middle, long] = self.stats.averages(Instant::now(), of);
+            let [short, middle, long] = match as_follower {
+                true => [0.0; 3],
+                false => self.stats.averages(Instant::now(), of),
+            };
             format!("{short:.4} {middle:.4} {long:.4}")
         };
         let transferred = tps(&|totals| totals.transferred);
         table.extend([
             ("bootTimestamp", self.started_ms.to_string()),
             ("runtime", runtime_text(now - self.started_ms)),
-            ("brokerActive", serving.to_string()),
+            ("brokerActive", is_active.to_string()),
             ("brokerVersion", CURRENT_VERSION.to_string()),
             ("brokerVersionDesc", VERSION_TEXT.to_owned()),
             ("putMessageTimesTotal", stored(&totals).to_string()),

@@ -18,6 +18,8 @@ use crate::config::agreement::{self, MemberSettings};
 use crate::config::running::ChangeError;
 use crate::metadata_writer::{Change, put_topic};
 use crate::pending_request::{Outcome, Refusal};
+use crate::permission;
+use crate::pull::follower_id;
 use crate::runtime::spawn_blocking;
 use crate::system;
 use crate::time::now_ms;
@@ -40,17 +42,20 @@ impl Admin {
     /// Answers `UPDATE_BROKER_CONFIG` (25).
     pub(crate) async fn change_settings(&self, request: &RemotingCommand) -> Outcome {
         let running = Arc::clone(self.topics.owner());
-        let body = request.body.to_bytes().to_vec();
+        let mut body = request.body.to_bytes().to_vec();
+        let mut settings = running.check(&body).map_err(rejection)?;
+        if let Some(value) = settings.remove(permission::KEY) {
+            self.set_permission(&value, request).await?;
+            let lines = settings
+                .iter()
+                .map(|(key, value)| properties_file::format(key, value));
+            body = lines.collect::<String>().into_bytes();
+        }
         let file = self.config_file();
         let change = move || running.change(&body, file.as_deref(), now_ms());
         let changed = spawn_blocking(change).await;
         let changed = changed.map_err(|error| Refusal::error(error.to_string()))?;
-        let changed = changed.map_err(|error| match error {
-            ChangeError::Forbidden { .. } => {
-                Refusal::new(response::NO_PERMISSION, error.to_string())
-            }
-            ChangeError::Invalid(text) => Refusal::invalid(text),
-        })?;
+        let changed = changed.map_err(rejection)?;
         for (key, value) in &changed.settings {
             tracing::info!(key, value, "setting changed");
         }
@@ -128,6 +133,12 @@ impl Admin {
         let mut settings = self.settings.clone();
         let changed = self.topics.owner().texts().into_iter();
         settings.extend(changed.map(|(key, value)| (key.to_owned(), value)));
+        let (id, role) = match self.group.serves() {
+            true => (0, "SYNC_MASTER"),
+            false => (follower_id(self.group.self_id()), "SLAVE"),
+        };
+        settings.insert("brokerId".to_owned(), id.to_string());
+        settings.insert("brokerRole".to_owned(), role.to_owned());
         if self.join_saved.load(Relaxed) {
             settings.insert(outgrown::JOIN.to_owned(), "true".to_owned());
         }
@@ -177,5 +188,12 @@ impl Admin {
                 .collect()
         });
         std::iter::once(self.all_settings()).chain(told).collect()
+    }
+}
+
+fn rejection(error: ChangeError) -> Refusal {
+    match error {
+        ChangeError::Forbidden { .. } => Refusal::new(response::NO_PERMISSION, error.to_string()),
+        ChangeError::Invalid(text) => Refusal::invalid(text),
     }
 }

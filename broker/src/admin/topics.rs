@@ -40,13 +40,20 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
             "DELAY",
             "TRANSACTION",
             "MIXED",
+            "PRIORITY",
+            "LITE",
         ],
     ),
     ("reserve.time", &[]),
 ];
 
 /// Attribute values that RocketMQ has and this broker does not support.
-const UNSUPPORTED: &[(&str, &str)] = &[("queue.type", "BatchCQ"), ("cleanup.policy", "COMPACTION")];
+const UNSUPPORTED: &[(&str, &str)] = &[
+    ("queue.type", "BatchCQ"),
+    ("cleanup.policy", "COMPACTION"),
+    ("message.type", "PRIORITY"),
+    ("message.type", "LITE"),
+];
 
 impl Admin {
     /// Answers `UPDATE_AND_CREATE_TOPIC` (17).

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::body::{
     ConsumeType, ConsumerConnection, ConsumerData, ConsumerListBody, HeartbeatData,
-    SubscriptionGroupConfig, TopicConfig, perm,
+    SubscriptionData, SubscriptionGroupConfig, TopicConfig, perm,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -330,6 +330,23 @@ impl Clients {
             message_model: group.message_model,
             subscription: group.subscription_table.get(topic).cloned(),
         })
+    }
+
+    /// Topic and expression of each SQL92 subscription of a consumer group.
+    pub(crate) fn sql_subscriptions(&self, group: &str) -> Vec<(String, String)> {
+        let sql = |data: &SubscriptionData| {
+            (!data.is_tag_type()).then(|| (data.topic.clone(), data.sub_string.clone()))
+        };
+        if let Some(group) = self.registry().consumer_group(group) {
+            return group.subscriptions().values().filter_map(sql).collect();
+        }
+        let reported = self.subscriptions_from_peers.lock();
+        let tables = reported.get(group).map(|known| &known.subscription_table);
+        tables
+            .iter()
+            .flat_map(|table| table.values())
+            .filter_map(sql)
+            .collect()
     }
 
     /// What the other members know about a consumer group. Those that have no heartbeat of it, or do not answer in time, are left

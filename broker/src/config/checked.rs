@@ -1,10 +1,11 @@
 //! From key texts to checked structs: every default, bound and combination that matters is decided here.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raftmq_proto::{address, properties_file, table};
+use raftmq_store::Identity;
 
 pub use super::environment::Environment;
 use super::keys;
@@ -58,7 +59,15 @@ fn check(
     environment: &Environment,
 ) -> Result<(GroupConfig, NodeConfig), ConfigError> {
     check_access(values)?;
+    let is_named = values.optional("brokerName").is_some();
     fill_computed(values, environment);
+    // The default is the host name, which changes when a container is created again.
+    if !is_named
+        && values.optional("dLegerGroup").is_none()
+        && let Some(stored) = Identity::group_in(Path::new(values.text("storePathRootDir")))
+    {
+        values.set("dLegerGroup", stored);
+    }
     let broker_name = values.text("brokerName").to_owned();
     let listen = listen(values)?;
     let (self_id, peers) = membership(values, &listen)?;
@@ -97,10 +106,12 @@ fn check(
         dir: values.optional("logDir").map(PathBuf::from),
         keep: count(values, "logKeepFiles", 1, 1000),
     };
-    let metrics = metrics(values)?;
+    let metrics = metrics(values, listen.bind)?;
+    let permission = changeable.send.permission;
     let running = LiveSettings::new(changeable, values.clone());
     let node = NodeConfig {
         self_id,
+        permission,
         preferred_leaders,
         shutdown_forward,
         listen,
@@ -230,7 +241,6 @@ fn listen(values: &mut Values) -> Result<ListenConfig, ConfigError> {
 }
 
 fn ip_of(values: &Values, key: &'static str) -> Result<IpAddr, ConfigError> {
-    // RocketMQ's default of `metricsPromExporterHost` is empty.
     let default = || keys::find(key).map_or("", |key| key.default);
     let text = values.optional(key).unwrap_or_else(default);
     text.parse()
@@ -504,6 +514,7 @@ fn pull(values: &mut Values) -> PullSettings {
         follower_reads: values.flag("slaveReadEnable"),
         reject_pull_consumers: values.flag("rejectPullConsumerEnable"),
         property_filter: values.flag("enablePropertyFilter"),
+        filter_retries: values.flag("filterSupportRetry"),
         recent_percent: values
             .number("accessMessageInMemoryMaxRatio", 0, 100)
             .unsigned_abs(),
@@ -511,7 +522,7 @@ fn pull(values: &mut Values) -> PullSettings {
 }
 
 /// Where the process exposes its metrics.
-fn metrics(values: &mut Values) -> Result<Option<MetricsConfig>, ConfigError> {
+fn metrics(values: &mut Values, bind: IpAddr) -> Result<Option<MetricsConfig>, ConfigError> {
     let kind = values.text("metricsExporterType").to_ascii_uppercase();
     match kind.as_str() {
         // RocketMQ accepts each exporter type by its number, too.
@@ -530,9 +541,31 @@ fn metrics(values: &mut Values) -> Result<Option<MetricsConfig>, ConfigError> {
     }
     let is_given = values.is_given("metricsPromExporterPort");
     let port = u16::try_from(values.number("metricsPromExporterPort", 1, 65_535));
-    let ip = ip_of(values, "metricsPromExporterHost")?;
+    let ip = metrics_host(values, bind)?;
     let address = SocketAddr::new(ip, port.unwrap_or_default());
     Ok(Some(MetricsConfig { address, is_given }))
+}
+
+/// A config that asks for the exporter expects it at `brokerIP1`, as in RocketMQ. `bindAddress`
+/// includes that, and works behind NAT too. Metrics that nobody asked for stay on loopback.
+fn metrics_host(values: &mut Values, bind: IpAddr) -> Result<IpAddr, ConfigError> {
+    const KEY: &str = "metricsPromExporterHost";
+    let Some(host) = values.optional(KEY).filter(|_| values.is_given(KEY)) else {
+        let is_wanted = values.is_given("metricsExporterType");
+        let ip = if is_wanted {
+            bind
+        } else {
+            Ipv4Addr::LOCALHOST.into()
+        };
+        values.set(KEY, ip.to_string());
+        return Ok(ip);
+    };
+    let resolved = (host.trim_matches(['[', ']']), 0).to_socket_addrs().ok();
+    let address = resolved.and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
+    let allowed = "an IP address such as 0.0.0.0, or a name that resolves";
+    address
+        .map(|address| address.ip())
+        .ok_or_else(|| refused(KEY, host, allowed))
 }
 
 pub(super) fn millis(values: &mut Values, key: &str, min: i64, max: i64) -> Duration {

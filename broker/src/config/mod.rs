@@ -59,6 +59,8 @@ pub struct GroupConfig {
 pub struct NodeConfig {
     /// The number in `dLegerSelfId`.
     pub self_id: u64,
+    /// `brokerPermission` as configured. The value in force is in [`SendSettings`].
+    pub permission: i32,
     /// `preferredLeaderId`: members that shall lead when they can; empty: any.
     pub preferred_leaders: Vec<u64>,
     /// `shutdownForwardMs`, up to 10 min: how long a member that stops still serves clients that do not know the new leader yet.
@@ -292,6 +294,8 @@ pub struct PullSettings {
     pub reject_pull_consumers: bool,
     /// `enablePropertyFilter`: whether consumers may choose messages by SQL92 expressions.
     pub property_filter: bool,
+    /// `filterSupportRetry`: whether retries are filtered by the expression for their original topic.
+    pub filter_retries: bool,
     /// `accessMessageInMemoryMaxRatio`: messages are recent if no more than this percentage of the machine's memory was written
     /// to the log after them.
     pub recent_percent: u64,
@@ -327,7 +331,7 @@ pub struct LogConfig {
 /// Where the process exposes its metrics over HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetricsConfig {
-    /// `metricsPromExporterHost` and `metricsPromExporterPort`; loopback unless told otherwise.
+    /// `metricsPromExporterHost` and `metricsPromExporterPort`; loopback unless the config asks for metrics.
     pub address: SocketAddr,
     /// Whether the conf names the port. If that port is taken, the process does not start. If the default port is taken, it
     /// starts without metrics.

@@ -29,6 +29,9 @@ use super::{PullSettings, QuerySettings, SendSettings, TopicSettings, checked};
 /// How many characters of an unchecked text are repeated in an answer.
 const SHOWN_MAX: usize = 100;
 
+/// Keys and their values.
+type Settings = BTreeMap<&'static str, String>;
+
 /// All settings that may change at run time. A change replaces the whole struct.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Changeable {
@@ -192,19 +195,47 @@ impl LiveSettings {
         now_ms: i64,
     ) -> Result<Changed, ChangeError> {
         let _one_at_a_time = self.changing.lock();
-        let mut values = self.texts.lock().values.clone();
-        let names = take(&mut values, request)?;
-        if names.is_empty() {
+        let (values, state, settings) = self.validate(request)?;
+        if settings.is_empty() {
             return Ok(Changed::default());
         }
+        let lost_at_restart = keep(&settings, &values, file)?;
+        self.publish(values, state, now_ms);
+        Ok(Changed {
+            settings,
+            lost_at_restart,
+        })
+    }
+
+    /// The settings that [`change`](Self::change) would change. Changes nothing.
+    pub(crate) fn check(&self, request: &[u8]) -> Result<Settings, ChangeError> {
+        self.validate(request).map(|(.., settings)| settings)
+    }
+
+    /// Puts the group's `brokerPermission` in force. The config file keeps its own value.
+    pub(crate) fn set_permission(&self, permission: i32, now_ms: i64) {
+        let _one_at_a_time = self.changing.lock();
+        let mut values = self.texts.lock().values.clone();
+        values.set("brokerPermission", permission.to_string());
+        let mut state = Changeable::clone(&self.current.load());
+        state.send.permission = permission;
+        self.publish(values, state, now_ms);
+    }
+
+    fn validate(&self, request: &[u8]) -> Result<(Values, Changeable, Settings), ChangeError> {
+        let mut values = self.texts.lock().values.clone();
+        let names = take(&mut values, request)?;
         let state = checked::changeable(&mut values);
         let state = state.map_err(|error| ChangeError::Invalid(error.to_string()))?;
         if let Some(mistake) = values.take_mistake() {
             return Err(ChangeError::Invalid(mistake));
         }
         let text = |name| (name, values.text(name).to_owned());
-        let settings: BTreeMap<&'static str, String> = names.into_iter().map(text).collect();
-        let lost_at_restart = keep(&settings, &values, file)?;
+        let settings = names.into_iter().map(text).collect();
+        Ok((values, state, settings))
+    }
+
+    fn publish(&self, mut values: Values, state: Changeable, now_ms: i64) {
         self.current.store(Arc::new(state));
         values.warnings.clear();
         let mut texts = self.texts.lock();
@@ -213,10 +244,6 @@ impl LiveSettings {
             changes: texts.changes + 1,
             changed_ms: Some(now_ms),
         };
-        Ok(Changed {
-            settings,
-            lost_at_restart,
-        })
     }
 
     /// Writes a setting to the config file, for the next start. Blocks on the disk.

@@ -448,28 +448,25 @@ fn write_lag(page: &mut Page, state: &State) {
     });
     let rest = lags.split_off(lags.len().min(NAMES_TOLD));
     let help = "Messages that a consumer group has not consumed, by topic: the 50 largest, and all others together; from the leader.";
+    let age_help = "How long the oldest of them has waited.";
     let now_ms = now_ms();
+    let age = |lag: &Lag| {
+        let stored = lag.behind.iter().filter_map(|(queue_id, offset)| {
+            state.store_time_at(&lag.name.1, *queue_id, *offset).ok()?
+        });
+        stored.min().map_or(0, |stored| (now_ms - stored).max(0)) as f64 / 1000.0
+    };
     for lag in &lags {
         let labels = [("consumer_group", &*lag.name.0), ("topic", &*lag.name.1)];
         page.gauge("raftmq_consumer_lag_messages", help, &labels, lag.messages);
-        let stored = lag.behind.iter().filter_map(|(queue_id, offset)| {
-            state
-                .store_time_at(&lag.name.1, *queue_id, *offset)
-                .ok()
-                .flatten()
-        });
-        let waits_ms = stored.min().map_or(0, |stored| (now_ms - stored).max(0));
-        let help = "How long the oldest of them has waited.";
-        page.gauge(
-            "raftmq_consumer_lag_seconds",
-            help,
-            &labels,
-            waits_ms as f64 / 1000.0,
-        );
+        page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, age(lag));
     }
     let labels = [("consumer_group", OTHERS), ("topic", OTHERS)];
-    let rest = rest.iter().map(|lag| lag.messages).sum::<u64>();
-    page.gauge("raftmq_consumer_lag_messages", help, &labels, rest);
+    let messages = rest.iter().map(|lag| lag.messages).sum::<u64>();
+    page.gauge("raftmq_consumer_lag_messages", help, &labels, messages);
+    // A dead consumer with a few old messages is not among the largest.
+    let oldest = rest.iter().map(age).fold(0.0, f64::max);
+    page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, oldest);
 }
 
 /// The lag of each consumer group in each topic by applied offsets. Those saved in the last 100 ms may not be applied yet.

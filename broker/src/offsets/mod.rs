@@ -3,6 +3,7 @@
 
 /// How long a member that hands leadership over tries to save the pending offsets first.
 pub(crate) const SAVE_WITHIN: Duration = Duration::from_secs(1);
+mod broadcast;
 mod delete;
 mod pass_on;
 pub(crate) mod pending_offsets;
@@ -12,6 +13,7 @@ mod reset_state;
 mod usage;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,6 +36,9 @@ use pending_offsets::{OffsetKey, PendingOffsets, Saved};
 use pulled::Pulled;
 use reset_state::Resets;
 use usage::OffsetQuota;
+
+/// Marks a commit that may move its group back: see [`Offsets::is_rewind`].
+pub(crate) const REWINDS_FIELD: &str = "raftmqRewinds";
 
 /// A saved offset waits at most this long for its batch.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
@@ -97,14 +102,9 @@ impl Offsets {
         if let Some(offset) = self.reset_of(&key) {
             return Some(offset);
         }
-        let saved = self.pending_offsets.lock().get(&key);
-        // The pending offset may be the older one: another member may have led meanwhile and saved more.
-        saved.max(
-            self.group
-                .store()
-                .state
-                .consumer_offset(group, topic, queue_id),
-        )
+        // Under the lock, or a rewind could be applied and forgotten between the two reads.
+        let pending = self.pending_offsets.lock();
+        pending.known(&key, self.stored(&key))
     }
 
     /// Topics in which a group has saved an offset, applied or not.
@@ -129,6 +129,35 @@ impl Offsets {
         queue_id: i32,
         offset: i64,
     ) -> Result<(), Refusal> {
+        self.commit(group, topic, queue_id, offset, false)
+    }
+
+    /// Whether a commit is below the group's offset, and comes from the queue's current owner.
+    pub(crate) fn is_rewind(
+        &self,
+        commit: &UpdateConsumerOffsetRequestHeader,
+        client: SocketAddr,
+        is_only_consumer: impl FnOnce() -> bool,
+    ) -> bool {
+        let (group, topic) = (&commit.consumer_group, &commit.topic);
+        if self.known(group, topic, commit.queue_id) <= Some(commit.commit_offset) {
+            return false;
+        }
+        let pulled = self.pulled.lock();
+        let position = pulled.get(group, topic, commit.queue_id);
+        let (is_owner, floor) = position.map_or((false, 0), |at| (at.is_owner(client), at.floor));
+        drop(pulled);
+        commit.commit_offset >= floor && (is_owner || is_only_consumer())
+    }
+
+    fn commit(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+        rewinds: bool,
+    ) -> Result<(), Refusal> {
         let state = &self.group.store().state;
         let max = state.queue_bounds(topic, queue_id).max;
         check_range(offset, max)?;
@@ -136,12 +165,16 @@ impl Offsets {
         if self.is_overruled(&key, offset) {
             return Ok(());
         }
-        let applied = state.consumer_offset(group, topic, queue_id);
         let mut pending = self.pending_offsets.lock();
+        let applied = state.consumer_offset(group, topic, queue_id);
         if applied.is_none() && pending.get(&key).is_none() {
             self.admit(&pending, key.usage())?;
         }
-        match pending.save(key, offset, applied) {
+        let saved = match rewinds {
+            true => pending.rewind(key, offset),
+            false => pending.save(key, offset, applied),
+        };
+        match saved {
             Saved::Taken | Saved::Same => Ok(()),
             Saved::Behind(known) => {
                 tracing::debug!(
@@ -178,14 +211,31 @@ impl Offsets {
         state.consumer_offset(&key.group, &key.topic, key.queue_id)
     }
 
-    /// Notes the offset at which a group pulls, or goes on after an answer.
-    pub(crate) fn note_pull(&self, group: &Arc<str>, topic: &Arc<str>, queue_id: i32, offset: i64) {
-        self.pulled.lock().set(group, topic, queue_id, offset);
+    /// Notes the offset at which a consumer pulls.
+    pub(crate) fn note_pull(
+        &self,
+        group: &Arc<str>,
+        topic: &Arc<str>,
+        queue_id: i32,
+        offset: i64,
+        client: SocketAddr,
+        now: Instant,
+    ) {
+        let mut pulled = self.pulled.lock();
+        pulled.update(group, topic, queue_id, |at| {
+            at.pulled_by(client, offset, now)
+        });
+    }
+
+    /// Notes the offset at which a group continues after a response.
+    pub(crate) fn note_next(&self, group: &Arc<str>, topic: &Arc<str>, queue_id: i32, offset: i64) {
+        let mut pulled = self.pulled.lock();
+        pulled.update(group, topic, queue_id, |at| at.offset = offset);
     }
 
     /// The offset up to which a group has pulled.
     pub(crate) fn pulled(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
-        self.pulled.lock().get(group, topic, queue_id)
+        Some(self.pulled.lock().get(group, topic, queue_id)?.offset)
     }
 
     /// Answers `UPDATE_CONSUMER_OFFSET` (15) for a client that waits: once the group has applied the offset, or a larger one.
@@ -237,13 +287,26 @@ impl Offsets {
     ) -> Result<(), Refusal> {
         let mut settled = self.settled.subscribe();
         self.hurry.notify_one();
+        let key = OffsetKey::new(group, topic, queue_id);
+        let term = self.group.role().borrow().term;
         let applied = async {
+            let mut rewound = false;
             loop {
-                let state = &self.group.store().state;
-                if state.consumer_offset(group, topic, queue_id) >= Some(offset) {
+                let (rewinds, stored) = {
+                    let pending = self.pending_offsets.lock();
+                    (pending.rewinds(&key), self.stored(&key))
+                };
+                let role = *self.group.role().borrow();
+                // A pending rewind disappears when it is applied, or when leadership ends.
+                let is_settled = match rewound {
+                    true => stored == Some(offset) || (role.serving && role.term == term),
+                    false => stored >= Some(offset),
+                };
+                if is_settled && !rewinds {
                     return Ok(());
                 }
-                if !self.group.role().borrow().serving || settled.changed().await.is_err() {
+                rewound |= rewinds;
+                if !role.serving || settled.changed().await.is_err() {
                     return Err(Refusal::not_leader("another member leads"));
                 }
             }
@@ -266,11 +329,12 @@ impl Offsets {
     pub(crate) fn update(&self, request: &RemotingCommand) -> Outcome {
         let header: UpdateConsumerOffsetRequestHeader = header(request)?;
         self.check(&header)?;
-        self.save(
+        self.commit(
             &header.consumer_group,
             &header.topic,
             header.queue_id,
             header.commit_offset,
+            request.ext_fields.get(REWINDS_FIELD).is_some(),
         )?;
         Ok(RemotingCommand::success())
     }
@@ -413,13 +477,16 @@ impl Offsets {
     pub(crate) async fn save_all(&self) {
         loop {
             let _committing = self.committing.lock().await;
-            let batch = self.pending_offsets.lock().batch(BATCH_MAX);
+            let (batch, rows) = {
+                let pending = self.pending_offsets.lock();
+                let batch = pending.batch(BATCH_MAX);
+                let rows = pending.rows_of(&batch);
+                (batch, rows)
+            };
             if batch.is_empty() {
                 return;
             }
-            let op = Op::SaveOffsets(SaveOffsets {
-                rows: pending_offsets::rows(&batch, false),
-            });
+            let op = Op::SaveOffsets(SaveOffsets { rows });
             // Later saves wait for the outcome of this batch: an older offset must not be applied after a newer one.
             match self.group.propose(vec![op], Duration::MAX).await {
                 Ok(_) => {

@@ -58,6 +58,8 @@ pub(crate) struct PendingOffsets {
 struct Row {
     offset: i64,
     saved: Instant,
+    /// The offset replaces the applied one even if it is lower.
+    rewinds: bool,
 }
 
 impl PendingOffsets {
@@ -71,17 +73,46 @@ impl PendingOffsets {
 
     /// Takes an update; `applied` is what the group has applied for this offset.
     pub(crate) fn save(&mut self, key: OffsetKey, offset: i64, applied: Option<i64>) -> Saved {
-        let known = self.get(&key).max(applied);
-        match known {
+        match self.known(&key, applied) {
             Some(known) if known == offset => Saved::Same,
             Some(known) if known > offset => Saved::Behind(known),
-            _ if self.rows.len() >= self.max && !self.rows.contains_key(&key) => Saved::Full,
             _ => {
-                let saved = Instant::now();
-                self.rows.insert(key, Row { offset, saved });
-                Saved::Taken
+                let rewinds = self.rewinds(&key);
+                self.insert(key, offset, rewinds)
             }
         }
+    }
+
+    /// Takes an update that may move the group back.
+    pub(crate) fn rewind(&mut self, key: OffsetKey, offset: i64) -> Saved {
+        self.insert(key, offset, true)
+    }
+
+    fn insert(&mut self, key: OffsetKey, offset: i64, rewinds: bool) -> Saved {
+        if self.rows.len() >= self.max && !self.rows.contains_key(&key) {
+            return Saved::Full;
+        }
+        let saved = Instant::now();
+        self.rows.insert(
+            key,
+            Row {
+                offset,
+                saved,
+                rewinds,
+            },
+        );
+        Saved::Taken
+    }
+
+    /// The offset once the pending one is applied. That may be the older one: another member may
+    /// have led meanwhile and saved more.
+    pub(crate) fn known(&self, key: &OffsetKey, applied: Option<i64>) -> Option<i64> {
+        self.get(key).max(applied.filter(|_| !self.rewinds(key)))
+    }
+
+    /// Whether a pending offset moves the group back.
+    pub(crate) fn rewinds(&self, key: &OffsetKey) -> bool {
+        self.rows.get(key).is_some_and(|row| row.rewinds)
     }
 
     /// The saved value that is not applied yet.
@@ -106,6 +137,15 @@ impl PendingOffsets {
             .take(max)
             .map(|(key, row)| (key.clone(), row.offset))
             .collect()
+    }
+
+    /// The wire form of a [`batch`](Self::batch).
+    pub(crate) fn rows_of(&self, batch: &[(OffsetKey, i64)]) -> Vec<OffsetRow> {
+        let mut rows = rows(batch, false);
+        for (row, (key, _)) in rows.iter_mut().zip(batch) {
+            row.reset = self.rewinds(key);
+        }
+        rows
     }
 
     /// Removes all pending offsets, and returns those that were saved less than `age_max` ago.
@@ -179,6 +219,18 @@ mod tests {
         pending_offsets.save(key(1), 1, None);
         pending_offsets.forget(|key| &*key.topic == "t");
         assert!(pending_offsets.rows.is_empty());
+    }
+
+    #[test]
+    fn progress_after_a_rewind_still_replaces_the_applied_offset() {
+        let mut pending = PendingOffsets::new(10);
+        pending.rewind(key(0), 5);
+        assert_eq!(pending.save(key(0), 7, Some(20)), Saved::Taken);
+        assert_eq!(pending.known(&key(0), Some(20)), Some(7));
+        let batch = pending.batch(10);
+        assert!(pending.rows_of(&batch)[0].reset);
+        pending.applied(&batch);
+        assert_eq!(pending.save(key(0), 6, Some(7)), Saved::Behind(7));
     }
 
     #[test]

@@ -23,10 +23,11 @@ use raftmq_store::state::Boundary;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use super::Offsets;
 use super::pending_offsets::{self, OffsetKey};
 use super::reset_state::{PullDuringReset, Reset, SWEEP_PERIOD};
 use super::usage::MeteredMap;
+use super::{Offsets, broadcast};
+use crate::clients::Clients;
 use crate::leader::{LeaderService, Leadership};
 use crate::limits;
 use crate::metadata_writer::{propose_in_term, refusal_of};
@@ -110,7 +111,11 @@ impl Offsets {
     }
 
     /// Answers `INVOKE_BROKER_TO_RESET_OFFSET` (222).
-    pub(crate) async fn reset(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn reset(
+        self: &Arc<Self>,
+        request: &RemotingCommand,
+        clients: &Clients,
+    ) -> Outcome {
         let header: ResetOffsetRequestHeader = header(request)?;
         let state = &self.group.store().state;
         let Some(topic) = state.topic(&header.topic) else {
@@ -149,7 +154,10 @@ impl Offsets {
                 })
                 .collect::<BTreeMap<_, _>>(),
         };
-        self.send_to(offsets).await?;
+        match &broadcast::consumers(clients, &header.group)?[..] {
+            [] => self.send_to(offsets).await?,
+            consumers => broadcast::notify(consumers, &header, body.to_json())?,
+        }
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
 
@@ -351,6 +359,10 @@ impl Offsets {
         };
         let mut ops = Vec::from_iter(self.delete_rows([row_key(&key)]));
         let stored = self.stored(&key);
+        if came {
+            let mut pulled = self.pulled.lock();
+            pulled.update(&key.group, &key.topic, key.queue_id, |at| at.floor = offset);
+        }
         // A deleted topic has no offsets, and a new leader may accept a commit before it has
         // loaded the resets.
         if came && stored != Some(offset) {

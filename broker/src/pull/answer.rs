@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_proto::code::response;
-use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::PullMessageResponseHeader;
 use raftmq_remoting::log_limited;
 
 use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
+use crate::addresses::with_store_host;
 use crate::pending_request::Refusal;
 
 /// How often a queue with damaged messages is read again before the pull is refused, and the time between two tries.
@@ -60,7 +61,7 @@ impl PullProcessor {
         });
     }
 
-    fn reply(&self, pull: Pull, reading: Reading) {
+    fn reply(&self, pull: Pull, mut reading: Reading) {
         let Pull {
             pending,
             header,
@@ -85,11 +86,22 @@ impl PullProcessor {
         if role == Role::Leader && next != header.queue_offset {
             // The client may save this offset before it pulls again.
             self.offsets
-                .note_pull(&group, &topic, header.queue_id, next);
+                .note_next(&group, &topic, header.queue_id, next);
         }
         match reading.status {
             Status::Found => self.stats.found(&group, &topic, &reading.records),
             _ => self.stats.missed(),
+        }
+        let mut is_mapped = true;
+        if pending.request.language == LanguageCode::GO && !reading.records.is_empty() {
+            // Go's orderly consumer sends a failed message back to its store host, and suspends the
+            // queue for as long as that former leader is down.
+            let host = self.addresses.reachable();
+            for record in &mut reading.records {
+                let mapped = record.as_ptr();
+                *record = with_store_host(std::mem::take(record), host);
+                is_mapped &= record.as_ptr() == mapped;
+            }
         }
         let answer_header = PullMessageResponseHeader {
             suggest_which_broker_id: suggest,
@@ -103,6 +115,10 @@ impl PullProcessor {
         let answer = RemotingCommand::response(code, Some(reading.status.name().to_owned()))
             .with_header(&answer_header)
             .with_body(reading.records);
-        pending.answer_mapped(answer);
+        // Copies count against the memory budget.
+        match is_mapped {
+            true => pending.answer_mapped(answer),
+            false => pending.answer(answer),
+        }
     }
 }

@@ -1,17 +1,21 @@
 //! The checks of a pull, in the order RocketMQ makes them.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use raftmq_proto::body::{
-    EXPRESSION_TAG, MessageModel, SubscriptionData, SubscriptionGroupConfig, TopicConfig, perm,
+    EXPRESSION_SQL92, EXPRESSION_TAG, MessageModel, SubscriptionData, SubscriptionGroupConfig,
+    TopicConfig, perm,
 };
 use raftmq_proto::code::response;
 use raftmq_proto::filter::TagFilter;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{Header, PullMessageRequestHeader, PullMessageResponseHeader};
-use raftmq_proto::message::{name, pull_sys_flag};
+use raftmq_proto::header::PullMessageRequestHeader;
+use raftmq_proto::message::pull_sys_flag;
 
-use super::expressions::Expressions;
+use super::expressions::{Expressions, Selector};
+use crate::config::SendSettings;
+use crate::config::running::Live;
 use crate::filter::{Expression, LENGTH_MAX};
 use crate::pending_request::Refusal;
 
@@ -37,16 +41,11 @@ impl PullRefusal {
     }
 
     pub(crate) fn into_response(self) -> RemotingCommand {
-        let forbidden = self.forbidden;
-        let mut answer = self.refusal.into_response();
-        if forbidden.is_some() {
-            PullMessageResponseHeader {
-                forbidden_type: forbidden,
-                ..Default::default()
-            }
-            .encode(&mut answer.ext_fields);
+        let response = self.refusal.into_response();
+        match self.forbidden {
+            Some(by) => response.with_field("forbiddenType", by.to_string()),
+            None => response,
         }
-        answer
     }
 }
 
@@ -63,7 +62,8 @@ impl From<Refusal> for PullRefusal {
 #[derive(Debug, Clone)]
 pub(crate) struct Rules {
     pub(crate) host: String,
-    pub(crate) permission: i32,
+    /// For `brokerPermission`.
+    pub(crate) send: Live<SendSettings>,
     pub(crate) lite_pull: bool,
     pub(crate) expressions: Arc<Expressions>,
 }
@@ -90,12 +90,24 @@ pub(crate) struct Allowed {
     pub(crate) topic: Arc<TopicConfig>,
     pub(crate) filter: TagFilter,
     /// The SQL92 expression that a message's properties must satisfy as well.
-    pub(crate) expression: Option<Arc<Expression>>,
+    pub(crate) expression: Option<Selector>,
     /// Length of the text that the filter was made from.
     subscription_len: usize,
 }
 
 impl Allowed {
+    /// Filters retries by the group's SQL92 subscriptions, given as topic and expression.
+    pub(crate) fn filter_retries(&mut self, rules: &Rules, subscriptions: Vec<(String, String)>) {
+        let mut by_topic = HashMap::new();
+        for (topic, text) in subscriptions {
+            if let Ok(expression) = rules.expressions.compile(EXPRESSION_SQL92, &text) {
+                self.subscription_len += topic.len() + text.len();
+                by_topic.insert(topic, expression);
+            }
+        }
+        self.expression = Some(Selector::ByOriginalTopic(by_topic));
+    }
+
     /// Estimated memory of the filter in a long poll. An expression is counted for each poll that
     /// shares it, because any of them can keep it alive after it has left the cache.
     pub(crate) fn filter_bytes(&self) -> usize {
@@ -117,7 +129,7 @@ pub(crate) fn check(
     header: &PullMessageRequestHeader,
     facts: PullContext,
 ) -> Result<Allowed, PullRefusal> {
-    if !perm::is_readable(rules.permission) {
+    if !perm::is_readable(rules.send.get().permission) {
         let text = format!("the broker[{}] pulling message is forbidden", rules.host);
         return Err(PullRefusal::forbidden(FORBIDDEN_BROKER, text));
     }
@@ -160,30 +172,25 @@ pub(crate) fn check(
         )
         .into());
     }
-    let (wanted, subscription_len) = if pull_sys_flag::has_subscription(header.sys_flag) {
-        let length = header.subscription.as_ref().map_or(0, String::len);
-        (filter_of_request(rules, header)?, length)
-    } else {
-        let registered = facts.registered.as_ref();
-        let length = registered
-            .and_then(|group| group.subscription.as_ref())
-            .map_or(0, |subscription| subscription.sub_string.len());
-        (
-            filter_of_group(rules, header, &group, facts.registered)?,
-            length,
-        )
-    };
-    // A message in a retry topic matched the group's subscription when it was first delivered, so no filter may withhold it now.
-    let (filter, expression) = if name::is_retry_topic(&header.topic) {
-        (TagFilter::All, None)
-    } else {
-        wanted
-    };
+    let ((filter, expression), subscription_len) =
+        if pull_sys_flag::has_subscription(header.sys_flag) {
+            let length = header.subscription.as_ref().map_or(0, String::len);
+            (filter_of_request(rules, header)?, length)
+        } else {
+            let registered = facts.registered.as_ref();
+            let length = registered
+                .and_then(|group| group.subscription.as_ref())
+                .map_or(0, |subscription| subscription.sub_string.len());
+            (
+                filter_of_group(rules, header, &group, facts.registered)?,
+                length,
+            )
+        };
     Ok(Allowed {
         group,
         topic,
         filter,
-        expression,
+        expression: expression.map(Selector::Subscribed),
         subscription_len,
     })
 }
@@ -269,7 +276,7 @@ mod tests {
     fn rules() -> Rules {
         Rules {
             host: "h".to_owned(),
-            permission: 6,
+            send: crate::config::of_text("").node.send,
             lite_pull: true,
             expressions: Arc::new(Expressions::new(true)),
         }
@@ -309,7 +316,7 @@ mod tests {
     #[test]
     fn refuses_in_the_order_of_rocketmq() {
         let closed = Rules {
-            permission: 2,
+            send: crate::config::of_text("brokerPermission=2").node.send,
             ..rules()
         };
         assert_eq!(
@@ -510,11 +517,12 @@ mod tests {
         };
         let allowed = check(&rules(), &sql, facts()).unwrap();
         assert_eq!(allowed.filter, TagFilter::All);
-        assert!(allowed.expression.unwrap().matches("a\u{1}2\u{2}"));
+        let selector = allowed.expression.unwrap();
+        assert!(selector.expression_for("").unwrap().matches("a\u{1}2\u{2}"));
         let retry = PullMessageRequestHeader {
             topic: "%RETRY%g".to_owned(),
             ..own
         };
-        assert_eq!(filter(&retry, facts()), TagFilter::All);
+        assert_eq!(filter(&retry, facts()), TagFilter::parse("b||c").unwrap());
     }
 }

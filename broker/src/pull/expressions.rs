@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raftmq_proto::body::EXPRESSION_SQL92;
 use raftmq_proto::code::response;
+use raftmq_proto::message::properties;
 use raftmq_remoting::log_limited;
 
 use crate::filter::Expression;
@@ -19,6 +20,28 @@ const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
 const ENTRY_BYTES: usize = 64;
 /// Characters of an expression that are logged.
 const LOGGED_CHARS_MAX: usize = 500;
+
+/// What the properties of a pulled message must satisfy.
+#[derive(Debug, Clone)]
+pub(crate) enum Selector {
+    /// The expression of the subscription.
+    Subscribed(Arc<Expression>),
+    /// With `filterSupportRetry`: the group's expression for the topic that a retry came from.
+    ByOriginalTopic(HashMap<String, Arc<Expression>>),
+}
+
+impl Selector {
+    /// The expression for a message. Without one, the message is delivered.
+    pub(crate) fn expression_for(&self, properties: &str) -> Option<&Expression> {
+        let expression = match self {
+            Selector::Subscribed(expression) => expression,
+            Selector::ByOriginalTopic(by_topic) => {
+                by_topic.get(properties::get(properties, properties::RETRY_TOPIC)?)?
+            }
+        };
+        Some(expression)
+    }
+}
 
 /// The expressions of a member's consumers.
 #[derive(Debug)]

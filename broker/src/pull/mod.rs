@@ -25,10 +25,11 @@ use raftmq_proto::body::{CheckClientRequestBody, SubscriptionGroupConfig};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{Header, PullMessageRequestHeader};
-use raftmq_proto::message::pull_sys_flag;
+use raftmq_proto::message::{name, pull_sys_flag};
 use raftmq_raft::Group;
 use raftmq_store::state::{State, Unit};
 
+use crate::addresses::Addresses;
 use crate::clients::Clients;
 use crate::config::PullConfig;
 use crate::metadata_writer::{Change, MetadataWriter};
@@ -72,6 +73,7 @@ pub(crate) struct PullProcessor {
     pub(crate) stats: Arc<Stats>,
     pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
     pub(crate) recent_bytes: u64,
+    pub(crate) addresses: Arc<Addresses>,
     /// Whether there is a leader endpoint: broker 0 is then an address that only a leader with a quorum has.
     pub(crate) has_endpoint: bool,
     pub(crate) runtime: Runtime,
@@ -260,7 +262,16 @@ impl PullProcessor {
                     .registered(&header.consumer_group, &header.topic),
             },
         };
-        checks::check(&self.rules, header, facts)
+        let mut allowed = checks::check(&self.rules, header, facts)?;
+        // As in RocketMQ, a subscription to all retries, which is the default, stays unfiltered.
+        if allowed.expression.is_some()
+            && name::is_retry_topic(&header.topic)
+            && self.config.get().filter_retries
+        {
+            let subscriptions = self.clients.sql_subscriptions(&header.consumer_group);
+            allowed.filter_retries(&self.rules, subscriptions);
+        }
+        Ok(allowed)
     }
 
     /// With `rejectPullConsumerEnable`, only groups that have a push consumer may pull. The member that has the client's connection checks
@@ -295,7 +306,7 @@ impl PullProcessor {
         let wish = ReadLimits {
             offset: header.queue_offset,
             filter: &allowed.filter,
-            expression: allowed.expression.as_deref(),
+            expression: allowed.expression.as_ref(),
             messages_max: wanted.min(self.config.get().messages_max),
             bytes_max: of_client
                 .unwrap_or(usize::MAX)

@@ -34,6 +34,8 @@ impl PullProcessor {
             &pull.topic,
             header.queue_id,
             header.queue_offset,
+            pull.pending.client(),
+            pull.pending.arrived(),
         );
         if pull_sys_flag::has_commit_offset(header.sys_flag)
             && let Err(refusal) = self.offsets.save(
@@ -74,7 +76,8 @@ impl PullProcessor {
         let request = RemotingCommand::request(request::UPDATE_CONSUMER_OFFSET)
             .with_header(&update)
             .with_field(IS_PROGRESS_FIELD, "true");
-        let (members, client) = (self.group.clone(), pull.pending.client());
+        // Not in the client's name: this commit may be overtaken, so it must not count as a rewind.
+        let (members, client) = (self.group.clone(), self.group.local_addr());
         self.runtime.spawn(async move {
             if let Err(error) = members.forward(request, client, SAVE_TIMEOUT).await {
                 tracing::debug!(%error, "offset of a pull not saved");
@@ -108,6 +111,8 @@ impl PullProcessor {
                 next_begin_offset: offset,
                 min_offset: i64::try_from(bounds.min).unwrap_or(i64::MAX),
                 max_offset: i64::try_from(bounds.max).unwrap_or(i64::MAX),
+                topic_sys_flag: Some(pull.allowed.topic.topic_sys_flag),
+                group_sys_flag: Some(pull.allowed.group.group_sys_flag),
                 ..PullMessageResponseHeader::default()
             };
             let remark = Some("OFFSET_RESET".to_owned());

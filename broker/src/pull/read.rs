@@ -9,7 +9,7 @@ use raftmq_proto::header::PullMessageRequestHeader;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_store::state::Unit;
 
-use crate::filter::Expression;
+use super::expressions::Selector;
 
 /// Units read from the consume queue at a time if there is a filter.
 const CHUNK: usize = 256;
@@ -33,7 +33,7 @@ pub(crate) struct ReadLimits<'a> {
     pub(crate) offset: i64,
     pub(crate) filter: &'a TagFilter,
     /// What the properties of a message must satisfy.
-    pub(crate) expression: Option<&'a Expression>,
+    pub(crate) expression: Option<&'a Selector>,
     /// Most messages, at least 1.
     pub(crate) messages_max: usize,
     /// Most bytes; the first message always passes.
@@ -264,7 +264,7 @@ fn select_units(queue: &impl Queue, wish: ReadLimits<'_>, from: u64) -> Result<S
 fn select(
     queue: &impl Queue,
     unit: &Unit,
-    expression: &Expression,
+    selector: &Selector,
     work: &mut usize,
 ) -> Result<(bool, Option<Bytes>), String> {
     let Some(record) = queue.record(unit)? else {
@@ -272,6 +272,10 @@ fn select(
     };
     let parsed = RecordRef::parse(&record).map_err(|error| error.to_string())?;
     let properties = parsed.properties();
+    let Some(expression) = selector.expression_for(properties) else {
+        *work = work.saturating_sub(properties.len());
+        return Ok((true, Some(record)));
+    };
     *work = work.saturating_sub(expression.work(properties.len()));
     let is_wanted = expression.matches(properties);
     Ok((is_wanted, is_wanted.then_some(record)))

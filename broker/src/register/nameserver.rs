@@ -139,12 +139,13 @@ pub(super) async fn register(
     address: &str,
     registration: &Registration,
     update: &Update,
+    permission: i32,
     compress: bool,
 ) -> Result<(), Failure> {
     let info = &registration.info;
     let mut outcome = Ok(());
     for nth in 0..update.page_count() {
-        let page = update.page(nth, info.permission, compress);
+        let page = update.page(nth, permission, compress);
         for (own, broker_id) in info.places(registration.role) {
             let header = RegisterBrokerRequestHeader {
                 broker_name: info.names.broker.clone(),

@@ -30,6 +30,7 @@ pub(crate) struct BrokerInfo {
     /// The leader endpoint's address, where there is one.
     pub(crate) endpoint: Option<String>,
     pub(crate) self_id: u64,
+    /// `brokerPermission` as configured.
     pub(crate) permission: i32,
 }
 

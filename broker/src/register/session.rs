@@ -16,6 +16,7 @@ use super::ownership::Claim;
 use super::pages::Update;
 use super::registration::{RegisteredRole, Registration};
 use crate::config::NameserverConfig;
+use crate::permission;
 use crate::runtime::spawn_blocking;
 
 /// Backoff after a failure. It is short: a restarted nameserver may get a follower's registration
@@ -44,6 +45,7 @@ struct Sent {
     role: RegisteredRole,
     version: DataVersion,
     large: bool,
+    permission: i32,
     /// When all topics are sent again, which restores routes that were deleted at the nameserver.
     refresh_at: Instant,
 }
@@ -157,8 +159,11 @@ impl Session {
         let (client, address) = (&*self.client, &*self.address);
         let (role, state) = (registration.role, &self.group.store().state);
         let connection = client.connection(address).await?;
+        let permission_now = || permission::effective(&self.group, registration.info.permission);
+        let permission = permission_now();
         let mut base = last.filter(|last| {
-            last.large && last.role == role && last.connection.id() == connection.id()
+            let is_same = last.role == role && last.permission == permission;
+            last.large && is_same && last.connection.id() == connection.id()
         });
         // A nameserver also acknowledges registrations that it ignores as stale.
         if let Some(last) = &base
@@ -177,6 +182,10 @@ impl Session {
             let all = (state.topic_version(), state.topics());
             (all, Instant::now() + self.config.period)
         });
+        if permission != permission_now() {
+            // Nameservers would not accept another permission under this version later.
+            return Box::pin(self.send(registration, None)).await;
+        }
         version.state_version = i64::try_from(role.term).unwrap_or(i64::MAX);
         let large = base.is_some() || topics.len() > SMALL_TABLE;
         let update = Update {
@@ -191,6 +200,7 @@ impl Session {
             address,
             registration,
             &update,
+            permission,
             self.config.compressed,
         )
         .await?;
@@ -199,6 +209,7 @@ impl Session {
             role,
             version,
             large,
+            permission,
             refresh_at,
         })
     }

@@ -11,7 +11,7 @@ use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::ConsumerSendMsgBackRequestHeader;
 use raftmq_proto::message::record::RecordRef;
-use raftmq_proto::message::{id, name, properties, sys_flag};
+use raftmq_proto::message::{id, name, properties};
 use raftmq_raft::Step;
 use raftmq_store::pending::with_size;
 
@@ -74,8 +74,6 @@ impl SendProcessor {
         let queue_id = checks::roll(self.unique_keys.random(), topic.write_queue_nums);
         let mut copy = MessageCopy::new(record, Arc::from(&*topic.topic_name), queue_id);
         copy.reconsume_times = record.reconsume_times().saturating_add(1);
-        copy.sys_flag =
-            sys_flag::with_transaction_type(copy.sys_flag, sys_flag::TRANSACTION_NOT_TYPE);
         remember_origin(&mut copy);
         let mut step = Step::default();
         let mut due = None;
@@ -90,7 +88,10 @@ impl SendProcessor {
             copy.properties
                 .set(properties::DELAY, &at.level.to_string());
             due = Some(at);
+        } else {
+            copy.annotate(properties::DELAY, 0);
         }
+        copy.annotate(properties::WAIT, false);
         let messages = copy.messages(self.stamp.store_host);
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         let (stored_in, bytes) = (Arc::clone(&messages.topic), messages.records.len());

@@ -47,7 +47,7 @@ pub(crate) struct Envelope<'a> {
 pub(crate) struct Message {
     pub(crate) records: BytesMut,
     pub(crate) count: u32,
-    /// The unique key of a single message; a batch has one in each of its messages.
+    /// The unique key of the message, or of the batch as a whole.
     pub(crate) unique_key: Option<String>,
     /// What the message waits for under a system topic before it comes to its queue.
     pub(crate) waits: Option<Waits>,
@@ -136,7 +136,7 @@ fn waits(
     let due = Due::of(given, &stamp.delays, now_ms)?;
     // A consumer that sends a message to its retry topic keeps the message's properties. So in a retry
     // topic, TRAN_MSG does not begin a transaction.
-    if !is_half(header, given) || name::is_retry_topic(topic) {
+    if !is_half(header, given) || name::is_retry_topic(topic) || is_forwarded(header, given) {
         return Ok(due.map(Waits::Time));
     }
     if stamp.send.get().reject_transactions {
@@ -153,6 +153,14 @@ fn is_half(header: &SendMessageRequestHeader, given: &str) -> bool {
         || kind == sys_flag::TRANSACTION_PREPARED_TYPE
 }
 
+/// Whether the message is another group's committed transaction, which a consumer sends on. Its
+/// sender could not commit it, so as a half message it might never be delivered.
+fn is_forwarded(header: &SendMessageRequestHeader, given: &str) -> bool {
+    properties::get(given, properties::TRANSACTION_ID).is_some()
+        && properties::get(given, properties::PGROUP)
+            .is_some_and(|group| group != header.producer_group)
+}
+
 fn transactions_rejected() -> Refusal {
     Refusal::new(
         raftmq_proto::code::response::NO_PERMISSION,
@@ -166,6 +174,7 @@ pub(crate) fn batch(
     envelope: Envelope<'_>,
     header: &SendMessageRequestHeader,
     body: &[u8],
+    now_ms: i64,
 ) -> Result<Message, Refusal> {
     if envelope.topic.len() > name::TOPIC_MAX {
         return Err(Refusal::illegal(format!(
@@ -181,12 +190,17 @@ pub(crate) fn batch(
     }
     check_body(stamp, body)?;
     let of_batch = header.properties.as_deref().unwrap_or_default();
-    refuse_waiting(header, of_batch)?;
+    refuse_waiting(header, of_batch, now_ms)?;
     let mut records = BytesMut::with_capacity(body.len() * 2);
     let mut count = 0;
     for item in decode_batch(body) {
         let item = item.map_err(|error| Refusal::illegal(error.to_string()))?;
-        refuse_waiting(header, &item.properties)?;
+        // A message that was received from a transaction still has TRAN_MSG.
+        if properties::get(&item.properties, properties::TRANSACTION_ID).is_some() {
+            due::refuse_any(&item.properties, "a batch", now_ms)?;
+        } else {
+            refuse_waiting(header, &item.properties, now_ms)?;
+        }
         append(
             stamp,
             envelope,
@@ -201,18 +215,22 @@ pub(crate) fn batch(
     Ok(Message {
         records,
         count,
-        unique_key: None,
+        unique_key: properties::get(of_batch, properties::UNIQ_KEY).map(str::to_owned),
         waits: None,
     })
 }
 
 /// Refuses delays and transactions in a batch: all its messages are stored in their queue at once, or none of them.
-fn refuse_waiting(header: &SendMessageRequestHeader, given: &str) -> Result<(), Refusal> {
+fn refuse_waiting(
+    header: &SendMessageRequestHeader,
+    given: &str,
+    now_ms: i64,
+) -> Result<(), Refusal> {
     if is_half(header, given) {
         let text = "a batch cannot be part of a transaction, and property TRAN_MSG is set";
         return Err(Refusal::illegal(text));
     }
-    due::refuse_any(given, "a batch")
+    due::refuse_any(given, "a batch", now_ms)
 }
 
 fn check_body(stamp: &Stamp, body: &[u8]) -> Result<(), Refusal> {
@@ -240,28 +258,29 @@ fn stored_properties(
 ) -> (String, String) {
     let settings = stamp.send.get();
     let trace_on = if settings.trace_on { "true" } else { "false" };
-    let dead = envelope.dead;
     let real_queue = waits.map(|_| envelope.queue_id.to_string());
-    let real_queue = real_queue.as_deref();
+    let due = match waits {
+        _ if envelope.dead => Some((properties::DELAY, "-1".to_owned())),
+        Some(Waits::Time(Due { at_ms, level: 0 })) => {
+            Some((properties::TIMER_OUT_MS, at_ms.to_string()))
+        }
+        Some(Waits::Time(due)) => Some((properties::DELAY, due.level.to_string())),
+        Some(Waits::Transaction) | None => None,
+    };
     let set = [
-        (properties::MSG_REGION, settings.region.as_str()),
-        (properties::TRACE_ON, trace_on),
-        (properties::CLUSTER, stamp.cluster.as_str()),
+        Some((properties::MSG_REGION, settings.region.as_str())),
+        Some((properties::TRACE_ON, trace_on)),
+        Some((properties::CLUSTER, stamp.cluster.as_str())),
         // For a message that waits: the topic and the queue in which it is delivered later.
-        (properties::REAL_TOPIC, envelope.topic),
-        (properties::REAL_QID, real_queue.unwrap_or_default()),
+        waits.map(|_| (properties::REAL_TOPIC, envelope.topic)),
+        real_queue.as_deref().map(|id| (properties::REAL_QID, id)),
+        due.as_ref().map(|(name, value)| (*name, value.as_str())),
     ];
-    let set = set
-        .get(..if waits.is_some() { 5 } else { 3 })
-        .unwrap_or(&set);
-    // WAIT concerns only the sender, POP_CK may only come from the broker.
-    let dropped = [properties::WAIT, properties::POP_CK];
     let mut text = String::with_capacity(given.len() + 160);
     let (mut key, mut has_group) = (None, false);
     for (name, value) in properties::parse(given) {
-        let replaced =
-            set.iter().any(|(set, _)| *set == name) || (dead && name == properties::DELAY);
-        if replaced || dropped.contains(&name) {
+        // POP_CK may only come from the broker.
+        if name == properties::POP_CK || set.iter().flatten().any(|(set, _)| *set == name) {
             continue;
         }
         if name == properties::UNIQ_KEY {
@@ -270,11 +289,8 @@ fn stored_properties(
         has_group |= name == properties::PGROUP;
         push(&mut text, name, value);
     }
-    for (name, value) in set {
+    for (name, value) in set.into_iter().flatten() {
         push(&mut text, name, value);
-    }
-    if dead {
-        push(&mut text, properties::DELAY, "-1");
     }
     let key = key.unwrap_or_else(|| {
         let key = unique_key();
@@ -415,6 +431,7 @@ mod tests {
         let stored: Vec<_> = properties::parse(record.properties()).collect();
         let wanted = [
             ("TAGS", "a"),
+            ("WAIT", "true"),
             ("MSG_REGION", "R"),
             ("TRACE_ON", "true"),
             ("CLUSTER", "C"),
@@ -537,7 +554,7 @@ mod tests {
         ];
         let body = encode_batch(&items).unwrap();
         let large = stamp_of("maxMessageSize=1000");
-        let message = batch(&large, ENVELOPE, &header("WAIT\u{1}true"), &body).unwrap();
+        let message = batch(&large, ENVELOPE, &header("WAIT\u{1}true"), &body, 1000).unwrap();
         let bodies: Vec<_> = records(&message.records)
             .map(|record| record.unwrap().body().to_vec())
             .collect();
@@ -552,10 +569,10 @@ mod tests {
             ("%RETRY%g", &body[..]),
         ] {
             let envelope = Envelope { topic, ..ENVELOPE };
-            let refusal = batch(&large, envelope, &header(""), sent).unwrap_err();
+            let refusal = batch(&large, envelope, &header(""), sent, 1000).unwrap_err();
             assert_eq!(refusal.code, response::MESSAGE_ILLEGAL);
         }
         let delayed = encode_batch(&[item(b"a", "DELAY\u{1}1\u{2}")]).unwrap();
-        assert!(batch(&large, ENVELOPE, &header(""), &delayed).is_err());
+        assert!(batch(&large, ENVELOPE, &header(""), &delayed, 1000).is_err());
     }
 }

@@ -131,7 +131,7 @@ impl SendProcessor {
         let is_batch =
             pending.request.code == request::SEND_BATCH_MESSAGE || header.batch == Some(true);
         let message = if is_batch {
-            message::batch(&self.stamp, envelope, &header, &body)
+            message::batch(&self.stamp, envelope, &header, &body, moment.now_ms)
         } else {
             let unique_key = || self.unique_keys.next();
             message::single(

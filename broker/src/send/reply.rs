@@ -78,7 +78,11 @@ async fn answer(
         queue_id,
         ..SendMessageResponseHeader::default()
     };
-    Ok(RemotingCommand::success().with_header(&stored.unwrap_or_else(nowhere)))
+    let header = SendMessageResponseHeader {
+        transaction_id: None,
+        ..stored.unwrap_or_else(nowhere)
+    };
+    Ok(RemotingCommand::success().with_header(&header))
 }
 
 /// Delivers the reply to the client that its properties name, through whichever member has the client's connection.
@@ -98,6 +102,11 @@ async fn push(
     };
     let mut with_time = PropertiesBuilder::from_encoded(given);
     with_time.set(properties::PUSH_REPLY_TIME, &now_ms.to_string());
+    {
+        let send = dispatch.sends.rules.send.get();
+        with_time.set(properties::MSG_REGION, &send.region);
+        with_time.set(properties::TRACE_ON, &send.trace_on.to_string());
+    }
     let header = ReplyMessageRequestHeader {
         producer_group: header.producer_group.clone(),
         topic: header.topic.clone(),

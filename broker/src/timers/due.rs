@@ -9,7 +9,7 @@ use crate::config::later::DelayConfig;
 use crate::pending_request::Refusal;
 
 /// The properties that ask for a delivery time. If a message has several, the first in this order counts.
-const TIMES: [&str; 3] = [
+pub(super) const TIMES: [&str; 3] = [
     properties::TIMER_DELAY_SEC,
     properties::TIMER_DELAY_MS,
     properties::TIMER_DELIVER_MS,
@@ -46,7 +46,7 @@ impl Due {
             let value = properties::get(properties, name)?;
             Some((name, value))
         });
-        let Some((name, text)) = time else {
+        let Some((name, text)) = time.filter(|_| !has_fired(properties)) else {
             return Ok(None);
         };
         if !config.timers {
@@ -106,6 +106,11 @@ impl Due {
     }
 }
 
+/// Whether the message was received from a timer, and is now sent on.
+fn has_fired(properties: &str) -> bool {
+    properties::get(properties, properties::TIMER_OUT_MS).is_some()
+}
+
 /// The beginning of the keys of all rows that are due at a time.
 pub(crate) fn row_prefix(at_ms: i64) -> [u8; 8] {
     at_ms.max(0).to_be_bytes()
@@ -123,13 +128,23 @@ pub(crate) fn key_hash(unique_key: &str) -> u32 {
 }
 
 /// Refuses properties that ask for a delay, for a message that cannot be delayed. `what` names the message in the refusal.
-pub(crate) fn refuse_any(properties: &str, what: &str) -> Result<(), Refusal> {
+pub(crate) fn refuse_any(properties: &str, what: &str, now_ms: i64) -> Result<(), Refusal> {
     let is_set = |name: &&str| {
         let value = properties::get(properties, name);
-        value.is_some_and(|value| value.trim().parse::<i64>().map_or(true, |value| value > 0))
+        let at_once = if *name == properties::TIMER_DELIVER_MS {
+            now_ms
+        } else {
+            0
+        };
+        value.is_some_and(|value| {
+            value
+                .trim()
+                .parse::<i64>()
+                .map_or(true, |value| value > at_once)
+        })
     };
-    let names = [properties::DELAY].into_iter().chain(TIMES);
-    match names.into_iter().find(is_set) {
+    let times = TIMES.into_iter().filter(|_| !has_fired(properties));
+    match [properties::DELAY].into_iter().chain(times).find(is_set) {
         Some(name) => Err(Refusal::new(
             response::MESSAGE_ILLEGAL,
             format!("{what} cannot be delayed, and property {name} is set"),
@@ -182,6 +197,8 @@ mod tests {
                 Ok(Some((1_000_009, 0))),
             ),
             ("TIMER_DELAY_SEC=-3", Ok(None)),
+            ("TIMER_DELAY_SEC=7;TIMER_OUT_MS=5", Ok(None)),
+            ("DELAY=2;TIMER_OUT_MS=5", Ok(Some((1_005_000, 2)))),
             ("TIMER_DELAY_SEC=100", Ok(Some((1_100_000, 0)))),
             ("TIMER_DELAY_SEC=101", illegal),
             ("TIMER_DELAY_SEC=9223372036854775807", illegal),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftmq_proto::command::Write;
+use raftmq_proto::message::properties::{PropertiesBuilder, TIMER_OUT_MS};
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::table;
 use raftmq_raft::{ProposeError, is_future};
@@ -130,7 +131,7 @@ impl Timers {
             });
             match delay {
                 Some(delay) if delay <= waited => {
-                    let message = message(state, &key, self.store_host)?;
+                    let message = message(state, &key, now_ms, self.store_host)?;
                     delivery.messages.extend(message);
                     delivery.writes.push(Write::delete(table::TIMERS, key));
                     delivery.bytes += bytes.len();
@@ -153,7 +154,10 @@ fn misdated_delay(
     config: &DelayConfig,
     now_ms: i64,
 ) -> Option<Duration> {
-    let resent = Due::of(properties, config, now_ms).ok()??;
+    // On a new send, this property would mean that the timer has fired.
+    let mut sent = PropertiesBuilder::from_encoded(properties);
+    sent.remove(TIMER_OUT_MS);
+    let resent = Due::of(sent.as_str(), config, now_ms).ok()??;
     is_future(due_ms, resent.at_ms).then(|| Duration::from_millis(resent.at_ms.abs_diff(now_ms)))
 }
 
@@ -177,7 +181,7 @@ mod tests {
             ("TIMER_DELAY_SEC", 800, 900_000, None),
             ("TIMER_DELIVER_MS", 900_000, 900_000, None),
         ] {
-            let properties = format!("{name}\u{1}{value}\u{2}");
+            let properties = format!("{name}\u{1}{value}\u{2}TIMER_OUT_MS\u{1}{due_ms}\u{2}");
             let delay = misdated_delay(&properties, due_ms, &config, 100_000);
             assert_eq!(delay, seconds.map(Duration::from_secs), "{name} {due_ms}");
         }

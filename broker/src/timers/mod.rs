@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftmq_proto::command::Write;
-use raftmq_proto::message::properties;
 use raftmq_proto::message::record::RecordRef;
+use raftmq_proto::message::{name, properties};
 use raftmq_proto::table;
 use raftmq_raft::{Group, Messages, ProposeError, Step};
 use raftmq_store::State;
@@ -185,7 +185,7 @@ impl Delivery {
                     delivery.next_ms = Some(due_ms);
                     return Ok(delivery);
                 }
-                match message(state, &key, store_host) {
+                match message(state, &key, now_ms, store_host) {
                     Ok(Some(message)) => {
                         delivery.bytes += message.records.len();
                         delivery.messages.push(message);
@@ -215,6 +215,7 @@ impl Delivery {
 fn message(
     state: &State,
     key: &[u8],
+    now_ms: i64,
     store_host: SocketAddr,
 ) -> raftmq_store::Result<Option<Messages>> {
     let place = table::record_of(key).unwrap_or_default();
@@ -226,23 +227,27 @@ fn message(
         }
         Err(error) => return Err(error),
     };
-    let message = to_queue(&bytes, store_host);
+    let message = to_queue(&bytes, due_of(key).unwrap_or_default(), now_ms, store_host);
     if message.is_none() {
         tracing::error!(place, "a delayed message names no queue, and is dropped");
     }
     Ok(message)
 }
 
-fn to_queue(record: &[u8], store_host: SocketAddr) -> Option<Messages> {
-    let mut copy = MessageCopy::to_real_queue(RecordRef::parse(record).ok()?)?;
-    // The delay is over. Left in the message, these properties would delay it again when a consumer sends it back.
-    for name in [
-        properties::DELAY,
-        properties::TIMER_DELAY_SEC,
-        properties::TIMER_DELAY_MS,
-        properties::TIMER_DELIVER_MS,
-    ] {
-        copy.properties.remove(name);
+/// The delivered message keeps its delay, as in RocketMQ. A retry replaces the level, and
+/// `TIMER_OUT_MS` tells that a timer has fired, so neither delays the message again.
+fn to_queue(record: &[u8], due_ms: i64, now_ms: i64, store_host: SocketAddr) -> Option<Messages> {
+    let record = RecordRef::parse(record).ok()?;
+    let mut copy = MessageCopy::to_real_queue(record)?;
+    if record.topic() == name::TIMER_TOPIC {
+        copy.annotate(properties::TIMER_OUT_MS, due_ms);
+        copy.annotate(properties::TIMER_ENQUEUE_MS, record.store_timestamp());
+        copy.annotate(properties::TIMER_DEQUEUE_MS, now_ms);
+    } else {
+        // The level has overridden these.
+        for name in due::TIMES {
+            copy.properties.remove(name);
+        }
     }
     copy.messages(store_host).ok()
 }

@@ -1,5 +1,6 @@
 //! Recalls a delayed message before it is delivered (request 370). RocketMQ: `RecallMessageProcessor`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -30,6 +31,11 @@ const ROWS_AT_ONCE: usize = 1024;
 /// How much earlier than the message's due time the time in its recall handle may be: RocketMQ rounds that down, and a message that
 /// was imported from RocketMQ's store keeps its handle.
 const ROUNDED_MS: i64 = 1000;
+/// How much earlier a copy with a relative delay may be due, which an earlier attempt of the same
+/// send has stored. By default a producer retries for 3 s.
+const RETRIED_WITHIN_MS: i64 = 15_000;
+/// Copies that one recall deletes at most, so that its step fits an entry.
+const COPIES_MAX: usize = 1024;
 
 /// The recall handle that the sender of a delayed message gets: `v1 TOPIC BROKER TIME UNIQUE_KEY` as Base64.
 #[derive(Debug, PartialEq, Eq)]
@@ -111,16 +117,17 @@ impl Timers {
             handle.due_ms <= self.latest_ms() || handle.due_ms > self.suspect_from_ms();
         let unique_key = handle.unique_key.clone();
         let state = state.clone();
-        let row = spawn_blocking(move || find(&state, &handle)).await;
-        let row = match row {
-            Ok(Ok(row)) => row,
+        let rows = match spawn_blocking(move || find(&state, &handle)).await {
+            Ok(Ok(rows)) => rows,
             Ok(Err(error)) => return Err(Refusal::error(error.to_string())),
             Err(_) => return Err(Refusal::ending()),
         };
-        if let Some(key) = row {
+        if !rows.is_empty() {
+            let has_more = rows.len() > COPIES_MAX;
+            let delete = |key| Write::delete(table::TIMERS, key);
             let step = Step {
                 term: Some(role.term),
-                writes: vec![Write::delete(table::TIMERS, key)],
+                writes: rows.into_iter().take(COPIES_MAX).map(delete).collect(),
                 ..Step::default()
             };
             let (tell, outcome) = oneshot::channel();
@@ -129,6 +136,11 @@ impl Timers {
             self.group.submit(step, Box::new(done));
             let applied = self.group.outcome(outcome, OUTCOME_WITHIN).await;
             applied.map_err(|error| refusal_of(&error))?;
+            if has_more {
+                return Err(Refusal::busy(format!(
+                    "{COPIES_MAX} copies of the message are recalled, and there are more: try again"
+                )));
+            }
         } else if self
             .group
             .store()
@@ -149,40 +161,76 @@ impl Timers {
     }
 }
 
-/// The key of the row of the message that a handle names; `None` if no such message waits.
-fn find(state: &State, handle: &Handle) -> raftmq_store::Result<Option<Vec<u8>>> {
-    let last_ms = handle.due_ms.saturating_add(ROUNDED_MS);
+/// A pending copy of a message.
+struct Pending {
+    key: Vec<u8>,
+    /// The values of the properties that ask for a relative delay.
+    delay: [Option<String>; 2],
+}
+
+/// The keys of the rows of all copies of the message that a handle names, earliest first.
+///
+/// A message object that is sent twice keeps its unique key, whatever its delay. So a copy that is
+/// due at another time counts only if it has the same relative delay.
+fn find(state: &State, handle: &Handle) -> raftmq_store::Result<Vec<Vec<u8>>> {
+    let due_ms = handle.due_ms;
+    let named = copies(state, handle, due_ms..=due_ms.saturating_add(ROUNDED_MS))?;
+    let mut earlier = Vec::new();
+    if let Some(first) = named.first().filter(|first| first.delay != [None, None]) {
+        let before = due_ms.saturating_sub(RETRIED_WITHIN_MS)..=due_ms.saturating_sub(1);
+        earlier = copies(state, handle, before)?;
+        earlier.retain(|copy| copy.delay == first.delay);
+    }
+    Ok(earlier
+        .into_iter()
+        .chain(named)
+        .map(|copy| copy.key)
+        .collect())
+}
+
+/// The copies that are due within a range of time. Stops after more than [`COPIES_MAX`].
+fn copies(
+    state: &State,
+    handle: &Handle,
+    due: RangeInclusive<i64>,
+) -> raftmq_store::Result<Vec<Pending>> {
     let hash = key_hash(&handle.unique_key).to_be_bytes();
-    let mut from = row_prefix(handle.due_ms).to_vec();
+    let mut from = row_prefix(*due.start()).to_vec();
+    let mut found = Vec::new();
     loop {
         let rows = state.rows(table::TIMERS, &from, ROWS_AT_ONCE)?;
         let is_full = rows.len() == ROWS_AT_ONCE;
         for (key, value) in rows {
-            if due_of(&key).is_none_or(|due_ms| due_ms > last_ms) {
-                return Ok(None);
+            if due_of(&key).is_none_or(|due_ms| due_ms > *due.end()) || found.len() > COPIES_MAX {
+                return Ok(found);
             }
-            if value.starts_with(&hash) && is_message(state, &key, handle)? {
-                return Ok(Some(key));
+            if value.starts_with(&hash) {
+                found.extend(copy_at(state, &key, handle)?);
             }
             from = key;
         }
         if !is_full {
-            return Ok(None);
+            return Ok(found);
         }
         from.push(0);
     }
 }
 
-fn is_message(state: &State, key: &[u8], handle: &Handle) -> raftmq_store::Result<bool> {
+fn copy_at(state: &State, key: &[u8], handle: &Handle) -> raftmq_store::Result<Option<Pending>> {
     let bytes = match state.record_at(table::record_of(key).unwrap_or_default()) {
         Ok(bytes) => bytes,
-        Err(raftmq_store::Error::NoRecord { .. }) => return Ok(false),
+        Err(raftmq_store::Error::NoRecord { .. }) => return Ok(None),
         // The message may be the one, and be delivered once the damage is repaired.
         Err(error) => return Err(error),
     };
-    Ok(RecordRef::parse(&bytes).is_ok_and(|record| {
+    let record = RecordRef::parse(&bytes).ok().filter(|record| {
         record.property(properties::UNIQ_KEY) == Some(&handle.unique_key)
             && record.property(properties::REAL_TOPIC) == Some(&handle.topic)
+    });
+    Ok(record.map(|record| Pending {
+        key: key.to_vec(),
+        delay: [properties::TIMER_DELAY_SEC, properties::TIMER_DELAY_MS]
+            .map(|name| record.property(name).map(str::to_owned)),
     }))
 }
 
@@ -245,7 +293,7 @@ mod tests {
                 due_ms,
                 unique_key: unique_key.to_owned(),
             };
-            find(&store.state, &handle).unwrap().is_some()
+            !find(&store.state, &handle).unwrap().is_empty()
         };
         assert!(is_found(due.at_ms, "K") && is_found(1_700_000_001_001, "K"));
         assert!(!is_found(due.at_ms, "L"));

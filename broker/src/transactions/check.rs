@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftmq_proto::body::{TopicConfig, perm};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::CheckTransactionStateRequestHeader;
 use raftmq_proto::message::record::{self, RecordRef};
-use raftmq_proto::message::{id, name, properties};
+use raftmq_proto::message::{id, properties};
 use raftmq_proto::table;
 use raftmq_raft::{Step, is_future};
 use raftmq_store::State;
@@ -19,7 +18,6 @@ use raftmq_store::pending::PendingRow;
 
 use super::{Claim, Transactions};
 use crate::leader::{LeaderService, Leadership};
-use crate::metadata_writer::Change;
 use crate::pending_request::{PendingRequest, Refusal};
 use crate::runtime::spawn_blocking;
 use crate::stored::MessageCopy;
@@ -36,12 +34,18 @@ pub(super) fn value(checks: u32) -> [u8; 4] {
     checks.to_be_bytes()
 }
 
+/// How often the producer of a row was asked.
+pub(super) fn count_of(row: &PendingRow) -> u32 {
+    let checks = row.value.first_chunk();
+    checks.map_or(0, |checks| u32::from_be_bytes(*checks))
+}
+
 /// An open transaction.
-struct Open {
-    half: u64,
-    row: PendingRow,
-    checks: u32,
-    record: Bytes,
+pub(super) struct Open {
+    pub(super) half: u64,
+    pub(super) row: PendingRow,
+    pub(super) checks: u32,
+    pub(super) record: Bytes,
     claim: Claim,
 }
 
@@ -107,8 +111,8 @@ impl Transactions {
             let counted = self.count(asked, leadership).await;
             self.give_up(given_up, leadership).await;
             // Asking may take long. By now all transactions are free, for their producers to end them.
-            for (half, record) in counted {
-                match question(half, &record) {
+            for (half, checks, record) in counted {
+                match question(half, checks, &record) {
                     Some((group, question)) => {
                         self.ask_producer(group, question, &mut absent).await;
                     }
@@ -123,7 +127,7 @@ impl Transactions {
     }
 
     /// Counts a check of each transaction and frees it. Returns the half messages about which producers are to be asked.
-    async fn count(&self, open: Vec<Open>, leadership: &Leadership) -> Vec<(u64, Bytes)> {
+    async fn count(&self, open: Vec<Open>, leadership: &Leadership) -> Vec<(u64, u32, Bytes)> {
         if open.is_empty() {
             return Vec::new();
         }
@@ -138,7 +142,7 @@ impl Transactions {
         }
         let free = |open: Open| {
             drop(open.claim);
-            (open.half, open.record)
+            (open.half, open.checks + 1, open.record)
         };
         open.into_iter().map(free).collect()
     }
@@ -193,39 +197,6 @@ impl Transactions {
             "no producer of group {group} is connected to this member"
         )))
     }
-
-    /// Moves half messages that were checked too often, or are too old, to a topic for operators.
-    async fn give_up(&self, open: Vec<Open>, leadership: &Leadership) {
-        if open.is_empty() {
-            return;
-        }
-        let topic = name::TRANS_CHECK_MAX_TIME_TOPIC;
-        let missing = Change::MissingTopic(TopicConfig::new(topic, 1, perm::READ | perm::WRITE));
-        if self.metadata.apply(vec![missing]).await.is_err() {
-            return;
-        }
-        for open in open {
-            let copy = RecordRef::parse(&open.record);
-            let copy = copy.map(|record| MessageCopy::new(record, Arc::from(topic), 0));
-            let messages = copy
-                .ok()
-                .and_then(|copy| copy.messages(self.store_host).ok());
-            let step = Step {
-                messages: messages.into_iter().collect(),
-                writes: vec![open.row.delete()],
-                ..Step::default()
-            };
-            match leadership.apply(step).await {
-                Ok(_) => tracing::warn!(
-                    half = open.half,
-                    checks = open.checks,
-                    topic,
-                    "a transaction without commit or rollback is given up"
-                ),
-                Err(error) => tracing::debug!(%error, "a transaction is not given up yet"),
-            }
-        }
-    }
 }
 
 /// Up to [`CHUNK`] open transactions from a key on, without those that another task has claimed, and the
@@ -246,10 +217,7 @@ fn read(
         let claim = claim(half)?;
         // The transaction may have ended or moved before it was claimed, so its row is read again.
         let row = state.open_transaction(half).ok()??;
-        let checks = row
-            .value
-            .first_chunk()
-            .map_or(0, |checks| u32::from_be_bytes(*checks));
+        let checks = count_of(&row);
         let record = row.record(state);
         let record =
             record.inspect_err(|error| tracing::warn!(%error, "a half message cannot be read"));
@@ -273,9 +241,11 @@ fn read(
 }
 
 /// The question about a half message, and the producer group that can answer it.
-fn question(half: u64, bytes: &[u8]) -> Option<(String, RemotingCommand)> {
+fn question(half: u64, checks: u32, bytes: &[u8]) -> Option<(String, RemotingCommand)> {
     let half_message = RecordRef::parse(bytes).ok()?;
-    let copy = MessageCopy::to_real_queue(half_message)?;
+    let mut copy = MessageCopy::to_real_queue(half_message)?;
+    copy.annotate(properties::TRANSACTION_CHECK_TIMES, checks);
+    copy.annotate(properties::WAIT, false);
     let mut body = copy.messages(half_message.store_host()).ok()?.records;
     record::stamp_queue_offset(&mut body, half_message.queue_offset());
     record::stamp_physical_offset(&mut body, half);
@@ -303,6 +273,7 @@ impl LeaderService for Transactions {
             loop {
                 tokio::time::sleep(self.config.get().check_interval).await;
                 self.check(&leadership, elected).await;
+                self.forget_trimmed(&leadership).await;
             }
         })
     }

@@ -9,12 +9,14 @@
 //!   send   ─▶ step: record under RMQ_SYS_TRANS_HALF_TOPIC + row      (open: invisible)
 //!   commit ─▶ step: record in its own queue               − row
 //!   rollback ▶ step:                                      − row
+//!   give up ─▶ step: record in TRANS_CHECK_MAX_TIME_TOPIC, row moves to the table of given-up ones
 //! ```
 //!
 //! A task that changes a transaction's row claims the transaction first, and keeps the claim until the outcome is known. So no other task
 //! changes the row between a decision that is based on it and its outcome.
 
 mod check;
+mod given_up;
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -134,18 +136,12 @@ impl Transactions {
         };
         let half = header.commit_log_offset;
         let half = u64::try_from(half).map_err(|_negative| not_found("there is no message"))?;
-        let claim = timeout(OUTCOME_WITHIN, self.claims.claim(half)).await;
-        let claim = claim.map_err(|_elapsed| {
-            Refusal::busy(
-                "the same transaction is being ended or checked; nothing was done, try again",
-            )
-        })?;
-        let role = *self.group.role().borrow();
-        if !role.serving {
-            return Err(Refusal::not_leader("another member leads"));
-        }
+        let (claim, term) = self.claim(half).await?;
         let state = &self.group.store().state;
-        let row = state.open_transaction(half);
+        let row = match state.open_transaction(half) {
+            Ok(None) => state.given_up_transaction(half),
+            open => open,
+        };
         let row = row.map_err(|error| Refusal::error(error.to_string()))?;
         let bytes = match &row {
             Some(row) => row.record(state),
@@ -165,24 +161,17 @@ impl Transactions {
         )?;
         let row = row.ok_or_else(|| not_found("a transaction has ended already"))?;
         let mut step = Step {
-            term: Some(role.term),
+            term: Some(term),
             writes: vec![row.delete()],
             ..Step::default()
         };
         let mut due = None;
         if commits {
-            due = self.commit(&record, half, &mut step)?;
+            let checks = header.from_transaction_check.then(|| check::count_of(&row));
+            due = self.commit(&record, half, checks, &mut step)?;
         }
         let topic = step.messages.first().map(|m| Arc::clone(&m.topic));
-        let (tell, outcome) = oneshot::channel();
-        let done = move |outcome| {
-            // The transaction stays claimed until here: its row was there until the step was applied.
-            drop(claim);
-            drop(tell.send(outcome));
-        };
-        self.group.submit(step, Box::new(done));
-        let applied = self.group.outcome(outcome, OUTCOME_WITHIN).await;
-        applied.map_err(|error| refusal_of(&error))?;
+        self.apply(step, claim).await?;
         if let Some(topic) = topic {
             self.stats.put(&topic, 1);
         }
@@ -192,12 +181,40 @@ impl Transactions {
         Ok(RemotingCommand::success())
     }
 
+    /// Claims a transaction, and returns the term in which its row may be read and changed.
+    async fn claim(&self, half: u64) -> Result<(Claim, u64), Refusal> {
+        let claim = timeout(OUTCOME_WITHIN, self.claims.claim(half)).await;
+        let claim = claim.map_err(|_elapsed| {
+            Refusal::busy(
+                "the same transaction is being ended or checked; nothing was done, try again",
+            )
+        })?;
+        let role = *self.group.role().borrow();
+        if !role.serving {
+            return Err(Refusal::not_leader("another member leads"));
+        }
+        Ok((claim, role.term))
+    }
+
+    async fn apply(&self, step: Step, claim: Claim) -> Result<(), Refusal> {
+        let (tell, outcome) = oneshot::channel();
+        let done = move |outcome| {
+            // The transaction stays claimed until here: its row was there until the step was applied.
+            drop(claim);
+            drop(tell.send(outcome));
+        };
+        self.group.submit(step, Box::new(done));
+        let applied = self.group.outcome(outcome, OUTCOME_WITHIN).await;
+        applied.map(drop).map_err(|error| refusal_of(&error))
+    }
+
     /// Adds the message of a committed transaction to a step. If the message asks for a delay, it waits
-    /// for that first, as any other message does.
+    /// for that first, as any other message does. `checks` is set if a check led to the commit.
     fn commit(
         &self,
         half_message: &RecordRef<'_>,
         half: u64,
+        checks: Option<u32>,
         step: &mut Step,
     ) -> Result<Option<Due>, Refusal> {
         let copy = MessageCopy::to_real_queue(*half_message);
@@ -205,7 +222,8 @@ impl Transactions {
         copy.sys_flag =
             sys_flag::with_transaction_type(copy.sys_flag, sys_flag::TRANSACTION_COMMIT_TYPE);
         copy.half = half;
-        copy.properties.remove(properties::TRAN_MSG);
+        copy.properties.remove(properties::REAL_TOPIC);
+        copy.properties.remove(properties::REAL_QID);
         // A delay out of bounds was refused with the half message.
         let delays = self.timers.config.without_limits();
         let due = Due::of(
@@ -216,6 +234,9 @@ impl Transactions {
         if let Some(due) = due {
             let (topic, queue_id) = due.place();
             copy.wait_in(topic, queue_id);
+        }
+        if let Some(checks) = checks {
+            copy.annotate(properties::TRANSACTION_CHECK_TIMES, checks);
         }
         let messages = copy.messages(self.store_host);
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
@@ -245,7 +266,9 @@ fn check_end(
     }
     let own_time = half.property(properties::CHECK_IMMUNITY_TIME_IN_SECONDS);
     let age = now_ms.saturating_sub(half.store_timestamp());
-    let is_late = || age > check::immunity(half, timeout);
+    let is_late = || {
+        age > check::immunity(half, timeout) && Duration::from_millis(age.unsigned_abs()) > timeout
+    };
     if !header.from_transaction_check && own_time.is_some() && is_late() {
         return Err(Refusal::new(
             response::ILLEGAL_OPERATION,

@@ -14,7 +14,7 @@ use crate::calls::{consumer_ids, heartbeat, pull, pull_header, query, save, send
 use crate::support::{Member, within};
 
 /// Waits for a leader, and returns it and the other members.
-async fn parts(members: impl Into<Vec<Member>>) -> (Member, Vec<Member>) {
+pub(crate) async fn parts(members: impl Into<Vec<Member>>) -> (Member, Vec<Member>) {
     let mut members = members.into();
     let at = leader_among(&members).await;
     (members.swap_remove(at), members)

@@ -3,11 +3,13 @@
 
 mod atomic;
 mod calls;
+mod deferred;
 mod group;
 mod limits;
 mod messages;
 #[path = "../../../raft/tests/group/support/ports.rs"]
 mod ports;
+mod rewind;
 mod room;
 mod single_member;
 mod support;

@@ -307,7 +307,7 @@ async fn a_topic_is_deleted_before_its_groups_begin_anew() {
 
 /// A saved consumer offset is seen by the next query, survives a restart, never goes back and has to be within the queue.
 #[tokio::test(flavor = "multi_thread")]
-async fn consumer_offsets_are_saved_and_never_go_back() {
+async fn consumer_offsets_are_saved_and_late_commits_are_ignored() {
     let member = Member::start("").await;
     for _ in 0..10 {
         assert_eq!(send(&member, "T", 0, vec![1]).await.code, response::SUCCESS);
@@ -336,7 +336,12 @@ async fn consumer_offsets_are_saved_and_never_go_back() {
         (response::SUCCESS, Some("2".to_owned()))
     );
     assert_eq!(update(&member, 7).await, response::SUCCESS);
-    assert_eq!(update(&member, 5).await, response::SUCCESS);
+    let (not_the_owner, _) = member.client_told();
+    let late = member
+        .ask_by(&not_the_owner, crate::calls::save(0, 5))
+        .await;
+    assert_eq!(late.code, response::SUCCESS);
+    drop(not_the_owner);
     assert_eq!(query(&member, None).await.1.as_deref(), Some("7"));
     for outside in [-1, 11, i64::MAX] {
         assert_eq!(update(&member, outside).await, response::INVALID_PARAMETER);

@@ -95,6 +95,11 @@ impl Member {
         within("a connection", sent).await.unwrap();
     }
 
+    /// The member's part in its group.
+    pub(crate) fn group(&self) -> &raftmq_raft::Group {
+        self.broker.group()
+    }
+
     /// The commit log.
     pub(crate) fn log(&self) -> raftmq_store::CommitLog {
         self.broker.group().store().log.clone()

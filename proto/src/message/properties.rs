@@ -64,6 +64,10 @@ pub const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
 pub const TIMER_ROLL_TIMES: &str = "TIMER_ROLL_TIMES";
 /// Delivery time of a timer message, in ms.
 pub const TIMER_OUT_MS: &str = "TIMER_OUT_MS";
+/// When a timer message began to wait, in ms.
+pub const TIMER_ENQUEUE_MS: &str = "TIMER_ENQUEUE_MS";
+/// When a timer message was stored in its queue, in ms.
+pub const TIMER_DEQUEUE_MS: &str = "TIMER_DEQUEUE_MS";
 /// Names a timer message to cancel.
 pub const TIMER_DEL_UNIQKEY: &str = "TIMER_DEL_UNIQKEY";
 

@@ -29,7 +29,7 @@ use raftmq_tests::subject::Subject;
 use raftmq_tests::tail::Tail;
 use raftmq_tests::trial::{QUEUES, TOPIC};
 use raftmq_tests::wait::{pause, wait_ok};
-use raftmq_tests::workload::{Plan, Workload};
+use raftmq_tests::workload::{Acks, Plan, Workload};
 
 /// RocketMQ's election takes some ten seconds, and its members start as slowly.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -193,7 +193,9 @@ impl<'a> Comparison<'a> {
         let port = port_of(&address)?;
         let killed = self.subject.kill(&[victim])?;
         self.routes.died(&address, killed);
-        let (acked, _) = self.workload.wait_acked(killed, port, PATIENCE)?;
+        let (acked, _) = self
+            .workload
+            .wait_acked(killed, Acks::NotFrom(port), PATIENCE)?;
         self.routes.started(&address);
         self.subject.start_member(victim)?;
         self.subject.wait_serving()?;
@@ -206,7 +208,9 @@ impl<'a> Comparison<'a> {
         let port = port_of(&self.subject.addresses()[leader])?;
         network.cut_off(leader)?;
         let cut = Nanos::now();
-        let (acked, _) = self.workload.wait_acked(cut, port, PATIENCE)?;
+        let (acked, _) = self
+            .workload
+            .wait_acked(cut, Acks::NotFrom(port), PATIENCE)?;
         say(format!(
             "leader n{leader} cut off: first acknowledged send of another one {}",
             ms(acked.since(cut))

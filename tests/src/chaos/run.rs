@@ -357,7 +357,9 @@ impl Run {
                 healed.elapsed()
             }
         };
-        let waited = self.workload.wait_acked(healed, 0, GIVEN_UP_AFTER);
+        let waited = self
+            .workload
+            .wait_acked(healed, crate::workload::Acks::Any, GIVEN_UP_AFTER);
         let (_, last) = waited.context("wait for the producers")?;
         let producers = last.since(healed);
         if producers > RECOVERED_WITHIN {

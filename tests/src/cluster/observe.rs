@@ -61,6 +61,7 @@ impl Cluster {
                 continue;
             }
             match self.probe(index) {
+                Ok(_) if self.endpoint.is_some() => return self.leader_known_to(index),
                 Ok(sent) => {
                     let port = sent.ids.first().context("a send without an id")?.port;
                     return self
@@ -74,6 +75,21 @@ impl Cluster {
             }
         }
         Err(reason)
+    }
+
+    /// With a leader endpoint, a message's ID does not tell which member has stored it.
+    fn leader_known_to(&self, index: usize) -> Result<usize> {
+        const RAFT_MEMBER_STATUS: i32 = 41001;
+        let mut connection = Connection::open(&self.members[index].address())?;
+        let reply = calls::call(
+            &mut connection,
+            &crate::wire::Request::new(RAFT_MEMBER_STATUS),
+        )?;
+        let status: serde_json::Value = serde_json::from_slice(&reply.body)?;
+        let mut members = status["members"].as_array().into_iter().flatten();
+        let leader = members.find(|member| member["role"] == "leader");
+        let id = leader.and_then(|leader| leader["id"].as_u64());
+        self.index_of(id.context("no leader in the member status")?.try_into()?)
     }
 
     /// Waits until there is a leader that stores messages, and names it.

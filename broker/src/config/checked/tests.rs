@@ -241,6 +241,48 @@ fn a_key_without_a_value_has_its_default() {
     assert_eq!(config.node.listen.bind, IpAddr::from([0, 0, 0, 0]));
 }
 
+#[test]
+fn metrics_that_a_config_asks_for_are_reachable_from_outside() {
+    for (text, expected) in [
+        ("metricsExporterType=PROM", "0.0.0.0:5557"),
+        (
+            "metricsExporterType=PROM\nmetricsPromExporterHost=",
+            "0.0.0.0:5557",
+        ),
+        (
+            "metricsExporterType=PROM\nbindAddress=10.0.0.1",
+            "10.0.0.1:5557",
+        ),
+        (
+            "metricsExporterType=PROM\nmetricsPromExporterHost=localhost",
+            "127.0.0.1:5557",
+        ),
+    ] {
+        let metrics = config(text).unwrap().node.metrics.unwrap();
+        assert_eq!(metrics.address.to_string(), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_store_without_a_configured_name_opens_under_another_host_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |host: &str, more: &str| {
+        let environment = Environment {
+            host_name: Some(host.to_owned()),
+            ..Environment::default()
+        };
+        let root = dir.path().display();
+        let text = format!("storePathRootDir={root}\nmappedFileSizeCommitLog=16777216\n{more}");
+        let config = read(text.as_bytes(), &[], &environment).unwrap();
+        let options = crate::options::store_options(&config.group, &config.node);
+        raftmq_store::Store::open(options).map(|_| config.group.broker_name)
+    };
+    assert_eq!(open("first", "").unwrap(), "first");
+    assert_eq!(open("second", "").unwrap(), "second");
+    let error = open("second", "brokerName=b").unwrap_err().to_string();
+    assert!(error.contains("set dLegerGroup=first"), "{error}");
+}
+
 /// A machine that has no default route, or is still starting, does not know its address. Its clients would be told 127.0.0.1.
 #[test]
 fn a_member_that_does_not_know_its_address_has_that_of_its_group() {

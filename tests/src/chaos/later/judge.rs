@@ -32,6 +32,8 @@ pub struct Index<'a> {
     story: &'a Story,
     arrivals: HashMap<Id, Vec<&'a Arrival>>,
     ends: HashMap<Key, Vec<&'a End>>,
+    /// When each half message was sent.
+    begun: HashMap<Key, Nanos>,
 }
 
 impl<'a> Index<'a> {
@@ -47,7 +49,9 @@ impl<'a> Index<'a> {
         for end in &story.ends {
             ends.entry(end.key).or_default().push(end);
         }
+        let begun = story.transactions.iter();
         Index {
+            begun: begun.map(|one| (one.key, one.half.called)).collect(),
             story,
             arrivals,
             ends,
@@ -62,6 +66,27 @@ impl<'a> Index<'a> {
     fn of_transaction(&self, key: Key, topic: &str) -> Option<&'a Arrival> {
         let arrivals = self.arrivals(Id { key, tries: 0 }).iter();
         arrivals.copied().find(|arrival| arrival.topic == topic)
+    }
+
+    /// The places of a message, without the copy of a transaction that was given up before its end.
+    fn deliveries(&self, id: Id) -> Vec<&'a Arrival> {
+        let mut arrivals = self.arrivals(id).to_vec();
+        let copy = arrivals.iter().position(|one| one.topic == GIVEN_UP_TOPIC);
+        if let Some(copy) = copy.filter(|_| self.may_have_ended_late(id.key)) {
+            arrivals.remove(copy);
+        }
+        arrivals
+    }
+
+    /// False if an end was acknowledged before the transaction can have been given up.
+    fn may_have_ended_late(&self, key: Key) -> bool {
+        let mut ends = self.ends(key, true).chain(self.ends(key, false));
+        let is_early = |end: &Call| {
+            let is_soon = |half: &Nanos| end.answered.since(*half) < CHECK_INTERVAL * CHECKS_MAX;
+            end.is_done() && self.begun.get(&key).is_some_and(is_soon)
+        };
+        // When group time jumps, a transaction may exceed `fileReservedTime` at once.
+        self.story.trims || !ends.any(is_early)
     }
 
     fn ends(&self, key: Key, commits: bool) -> impl Iterator<Item = &'a Call> {
@@ -162,7 +187,13 @@ pub fn early(index: &Index<'_>, clocks_off: &[Span]) -> Vec<String> {
 
 /// Messages that stand in more than one place.
 pub fn twice(index: &Index<'_>) -> Vec<String> {
-    let several = index.arrivals.values().filter(|places| places.len() > 1);
+    let repeated = index.arrivals.iter().filter(|(_, places)| places.len() > 1);
+    // A late commit delivers a message that has a given-up copy, but nothing else may repeat.
+    let is_late_commit =
+        |id: Id| matches!(index.deliveries(id)[..], [only] if only.topic == TRANSACTIONS);
+    let several = repeated
+        .filter(|(id, _)| !is_late_commit(**id))
+        .map(|(_, places)| places);
     let places = several.map(|arrivals| arrivals.iter().map(|one| place(one)).collect::<Vec<_>>());
     places
         .map(|places| format!("twice: {}", places.join(" and ")))
@@ -202,7 +233,7 @@ pub fn taken_back(index: &Index<'_>) -> Vec<String> {
     });
     let arrivals = rolled_back
         .chain(recalled)
-        .flat_map(|id| index.arrivals(id));
+        .flat_map(|id| index.deliveries(id));
     arrivals
         .map(|arrival| format!("taken back: {} came all the same", place(arrival)))
         .collect()

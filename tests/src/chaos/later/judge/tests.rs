@@ -202,14 +202,13 @@ fn twice_in_a_queue_or_in_two() {
         &[arrival(0, DELAYED, 2000), other],
     );
     assert_eq!(kinds(&story, RIGHT), ["twice"]);
-    let story = transacted(
-        &[end(0, true, done(8000))],
-        &[
-            arrival(0, TRANSACTIONS, 8100),
-            arrival(0, GIVEN_UP_TOPIC, 9000),
-        ],
-    );
-    assert_eq!(kinds(&story, RIGHT), ["twice"]);
+    let both = [
+        arrival(0, TRANSACTIONS, 9100),
+        arrival(0, GIVEN_UP_TOPIC, 9000),
+    ];
+    let committed_at = |ms| kinds(&transacted(&[end(0, true, done(ms))], &both), RIGHT);
+    assert_eq!(committed_at(1100), ["twice"]);
+    assert_eq!(committed_at(9050), Vec::<String>::new());
     // A message that a consumer gave back is stored once more.
     let mut again = arrival(0, DELAYED, 5000);
     again.tries = 1;
