@@ -64,6 +64,7 @@ def parse() -> argparse.Namespace:
         default="ours",
         help="the cluster under test; stock is RocketMQ, to check the cases themselves",
     )
+    parser.add_argument("--record", action="store_true", help="differential cases first record RocketMQ again")
     parser.add_argument("--list", action="store_true", help="print the names of the cases and exit")
     parser.add_argument("--keep", action="store_true", help="keep logs and stores when all passed")
     parser.add_argument("case", nargs="*", help="names or patterns such as 'java-5*/send*' or go; all without")
@@ -158,7 +159,8 @@ class Run:
         def action():
             work = self.work / case.name.replace("/", "-")
             work.mkdir(parents=True)
-            case.action(Context(self.cluster, work, LONG_SCALE if self.options.long else 1, case.jars, self.options.short))
+            scale = LONG_SCALE if self.options.long else 1
+            case.action(Context(self.cluster, work, scale, case.jars, self.options.short, self.options.record))
 
         self.judge(case.name, action)
 

@@ -49,7 +49,10 @@ class Jars:
         self.pom = SOURCES / f"pom-{version}.xml"
         self.lib = self.folder / f"lib-{digest([self.pom])}"
         # Beside the drivers for all versions there are some for what only one has.
-        self.common, self.own = (sorted(folder.glob("*.java")) for folder in (SOURCES, SOURCES / version))
+        self.common, self.own = (
+            sorted(path for root in (SOURCES, SOURCES / "differential") for path in (root / folder).glob("*.java"))
+            for folder in (".", version)
+        )
         self.classes = self.folder / f"drivers-{digest([self.pom, *self.common, *self.own])}"
 
     def fetch(self) -> None:

@@ -19,6 +19,7 @@ class Context:
     scale: int
     jars: Jars | None = None
     short: bool = False
+    record: bool = False
 
     @property
     def namesrv(self) -> str:
