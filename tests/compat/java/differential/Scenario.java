@@ -119,6 +119,8 @@ final class Scenario implements AutoCloseable {
     /** Waits for the first message of a queue. */
     MessageExt first(MessageQueue queue) throws Exception {
         awaitOffset(queue, 1);
+        // The broker may have created the topic a moment ago.
+        await("a route", () -> admin.examineTopicRouteInfo(queue.getTopic()) != null);
         return reader().pull(queue, "*", 0, 1, TIMEOUT_MILLIS).getMsgFoundList().get(0);
     }
 
