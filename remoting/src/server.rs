@@ -1,7 +1,7 @@
 //! Accepts connections and runs each until it ends.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -268,23 +268,41 @@ impl std::fmt::Debug for Server {
     }
 }
 
-/// Binds the address of the options and listens on it.
+/// Binds the address of the options and listens on it. As in Java, `0.0.0.0` includes IPv6 where
+/// the machine has it, except for a shared socket, which other processes recognize by its address.
 ///
 /// # Errors
 /// When it cannot be bound, for example because its port is in use.
 pub fn listen(options: &ServerOptions) -> io::Result<std::net::TcpListener> {
     use socket2::{Domain, Protocol, Socket, Type};
-    let socket = Socket::new(
-        Domain::for_address(options.bind),
-        Type::STREAM,
-        Some(Protocol::TCP),
-    )?;
+    let open = |address: SocketAddr| {
+        let socket = Socket::new(
+            Domain::for_address(address),
+            Type::STREAM,
+            Some(Protocol::TCP),
+        )?;
+        if address.is_ipv6() {
+            socket.set_only_v6(false)?;
+        }
+        io::Result::Ok((socket, address))
+    };
+    let (socket, address) = if options.bind.ip() == Ipv4Addr::UNSPECIFIED && !options.shared {
+        open((Ipv6Addr::UNSPECIFIED, options.bind.port()).into()).or_else(|_| open(options.bind))?
+    } else {
+        open(options.bind)?
+    };
     // A restarted server must not wait for the connections of its predecessor to time out.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&options.bind.into())?;
+    socket.bind(&address.into())?;
     socket.listen(i32::try_from(options.backlog).unwrap_or(i32::MAX))?;
     Ok(socket.into())
+}
+
+/// A dual-stack socket reports an IPv4 peer as `::ffff:a.b.c.d`.
+fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
@@ -299,7 +317,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             () = shared.stopped() => return,
         };
         let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
+            Ok((stream, peer)) => (stream, canonical(peer)),
             Err(error) => {
                 if shared.stop.borrow().is_some() {
                     return;
@@ -354,7 +372,7 @@ impl Drop for ConnectionSlot {
 async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
     let shared = &place.shared;
     let local = match stream.set_nodelay(true).and_then(|()| stream.local_addr()) {
-        Ok(local) => local,
+        Ok(local) => canonical(local),
         Err(error) => return debug!(%peer, %error, "connection broke before it began"),
     };
     #[cfg(target_os = "linux")]

@@ -1,6 +1,6 @@
 //! From key texts to checked structs: every default, bound and combination that matters is decided here.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -284,6 +284,8 @@ fn endpoint(
     }
     let bind = match values.optional("leaderEndpointBindAddress") {
         Some(_) => ip_of(values, "leaderEndpointBindAddress")?,
+        // The endpoint's socket is not dual-stack by itself.
+        None if listen.bind.is_unspecified() && host.contains(':') => Ipv6Addr::UNSPECIFIED.into(),
         None => listen.bind,
     };
     Ok(Some(EndpointConfig { host, port, bind }))

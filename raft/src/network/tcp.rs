@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ use tonic::transport::server::TcpIncoming;
 
 /// How long a connection may take to be set up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a connection waits for DNS if an earlier address is known.
+const FRESH_WITHIN: Duration = Duration::from_millis(100);
 /// Connections waiting to be accepted.
 const BACKLOG: u32 = 128;
 
@@ -53,11 +55,22 @@ async fn patiently<T>(take: impl Fn() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = if address.is_ipv4() {
-        TcpSocket::new_v4()?
+/// As for clients, `0.0.0.0` includes IPv6 where the machine has it.
+fn bind(mut address: SocketAddr) -> io::Result<TcpSocket> {
+    let dual_stack = || {
+        let socket = TcpSocket::new_v6()?;
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+        io::Result::Ok(socket)
+    };
+    let socket = if address.is_ipv6() {
+        dual_stack()?
+    } else if address.ip().is_unspecified()
+        && let Ok(socket) = dual_stack()
+    {
+        address.set_ip(Ipv6Addr::UNSPECIFIED.into());
+        socket
     } else {
-        TcpSocket::new_v6()?
+        TcpSocket::new_v4()?
     };
     // Without this, a restarted member could not bind its port while connections of the earlier
     // process are still being closed.
@@ -104,6 +117,30 @@ async fn look_up<T: Send + 'static>(
     asked.await.map_err(io::Error::other)?
 }
 
+/// The addresses that each host name last resolved to. There is one name for each member.
+static RESOLVED: Mutex<BTreeMap<String, Vec<IpAddr>>> = Mutex::new(BTreeMap::new());
+
+/// Resolves a name, or returns its last addresses if DNS fails or is slow. A look-up that ends
+/// after its caller has given up still serves the next attempt.
+async fn resolve(
+    name: &str,
+    ask: impl FnOnce() -> io::Result<Vec<IpAddr>> + Send + 'static,
+) -> io::Result<Vec<IpAddr>> {
+    let key = name.to_owned();
+    let fresh = look_up(name, move || {
+        let addresses = ask()?;
+        RESOLVED.lock().insert(key, addresses.clone());
+        Ok(addresses)
+    });
+    let Some(last) = RESOLVED.lock().get(name).cloned() else {
+        return fresh.await;
+    };
+    match tokio::time::timeout(FRESH_WITHIN, fresh).await {
+        Ok(Ok(addresses)) => Ok(addresses),
+        Ok(Err(_)) | Err(_) => Ok(last),
+    }
+}
+
 /// Connects to the host and port of an address.
 ///
 /// On one machine a connection to a port without a listener can connect to itself: the system may
@@ -118,8 +155,14 @@ pub(crate) async fn connect(address: Uri) -> io::Result<Connection> {
             return TcpStream::connect((address, port)).await;
         }
         let name = host.to_owned();
-        let ask = move || Ok(Vec::from_iter((name.as_str(), port).to_socket_addrs()?));
-        let addresses = look_up(host, ask).await?;
+        let ask = move || {
+            Ok((&*name, 0)
+                .to_socket_addrs()?
+                .map(|found| found.ip())
+                .collect())
+        };
+        let addresses = resolve(host, ask).await?.into_iter();
+        let addresses: Vec<_> = addresses.map(|ip| SocketAddr::new(ip, port)).collect();
         TcpStream::connect(addresses.as_slice()).await
     };
     let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await??;
@@ -150,6 +193,23 @@ mod tests {
             assert!(accepted.next().await.is_some_and(|one| one.is_err()));
         }
         assert!(begun.elapsed() >= 3 * ACCEPT_RETRY);
+    }
+
+    #[tokio::test]
+    async fn the_last_address_bridges_slow_and_failing_dns() {
+        let [old, new] = [1, 2].map(|host| vec![IpAddr::from([10, 0, 0, host])]);
+        let failing = || Err(io::Error::other("no such name"));
+        assert!(resolve("peer", failing).await.is_err());
+        let first = old.clone();
+        assert_eq!(resolve("peer", || Ok(first)).await.unwrap(), old);
+        assert_eq!(resolve("peer", failing).await.unwrap(), old);
+
+        let (respond, response) = mpsc::channel();
+        let slow = move || response.recv().map_err(io::Error::other);
+        assert_eq!(resolve("peer", slow).await.unwrap(), old);
+        respond.send(new.clone()).unwrap();
+        look_up("peer", || Ok(())).await.unwrap();
+        assert_eq!(resolve("peer", failing).await.unwrap(), new);
     }
 
     /// However often a connection is tried meanwhile, a name for which no DNS server answers takes one thread.
