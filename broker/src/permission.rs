@@ -1,7 +1,9 @@
 //! `brokerPermission` at run time. Operators drain a broker with it, and a broker is a whole group,
-//! so the value is replicated. It overrides the config files until it is set back to their value.
+//! so the value is replicated. It overrides the config files until it is set back to the default.
 
+use raftmq_proto::body::perm;
 use raftmq_proto::command::{Op, Step, Write};
+use raftmq_proto::message::name;
 use raftmq_proto::table;
 use raftmq_raft::Group;
 
@@ -16,24 +18,30 @@ pub(crate) fn effective(group: &Group, configured: i32) -> i32 {
         .store()
         .state
         .row(table::GROUP, table::BROKER_PERMISSION);
-    let replicated = row.ok().flatten().and_then(|row| row.first().copied());
-    replicated.map_or(configured, i32::from)
+    match row {
+        Ok(row) => row
+            .and_then(|row| row.first().copied())
+            .map_or(configured, i32::from),
+        // An unreadable row must not reopen a drained broker.
+        Err(_) => 0,
+    }
 }
 
-/// Replicates a new permission, on the leader. `topic` is any topic that exists.
+/// Replicates a new permission, on the leader.
 pub(crate) async fn replicate(
     group: &Group,
     permission: u8,
     configured: i32,
-    topic: &str,
 ) -> Result<(), Refusal> {
     let (state, role) = (&group.store().state, *group.role().borrow());
-    let Some(topic) = state.topic(topic).filter(|_| role.serving) else {
+    let Some(topic) = state.topic(name::TRANS_HALF_TOPIC).filter(|_| role.serving) else {
         return Err(Refusal::busy(
             "no leader is ready; nothing was done, try again",
         ));
     };
-    let write = match i32::from(permission) == configured {
+    // A restriction is always stored: the next leader's config file may allow more than this one.
+    let is_default = |value: i32| value == perm::READ | perm::WRITE;
+    let write = match is_default(permission.into()) && is_default(configured) {
         true => Write::delete(table::GROUP, table::BROKER_PERMISSION),
         false => Write::put(table::GROUP, table::BROKER_PERMISSION, [permission]),
     };

@@ -73,3 +73,20 @@ fn a_drained_broker_stays_drained_through_a_failover_and_a_restart() -> Result<(
     wait_permission(&cluster, "T299", 6)?;
     cluster.passed()
 }
+
+#[test]
+fn a_drain_holds_if_only_the_leader_s_config_has_it_too() -> Result<()> {
+    let mut cluster = Cluster::start(Options::default().steady())?;
+    cluster.create_topic("T", 1)?;
+    cluster.kill(0)?;
+    let config = std::fs::read_to_string(&cluster.members[0].conf)?;
+    std::fs::write(&cluster.members[0].conf, config + "brokerPermission=4\n")?;
+    cluster.start_member(0)?;
+    wait_ok("a transfer", WITHIN, STEP, || cluster.transfer_leader(0))?;
+    cluster.wait_registered(0)?;
+    set(&cluster, 0, "4")?;
+    wait_ok("a transfer", WITHIN, STEP, || cluster.transfer_leader(1))?;
+    cluster.wait_registered(1)?;
+    wait_permission(&cluster, "T", 4)?;
+    cluster.passed()
+}

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::message::name;
 use raftmq_proto::properties_file;
 use tokio::time::timeout;
 
@@ -35,9 +34,7 @@ impl Admin {
         let bits = properties_file::integer(value);
         let bits =
             bits.ok_or_else(|| Refusal::invalid(format!("{KEY} = '{value}' is not 0 to 7")))?;
-        let topic = name::TRANS_HALF_TOPIC;
-        let replicated =
-            permission::replicate(&self.group, bits, self.configured_permission, topic);
+        let replicated = permission::replicate(&self.group, bits, self.configured_permission);
         timeout(REPLICATED_WITHIN, replicated)
             .await
             .map_err(|_elapsed| {
