@@ -31,15 +31,6 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The group that the store in `dir` belongs to, if it has a readable identity file.
-    pub fn group_in(dir: &Path) -> Option<String> {
-        let text = std::fs::read_to_string(dir.join(NAME)).ok()?;
-        let group = text
-            .lines()
-            .find_map(|line| line.strip_prefix("dLegerGroup="))?;
-        Some(group.trim().to_owned())
-    }
-
     fn lines(&self) -> [(&'static str, String); 3] {
         [
             ("dLegerGroup", self.group.clone()),

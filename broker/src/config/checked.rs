@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raftmq_proto::{address, properties_file, table};
-use raftmq_store::Identity;
+use raftmq_store::inspect::Marks;
 
 pub use super::environment::Environment;
 use super::keys;
@@ -64,7 +64,7 @@ fn check(
     // The default is the host name, which changes when a container is created again.
     if !is_named
         && values.optional("dLegerGroup").is_none()
-        && let Some(stored) = Identity::group_in(Path::new(values.text("storePathRootDir")))
+        && let Some(stored) = stored_group(Path::new(values.text("storePathRootDir")))
     {
         values.set("dLegerGroup", stored);
     }
@@ -131,6 +131,16 @@ fn check(
         metrics,
     };
     Ok((group, node))
+}
+
+/// The `dLegerGroup` of an existing store. Opening the store reports an unreadable identity file.
+fn stored_group(root: &Path) -> Option<String> {
+    let marks = Marks {
+        root,
+        commit_log: root,
+    };
+    let mut lines = marks.identity().ok()??.into_iter();
+    lines.find_map(|(key, value)| (key == "dLegerGroup").then_some(value))
 }
 
 /// What may change while the member runs: checked here at the start and at each change.

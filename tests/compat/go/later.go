@@ -17,6 +17,9 @@ import (
 func init() {
 	actions["retry"] = retry
 	actions["delay"] = delay
+	actions["broadcast"] = func(o options) {
+		consume(o, accept, consumer.WithConsumerModel(consumer.BroadCasting))
+	}
 	actions["transactions"] = transactions
 }
 
@@ -42,14 +45,14 @@ func startProducer(o options) rocketmq.Producer {
 }
 
 // consume hands each message to handle until standard input ends.
-func consume(o options, handle func(context.Context, *primitive.MessageExt) consumer.ConsumeResult) {
-	c, err := rocketmq.NewPushConsumer(
+func consume(o options, handle func(context.Context, *primitive.MessageExt) consumer.ConsumeResult, more ...consumer.Option) {
+	c, err := rocketmq.NewPushConsumer(append([]consumer.Option{
 		consumer.WithNsResolver(primitive.NewPassthroughResolver([]string{o.namesrv})),
 		consumer.WithGroupName(o.group),
 		consumer.WithConsumeFromWhere(consumer.ConsumeFromFirstOffset),
 		consumer.WithConsumerOrder(o.orderly),
 		consumer.WithMaxReconsumeTimes(int32(o.max)),
-	)
+	}, more...)...)
 	if err != nil {
 		fail("new consumer", err)
 	}
