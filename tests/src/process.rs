@@ -79,6 +79,23 @@ impl Process {
         let group = i32::try_from(self.child.id()).expect("process ids are 22 bits wide");
         // SAFETY: a plain system call; the group is our own child's, which is not reaped before `wait`.
         unsafe { libc::kill(-group, signal) };
+        if signal == libc::SIGSTOP {
+            // Threads keep running until one of them is scheduled to take the signal.
+            let (within, step) = (Duration::from_secs(1), Duration::from_millis(1));
+            drop(wait_for("a stop", within, step, || {
+                (!self.can_run()).then_some(())
+            }));
+        }
+    }
+
+    /// Whether a thread is running, or sleeping without having been stopped.
+    fn can_run(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        threads.into_iter().flatten().flatten().any(|thread| {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+            stat.rsplit_once(") ")
+                .is_some_and(|(_, rest)| rest.starts_with(['R', 'S']))
+        })
     }
 
     /// `kill -9` and wait until the process is gone. Returns the time of the kill.
