@@ -17,6 +17,8 @@ from .send import bodies, consume, produce
 SEGMENT = 1024 * 1024
 # storetool reads the unused rest of a segment too, which by default is most of a GiB.
 SMALL_SEGMENTS = f"mappedFileSizeCommitLog={16 * SEGMENT}"
+# On a disk that is 85 % full, RocketMQ would delete all but its last segment.
+KEEP_ALL = "cleanFileForciblyEnable=false"
 QUEUES = 8
 
 # Long enough that these messages are still pending when RocketMQ has stopped, on any machine. The
@@ -65,7 +67,7 @@ def plain(ctx: Context) -> None:
 
 def move(ctx: Context, kind: type[StockCluster]) -> None:
     """Sends, consumes a part, stops RocketMQ, imports, and compares what is consumed with what was acknowledged."""
-    stock = kind(ctx.work / "stock", settings=(*UNHURRIED, f"mappedFileSizeCommitLog={SEGMENT}"))
+    stock = kind(ctx.work / "stock", settings=(*UNHURRIED, KEEP_ALL, f"mappedFileSizeCommitLog={SEGMENT}"))
     with stock:
         old = Context(stock, ctx.work / "old", ctx.scale, ctx.jars)
         consumed = produce(old, "sync", "moved", 60 * ctx.scale, queues=QUEUES, prefix="consumed")
@@ -114,7 +116,7 @@ def move(ctx: Context, kind: type[StockCluster]) -> None:
 def waiting(ctx: Context) -> None:
     """What waits in RocketMQ's store for its time, its next attempt or the end of its transaction comes once, in time. What
     had come before does not come again."""
-    stock = StockBroker(ctx.work / "stock", settings=(*UNHURRIED, *WAITS))
+    stock = StockBroker(ctx.work / "stock", settings=(*UNHURRIED, KEEP_ALL, *WAITS))
     with stock:
         before = clients(Context(stock, ctx.work / "old", ctx.scale, ctx.jars))
     due = {record["body"]: int(record["at"]) for record in before["Timers"].of("due")}
