@@ -1,0 +1,81 @@
+{{- define "raftmq.labels" -}}
+app.kubernetes.io/name: raftmq
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "raftmq.image" -}}
+image: {{ required "image is required: see docs/kubernetes.md" .Values.image | toJson }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "raftmq.podSettings" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- end }}
+
+{{/* Brokers and mqadmin must reach every nameserver, so they cannot use the common Service. */}}
+{{- define "raftmq.nameservers" -}}
+{{- range $i := until 3 -}}
+{{ if $i }};{{ end }}{{ $.Release.Name }}-namesrv-{{ $i }}.{{ $.Release.Namespace }}.svc:9876
+{{- end -}}
+{{- end }}
+
+{{/* external.host as it is written before a port. */}}
+{{- define "raftmq.nodeHost" -}}
+{{- $host := .Values.external.host -}}
+{{ contains ":" $host | ternary (printf "[%s]" $host) $host }}
+{{- end }}
+
+{{/* A map as lines of a properties file. toJson keeps large numbers from becoming 1e+09. */}}
+{{- define "raftmq.properties" -}}
+{{- range $key, $value := . -}}
+{{ $key }}={{ kindIs "string" $value | ternary $value (toJson $value) | replace "\\" "\\\\" }}
+{{ end -}}
+{{- end }}
+
+{{/*
+A Service. Arguments: root; name; selector; ports (by name); internal (true for the
+ClusterIP Service); unready (whether it includes pods that are not ready).
+*/}}
+{{- define "raftmq.service" }}
+{{- $external := .root.Values.external }}
+{{- $type := .internal | ternary "ClusterIP" $external.type }}
+{{- $annotations := .internal | ternary dict (deepCopy $external.annotations) }}
+{{- if eq $type "LoadBalancer" }}
+{{- $host := printf "%s.%s" .name $external.domain }}
+{{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" $host }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .name }}{{ if not .internal }}-external{{ end }}
+  labels: {{- include "raftmq.labels" .root | nindent 4 }}
+  {{- with $annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  type: {{ $type }}
+  selector: {{ toJson .selector }}
+  {{- if .unready }}
+  publishNotReadyAddresses: true
+  {{- end }}
+  {{- if and (eq $type "LoadBalancer") $external.sourceRanges }}
+  loadBalancerSourceRanges: {{ toJson $external.sourceRanges }}
+  {{- end }}
+  ports:
+    {{- range $name, $port := .ports }}
+    - name: {{ $name }}
+      targetPort: {{ $name }}
+      port: {{ int $port }}
+      {{- if eq $type "NodePort" }}
+      nodePort: {{ int $port }}
+      {{- end }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,94 @@
+{{- define "raftmq.broker.container" -}}
+args: [mqbroker, -c, /etc/raftmq/$(POD_NAME).conf]
+ports:
+  - {name: remoting, containerPort: 10911}
+  - {name: fast, containerPort: 10909}
+  - {name: raft, containerPort: 40911}
+  - {name: metrics, containerPort: 5557}
+# Holds a rolling update until this member has caught up. It has no practical time limit: seeding
+# can take hours, and a restart does not help a member that waits for the others.
+startupProbe:
+  exec: {command: [bash, /etc/raftmq/caught-up.sh]}
+  periodSeconds: 2
+  timeoutSeconds: 15
+  failureThreshold: 1000000
+# Several failures, so that an election does not empty the leader endpoint.
+readinessProbe:
+  httpGet: {path: /readyz, port: metrics}
+  periodSeconds: 1
+  timeoutSeconds: 1
+  failureThreshold: 4
+{{- end }}
+
+{{- $external := .Values.external }}
+{{- $byNode := eq $external.type "NodePort" }}
+{{- $domain := printf "%s.svc" .Release.Namespace }}
+{{- if eq $external.type "LoadBalancer" }}
+{{- $domain = $external.domain }}
+{{- end }}
+
+{{- range $group := .Values.groups }}
+{{- $name := printf "%s-%s" $.Release.Name $group.name }}
+
+{{- /* The leader endpoint: a Service over all ready members, which forward to their leader. */}}
+{{- $all := dict "root" $ "name" $name "selector" (dict "raftmq/statefulset" $name) }}
+{{- $_ := set $all "ports" (dict "remoting" 10900 "fast" 10898) }}
+{{- include "raftmq.service" (set $all "internal" true) }}
+{{- $endpoint := printf "%s.%s:10900" $name $domain }}
+{{- if $byNode }}
+{{- $endpoint = printf "%s:%d" (include "raftmq.nodeHost" $) (int $group.nodePort) }}
+{{- $_ := set $all "ports" (dict "remoting" $group.nodePort "fast" (sub $group.nodePort 2)) }}
+{{- end }}
+{{- if ne $external.type "None" }}
+{{- include "raftmq.service" (set $all "internal" false) }}
+{{- end }}
+
+{{- $peers := list }}
+{{- range $i := until 3 }}
+{{- $peers = append $peers (printf "n%d-%s-%d.%s.svc:40911" $i $name $i $.Release.Namespace) }}
+{{- end }}
+
+{{- $files := dict "caught-up.sh" ($.Files.Get "files/caught-up.sh") }}
+{{- range $i := until 3 }}
+{{- $pod := printf "%s-%d" $name $i }}
+{{- $id := printf "n%d" $i }}
+{{- $own := dict
+  "brokerClusterName" $.Values.clusterName
+  "brokerName" $group.name
+  "brokerIP1" (printf "%s.%s" $pod $domain)
+  "leaderEndpoint" $endpoint
+  "storePathRootDir" "/var/lib/raftmq/store"
+  "enableDLegerCommitLog" true
+  "dLegerGroup" $group.name
+  "dLegerPeers" (join ";" $peers)
+  "dLegerSelfId" $id }}
+
+{{- /* A member's own address outlives its pod: peers and message IDs never hold a stale one. */}}
+{{- $one := dict "root" $ "name" $pod "unready" true }}
+{{- $_ := set $one "selector" (dict "statefulset.kubernetes.io/pod-name" $pod) }}
+{{- $_ := set $one "ports" (dict "remoting" 10911 "fast" 10909 "raft" 40911) }}
+{{- include "raftmq.service" (set $one "internal" true) }}
+{{- $port := 10911 }}
+{{- if $byNode }}
+{{- $port = add $group.nodePort (mul 3 (add1 $i)) }}
+{{- $_ := set $own "brokerIP1" $external.host }}
+{{- $_ := set $own "advertisedPort" $port }}
+{{- end }}
+{{- if ne $external.type "None" }}
+{{- $_ := set $one "ports" (dict "remoting" $port "fast" (sub $port 2)) }}
+{{- include "raftmq.service" (set $one "internal" false) }}
+{{- end }}
+
+{{- /* Not `merge`, which would let a more general value replace false or 0. */}}
+{{- $config := dict }}
+{{- range list $.Values.broker.config $group.config (dig "memberConfig" $id dict $group) $own }}
+{{- range $key, $value := . }}
+{{- $_ := set $config $key $value }}
+{{- end }}
+{{- end }}
+{{- $_ := set $files (printf "%s.conf" $pod) (include "raftmq.properties" $config) }}
+{{- end }}
+
+{{- $set := dict "root" $ "name" $name "component" "broker" "files" $files "metricsPort" 5557 }}
+{{- include "raftmq.statefulSet" (set $set "container" (include "raftmq.broker.container" $)) }}
+{{- end }}

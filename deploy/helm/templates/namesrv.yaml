@@ -1,0 +1,37 @@
+{{- define "raftmq.namesrv.container" -}}
+args: [mqnamesrv, -c, /etc/raftmq/namesrv.conf]
+ports:
+  - {name: remoting, containerPort: 9876}
+  - {name: metrics, containerPort: 5556}
+readinessProbe:
+  httpGet: {path: /readyz, port: metrics}
+  initialDelaySeconds: {{ int .Values.namesrv.config.waitSecondsForService }}
+  periodSeconds: 2
+  timeoutSeconds: 2
+{{- end }}
+
+{{- $name := printf "%s-namesrv" .Release.Name }}
+{{- /* The KV config binds each broker name to its commit log, so it has to be on the volume. */}}
+{{- $config := dict "kvConfigPath" "/var/lib/raftmq/namesrv/kvConfig.json" }}
+{{- $config = merge $config .Values.namesrv.config }}
+{{- $files := dict "namesrv.conf" (include "raftmq.properties" $config) }}
+{{- $set := dict "root" . "name" $name "component" "namesrv" "files" $files "metricsPort" 5556 }}
+{{- include "raftmq.statefulSet" (set $set "container" (include "raftmq.namesrv.container" .)) }}
+
+{{- $ports := dict "remoting" 9876 }}
+{{- $all := dict "root" . "name" $name "ports" $ports }}
+{{- $_ := set $all "selector" (dict "raftmq/statefulset" $name) }}
+{{- include "raftmq.service" (set $all "internal" true) }}
+{{- if eq .Values.external.type "NodePort" }}
+{{- $_ := set $all "ports" (dict "remoting" .Values.external.namesrvNodePort) }}
+{{- end }}
+{{- if ne .Values.external.type "None" }}
+{{- include "raftmq.service" (set $all "internal" false) }}
+{{- end }}
+
+{{- range $i := until 3 }}
+{{- $pod := printf "%s-%d" $name $i }}
+{{- $one := dict "root" $ "name" $pod "ports" $ports "internal" true "unready" true }}
+{{- $_ := set $one "selector" (dict "statefulset.kubernetes.io/pod-name" $pod) }}
+{{- include "raftmq.service" $one }}
+{{- end }}

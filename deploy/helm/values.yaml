@@ -1,0 +1,90 @@
+# docs/kubernetes.md explains these values.
+
+# Required: an image built from deploy/container/Containerfile, with its tag.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+clusterName: DefaultCluster
+
+# Broker groups of three members each. The name is the brokerName and cannot be changed.
+groups:
+  - name: broker-a
+    # With external.type=NodePort: the port of the leader endpoint. The group uses ports from
+    # nodePort - 2 to nodePort + 9.
+    # nodePort: 30910
+    # Config keys of this group, and of single members.
+    # config: {fileReservedTime: 24}
+    # memberConfig: {n1: {seedRateMax: 52428800}}
+
+broker:
+  # Keys of the config file, for all groups.
+  config:
+    # Probes and Prometheus connect to the pod's address. Use "::" in an IPv6 cluster.
+    metricsPromExporterHost: 0.0.0.0
+  storage:
+    size: 50Gi
+    # Empty: the cluster's default class.
+    className: ""
+  # No CPU limit: a throttled leader misses heartbeats, which causes elections.
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+  env: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
+# There are always three nameservers.
+namesrv:
+  config:
+    metricsPromExporterHost: 0.0.0.0
+    # A restarted nameserver serves no routes until the brokers have registered again. Clients
+    # keep their routes meanwhile, and the pod is not ready.
+    needWaitForService: true
+    waitSecondsForService: 10
+  storage:
+    size: 1Gi
+    className: ""
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+  env: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
+# Whether the three pods of a group, and the nameservers, must run on different nodes and in
+# different zones: required or preferred.
+spread:
+  nodes: required
+  zones: preferred
+
+# Access from outside the cluster. RaftMQ has no access control: restrict who reaches these ports.
+external:
+  # None, NodePort or LoadBalancer.
+  type: None
+  # NodePort: the name or address at which clients reach the nodes, and the nameservers' port.
+  host: ""
+  namesrvNodePort: 30876
+  # LoadBalancer: each Service is advertised as SERVICE.DOMAIN and annotated for ExternalDNS.
+  domain: ""
+  sourceRanges: []
+  annotations: {}
+
+metrics:
+  # A PodMonitor for the Prometheus operator, instead of prometheus.io annotations.
+  podMonitor: false
+  podMonitorLabels: {}
+
+# 900 is the image's user.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 900
+  runAsGroup: 900
+  fsGroup: 900
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# Upgrade even if that stops a second member of a group, and with it the group.
+allowDegradedUpgrade: false
