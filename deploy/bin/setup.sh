@@ -59,6 +59,10 @@ if $TESTS; then
     # A test has keepalived move a virtual IP to the leader.
     need keepalived keepalived
     need ip iproute2
+    # The Helm chart's tests run kube-proxy, and the image's awk.
+    need nft nftables
+    need mawk mawk
+    need openssl openssl
     need shellcheck shellcheck
     need checkstyle checkstyle
     need npm npm

@@ -1,0 +1,87 @@
+"""Checks of the rendered chart that need no cluster."""
+
+from pathlib import Path
+
+import yaml  # type: ignore[import-untyped, unused-ignore]
+
+from ..paths import binaries
+from ..process import check
+from .tools import Json, Tools, must, rejected
+
+# Means something to YAML, to templates, to shells and to properties files.
+TEXT = "{{ .Release.Name }}: $(POD_NAME) `id` \\n 'größe' \"x\" \\"
+POD = {
+    "storage": {"className": "123"},
+    "env": [{"name": "TZ", "value": "Asia/Shanghai"}],
+    "podAnnotations": {"note": TEXT},
+    "nodeSelector": {"pool": "true"},
+    "tolerations": [{"key": "pool", "operator": "Exists"}],
+    "priorityClassName": "123",
+}
+CONFIGURED: Json = {
+    "clusterName": "123",
+    "imagePullSecrets": [{"name": "no"}],
+    "spread": {"nodes": "preferred", "zones": "required"},
+    "namesrv": POD,
+    "broker": {**POD, "config": {"regionId": TEXT, "seedRateMax": 1 << 30, "traceOn": True}},
+    "groups": [
+        {"name": "no", "config": {"traceOn": False}, "memberConfig": {"n1": {"seedRateMax": 1e7}}},
+        {"name": "1e3"},
+    ],
+}
+NODE_PORT: Json = {
+    "external": {"type": "NodePort", "host": "192.0.2.1"},
+    "groups": [{"name": "a", "nodePort": 30910}, {"name": "b", "nodePort": 30922}],
+}
+LOAD_BALANCER = {
+    "type": "LoadBalancer",
+    "domain": "mq.test",
+    "sourceRanges": ["192.0.2.0/24"],
+    "annotations": {"note": TEXT},
+}
+# Together they use every template but the PodMonitor, whose CRD a plain API server lacks.
+VARIANTS = [NODE_PORT, {**CONFIGURED, "external": LOAD_BALANCER}]
+
+REJECTED: list[tuple[str, Json]] = [
+    ("image is required", {"image": ""}),
+    ("replicas", {"broker": {"replicas": 5}}),
+    ("regionId", {"broker": {"config": {"regionId": "a\nraftJoin=true"}}}),
+    ("DLedgerPeers is not allowed", {"broker": {"config": {"DLedgerPeers": "n0-a:1"}}}),
+    ("kvConfigPath is not allowed", {"namesrv": {"config": {"kvConfigPath": "/tmp/kv"}}}),
+    ("only in groups[].memberConfig", {"broker": {"config": {"raftVoteDespiteLoss": True}}}),
+    ("two Services", {"groups": [{"name": "a"}, {"name": "a-0"}]}),
+    ("two Services", {"groups": [{"name": "namesrv"}]}),
+    ("at most 51", {"groups": [{"name": "a" * 51}]}),
+    ("needs external.domain", {"external": {"type": "LoadBalancer"}}),
+    ("needs groups[0].nodePort", {**NODE_PORT, "groups": [{"name": "a"}]}),
+    ("30876 is in use", {**NODE_PORT, "groups": [{"name": "a", "nodePort": 30870}]}),
+]
+
+
+def check_chart(work: Path) -> None:
+    tools = Tools(work, "mq")
+    must(*tools.helm, "lint", "--strict", *tools.chart({}))
+    for text, values in REJECTED:
+        rejected(text, *tools.helm, "template", "r", *tools.chart(values))
+
+    values = {**CONFIGURED, "metrics": {"podMonitor": True}}
+    rendered = yaml.safe_load_all(must(*tools.helm, "template", "r", *tools.chart(values)))
+    objects = {(item["kind"], item["metadata"]["name"]): item for item in rendered if item}
+    monitor = objects["PodMonitor", "r"]["spec"]
+    for name in ("r-namesrv", "r-no"):
+        pod = objects["StatefulSet", name]["spec"]["template"]
+        check(pod["metadata"]["annotations"]["note"] == TEXT, f"{name}: {pod['metadata']}")
+        selected = monitor["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+        ports = [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
+        check(selected and monitor["podMetricsEndpoints"][0]["port"] in ports, f"{name}: {monitor}")
+
+    for member, rate in (("r-no-0", 1 << 30), ("r-no-1", 10_000_000)):
+        file = work / f"{member}.conf"
+        file.write_text(objects["ConfigMap", "r-no"]["data"][file.name], encoding="utf-8")
+        # The names exist only in a cluster.
+        local = ["-n", "127.0.0.1:9876", "brokerIP1=127.0.0.1"]
+        lines = must(binaries() / "mqbroker", "-c", file, "-m", *local).splitlines()
+        warnings = [line for line in lines if line.startswith("mqbroker:")]
+        check(not warnings, f"{member}: {warnings}")
+        for line in (f"regionId={TEXT}", f"seedRateMax={rate}", "traceOn=false", "brokerName=no"):
+            check(line in lines, f"{member} lacks {line}:\n" + "\n".join(lines))

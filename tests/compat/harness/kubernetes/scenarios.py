@@ -1,0 +1,267 @@
+"""What operators do with a release, and what happens to it."""
+
+import contextlib
+import json
+import time
+from collections.abc import Iterator
+from signal import SIGKILL
+
+from .. import remoting
+from ..checks import acknowledged, all_of
+from ..java import all_versions
+from ..paths import binaries
+from ..process import check
+from . import network
+from .chart import VARIANTS
+from .control_plane import CORE, ZONES, ApiError
+from .release import NAME, NAMESRV, Release, members
+from .tools import must, rejected
+
+GROUP = members("a")
+
+
+@contextlib.contextmanager
+def measured(release: Release, event: str) -> Iterator[None]:
+    """Requires that sends continue after the event, and prints how it affected each producer."""
+    running = [producer for producer in release.producers if producer.running()]
+    before = [(len(p.of("sent")) - 1, len(p.of("failed"))) for p in running]
+    yield
+    release.more_sends()
+    for producer, (sent, failed) in zip(running, before, strict=True):
+        times = [int(record["at"]) for record in producer.of("sent")[sent:]]
+        gap = max(later - earlier for earlier, later in zip(times, times[1:], strict=False))
+        failures = len(producer.of("failed")) - failed
+        version = producer.name.partition("-")[2]
+        print(f"{event}: Java {version}: {len(times)} sent, {failures} failed, gap {gap} ms")
+
+
+def install(release: Release) -> None:
+    """Validation, first start, placement, metrics, `helm test` and the disruption budget."""
+    helm, manifest = release.tools.helm, release.work / "manifest.yaml"
+    validate = [*release.tools.kubectl, "create", "--dry-run=server", "--validate=strict"]
+    validate += ["--warnings-as-errors", "-f", str(manifest)]
+    release.wait(lambda: release.api.items("serviceaccounts"), "the default service account")
+    for values in VARIANTS:
+        manifest.write_text(must(*helm, "template", NAME, *release.tools.chart(values)))
+        must(*validate)
+    as_root = release.tools.chart({"podSecurityContext": {"runAsUser": 0}})
+    manifest.write_text(must(*helm, "template", NAME, *as_root))
+    rejected("PodSecurity", *validate)
+
+    release.values["namesrv"] = {"config": {"waitSecondsForService": 1}}
+    must(*release.upgrade_command(), "--wait", seconds=330)
+    release.wait_ready()
+    pods = release.api.items("pods")
+    for names in (GROUP, members("namesrv")):
+        zones = {ZONES[pods[name]["spec"]["nodeName"]] for name in names}
+        check(len(zones) == 3, f"{names} run in the zones {zones}")
+    for name, pod in pods.items():
+        port = int(pod["metadata"]["annotations"]["prometheus.io/port"])
+        page = release.container(name).get(port, "/metrics", 30)
+        check("\nraftmq_" in page, f"{name} has no metrics:\n{page}")
+        check(not release.kubelet.pods[name].restarts, f"{name} was restarted")
+    endpoint = NAMESRV.replace("namesrv", "a").replace("9876", "10900")
+    release.wait(lambda: remoting.members(NAMESRV, "a").get(0) == endpoint, "the leader endpoint")
+    must(*helm, "test", NAME, seconds=330)
+    rejected("missing from groups", *release.upgrade_command(groups=[{"name": "b"}]))
+
+    def evicts(name: str) -> bool:
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+        try:
+            return bool(release.api.call("POST", f"{CORE}/pods/{name}/eviction", eviction))
+        except ApiError as error:
+            check("disruption budget" in str(error), str(error))
+            return False
+
+    release.kubelet.held.add(GROUP[0])
+    release.wait(lambda: evicts(GROUP[0]), "the first eviction")
+    check(not evicts(GROUP[1]), "two members of a group were evicted")
+    release.wait(lambda: "2/3" in release.kubectl("get", "statefulset", f"{NAME}-a"), "the status")
+    rejected("allowDegradedUpgrade", *release.upgrade_command())
+    must(*release.upgrade_command(allowDegradedUpgrade=True), "--dry-run=server")
+
+
+def upgrade(release: Release) -> None:
+    """Replaces every pod and adds a group without a failed send, then removes that group."""
+    release.apply()
+    producers = release.produce()
+    consumer = release.java(all_versions()[-1], "Push", "--heartbeat 30000")
+    addresses = {pod.host.address for pod in release.kubelet.pods.values()}
+
+    def is_done() -> bool:
+        ready = release.ready()
+        for names in (GROUP, members("namesrv")):
+            check(len(ready.intersection(names)) >= 2, f"only {ready} are ready")
+        return release.is_rolled_out()
+
+    with measured(release, "rolling upgrade"):
+        release.values["image"] = "raftmq:next"
+        release.apply(wait=False)
+        release.wait(is_done, "the upgrade")
+    kept = addresses & {pod.host.address for pod in release.kubelet.pods.values()}
+    check(not kept, f"the pods at {kept} were not replaced")
+
+    with measured(release, "new group"):
+        release.values["groups"].append({"name": "b"})
+        release.apply()
+        release.admin("updateTopic", "-c", "DefaultCluster", "-t", "Orders")
+        for producer in producers:
+            producer.wait_for(lambda p: p.of("sent")[-1]["broker"] == "b", 120, "a send to b")
+    release.read_back()
+    sent = [record["body"] for producer in producers for record in acknowledged(producer)]
+    consumer.wait_for(*all_of(sent))
+
+    release.kubectl("delete", "statefulset", f"{NAME}-b")
+    release.values["groups"].pop()
+    release.apply()
+    claims = release.api.items("persistentvolumeclaims")
+    check(all(f"data-{name}" in claims for name in members("b")), f"only {list(claims)} are left")
+
+
+def catch_up(release: Release) -> None:
+    """A config change rolls the pods, and waits for a member that is far behind on a slow link."""
+    release.apply()
+    release.admin("updateTopic", "-c", "DefaultCluster", "-t", "Backlog")
+    change = ["-c", "DefaultCluster", "-k", "fileReservedTime", "-v", "48"]
+    release.admin("updateBrokerConfig", *change)
+    first, second = (release.kubelet.pods[name] for name in (GROUP[2], GROUP[1]))
+    release.kubelet.held.add(first.name)
+    release.values["broker"]["config"]["fileReservedTime"] = 24
+    release.apply(wait=False)
+    release.wait(lambda: not release.container(first.name).child.running(), "the first stop")
+    load = ["-t", "Backlog", "-s", 8192, "-q", 4000, "-w", 4]
+    must(binaries() / "benchmark", "producer", "-n", NAMESRV, *load, seconds=300)
+    goal = release.status()[release.leader()]["committedIndex"]
+    release.kubelet.rates[first.name] = "16mbit"
+    release.kubelet.held.clear()
+    began = time.monotonic()
+    release.wait(second.deleted.is_set, "the second stop")
+    applied = release.status()[first.name]["appliedIndex"]
+    check(applied >= goal, f"the upgrade continued with {first.name} at {applied} of {goal}")
+    print(f"the upgrade waited {time.monotonic() - began:.0f} s for {goal} entries")
+    release.wait_ready()
+    for name in GROUP:
+        config = release.admin("getBrokerConfig", "-b", f"{name}:10911")
+        check("fileReservedTime=24" in config.replace(" ", ""), f"{name} has the old config")
+
+
+def lose_volumes(release: Release, *pods: str) -> None:
+    """The commands of docs/kubernetes.md."""
+    release.kubectl("delete", "pvc", "--wait=false", *(f"data-{name}" for name in pods))
+    release.kubectl("delete", "pod", *pods)
+
+
+def faults(release: Release) -> None:
+    """The leader loses its process, its node and its volume."""
+    release.apply()
+    release.produce()
+    with measured(release, "killed container"):
+        pod = release.kubelet.pods[release.leader()]
+        release.container(pod.name).signal(SIGKILL)
+        release.wait(lambda: pod.restarts, "the restart")
+        release.wait_ready()
+    with measured(release, "lost node"):
+        pod = release.kubelet.pods[release.leader()]
+        pod.vanish()
+        # The pod stays in its Services until somebody notices.
+        release.more_sends()
+        release.kubectl("delete", "pod", pod.name, "--force")
+        release.wait_ready()
+    with measured(release, "lost volume"):
+        name = release.leader()
+        before = release.api.items("persistentvolumeclaims")[f"data-{name}"]["spec"]["volumeName"]
+        lose_volumes(release, name)
+        release.wait_ready()
+        after = release.api.items("persistentvolumeclaims")[f"data-{name}"]["spec"]["volumeName"]
+        check(before != after, f"{name} still has {before}")
+    # The member with the new volume has to serve the old messages.
+    if release.leader() != name:
+        release.admin("transferLeader", "-g", "a", "-i", f"n{name[-1]}")
+    release.read_back()
+
+
+def second_group(release: Release) -> None:
+    """Neither scaling, nor reinstalling, nor empty volumes replace the group by another one."""
+    release.apply()
+    release.produce()
+    release.kubectl("scale", "statefulset", f"{NAME}-a", "--replicas=4")
+    extra = release.wait(lambda: release.kubelet.pods.get(f"{NAME}-a-3"), "a fourth pod")
+    release.wait(lambda: extra.restarts, "the fourth pod to fail")
+    release.kubectl("scale", "statefulset", f"{NAME}-a", "--replicas=1")
+    release.wait(lambda: not release.ready().intersection(GROUP), "the loss of the quorum")
+    release.kubectl("scale", "statefulset", f"{NAME}-a", "--replicas=3")
+    release.wait_ready()
+    release.more_sends()
+    release.read_back()
+
+    goal = release.status()[release.leader()]["committedIndex"]
+    release.wait(lambda: release.status()[GROUP[2]]["appliedIndex"] >= goal, "replication")
+    release.uninstall()
+    release.kubectl("delete", "pvc", *(f"data-{name}" for name in GROUP[:2]))
+    release.kubelet.held.add(GROUP[2])
+    release.apply(wait=False)
+    release.wait(lambda: release.ready().issuperset(members("namesrv")), "the nameservers")
+    time.sleep(15)
+    for name in GROUP[:2]:
+        answer = release.container(name).execute("healthy.sh", "5557", "/readyz")
+        check(answer.returncode and "group a" in answer.stdout, f"{name}: {answer.stdout}")
+    release.kubelet.held.clear()
+    release.wait_ready()
+    release.read_back()
+
+    # Only the nameservers' volumes remember the group now.
+    release.uninstall()
+    release.kubectl("delete", "pvc", *(f"data-{name}" for name in GROUP))
+    release.apply()
+    log = release.container(GROUP[0]).child.log
+    release.wait(lambda: "belongs to another commit log" in log.read_text(), "the conflict")
+    listed = remoting.loads(remoting.call(NAMESRV, remoting.GET_BROKER_CLUSTER_INFO))
+    check(not listed["brokerAddrTable"], f"an empty group is registered: {json.dumps(listed)}")
+
+
+def external(release: Release) -> None:
+    """Clients that reach neither pods nor cluster IPs use node ports, then load balancers."""
+    networks = (network.NODE, f"{network.LOAD_BALANCERS}.0/24")
+    outside = network.Host(release.work, network.OUTSIDE, *networks).enter
+
+    def use(namesrv: str, host_suffix: str) -> None:
+        producers = release.produce(namesrv, outside)
+        addresses = remoting.members(NAMESRV, "a").values()
+        check(len(set(addresses)) == 4, f"the route has {addresses}")
+        for address in addresses:
+            host, _, port = address.rpartition(":")
+            check(host.endswith(host_suffix), f"the route has {address}")
+            for target in (address, f"{host}:{int(port) - 2}"):
+                must(*outside, binaries() / "mqadmin", "brokerStatus", "-b", target)
+        with measured(release, f"{release.values['external']['type']}, deleted leader"):
+            release.kubectl("delete", "pod", release.leader())
+            release.wait_ready()
+        release.read_back(namesrv, outside)
+        for producer in producers:
+            acknowledged(producer)
+        must(*release.tools.helm, "test", NAME, seconds=330)
+
+    release.values["groups"][0]["nodePort"] = 30910
+    release.values["external"] = {"type": "NodePort", "host": network.NODE}
+    release.apply()
+    use(f"{network.NODE}:30876", network.NODE)
+
+    source = [f"{network.OUTSIDE}/32", f"{network.NODE}/32", f"{network.PODS}.0/24"]
+    domain = "mq.test"
+    release.values["external"] = {"type": "LoadBalancer", "domain": domain, "sourceRanges": source}
+    old = release.kubelet.pods[GROUP[2]]
+    release.apply(wait=False)
+    # As with a cloud provider, addresses and names appear after the first pod has started.
+    release.wait(lambda: release.kubelet.pods[old.name] is not old, "the first new pod")
+    time.sleep(5)
+    for number, (name, service) in enumerate(release.api.items("services").items(), 1):
+        if service["spec"]["type"] == "LoadBalancer":
+            check(len(service["spec"]["ports"]) <= 2, f"{name} exposes more than client ports")
+            address = f"{network.LOAD_BALANCERS}.{number}"
+            status = {"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}
+            release.api.call("PATCH", f"{CORE}/services/{name}/status", status)
+            host = service["metadata"]["annotations"]["external-dns.alpha.kubernetes.io/hostname"]
+            release.public_names[host] = address
+    release.wait_ready()
+    check(not release.kubelet.pods[old.name].restarts, f"{old.name} did not wait for its name")
+    use(f"{NAME}-namesrv.{domain}:9876", domain)
