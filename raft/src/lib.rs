@@ -88,7 +88,7 @@ pub use proposer::{
 };
 pub use quorum_state::{QuorumLoss, QuorumState};
 pub use role::{NotLeader, Role, RoleState};
-pub use seed::open_store;
+pub use seed::{SeedClient, SeedCopy, SeedStream, open_store};
 pub use transfer::TransferError;
 pub use upkeep::{DiskTrouble, ScrubStats};
 

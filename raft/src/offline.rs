@@ -1,8 +1,11 @@
 //! Reads and writes the vote file and membership entries, for tools that work on a store while no
 //! member runs.
 
+use prost::Message as _;
+
 use crate::encoding::{SavedVote, decode_membership, decode_vote, encode_membership, encode_vote};
 use crate::options::Peer;
+use crate::pb;
 use crate::types::{Membership, Node, Vote};
 
 /// What a vote file says.
@@ -89,6 +92,27 @@ pub fn first_membership(peers: &[Peer]) -> Result<Vec<u8>, String> {
     Ok(encode_membership(&membership))
 }
 
+/// A membership entry's body of the same length, in which each address is replaced with a string
+/// that is derived from `salt` and that is no valid address.
+///
+/// # Errors
+/// A text that says what is wrong with the body.
+pub fn erase_addresses(body: &[u8], salt: u64) -> Result<Vec<u8>, String> {
+    let mut membership = pb::Membership::decode(body).map_err(|error| error.to_string())?;
+    let digits = (0..64).step_by(6).map(|shift| (salt >> shift) as u8 & 63);
+    let mut digits = digits.map(|digit| char::from(b'0' + digit)).cycle();
+    for node in &mut membership.nodes {
+        // No URI contains '<', so neither a DNS query nor a connection is attempted.
+        let erased = std::iter::once('<').chain(&mut digits);
+        node.address = erased.take(node.address.len()).collect();
+    }
+    let erased = membership.encode_to_vec();
+    if erased.len() != body.len() {
+        return Err("the membership entry has fields of a newer version".to_owned());
+    }
+    Ok(erased)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,5 +140,15 @@ mod tests {
         assert_eq!(found.len(), 2);
         assert!(found.iter().all(|m| m.voter && m.address == "[::1]:40911"));
         assert!(members(&[1, 2, 3]).is_err());
+
+        let erased = erase_addresses(&body, 1).unwrap();
+        assert_eq!(erased.len(), body.len());
+        assert_ne!(erased, erase_addresses(&body, 2).unwrap());
+        for (member, before) in members(&erased).unwrap().iter().zip(found) {
+            assert_eq!((member.id, member.voter), (before.id, before.voter));
+            let uri = format!("http://{}", member.address);
+            assert!(tonic::transport::Endpoint::from_shared(uri).is_err());
+            assert!(member.address.parse::<tonic::transport::Uri>().is_err());
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Filling a new store from outside (`storetool import`), before any member runs over it.
+//! Filling a new store from outside (`storetool import` and `restore`), before any member runs
+//! over it.
 //!
 //! A marker file stands in the folder until the import is finished. While it is there, a member
 //! refuses to start over the store, and the next import begins anew. The identity file is written
@@ -15,7 +16,10 @@ use crate::disk::{Disk, RealDisk};
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity};
 use crate::inspect::refuse_locked;
-use crate::log::{CommitLog, LogOptions, StoreLock, base, check_segment_bytes, checkpoint};
+use crate::log::base::BaseFile;
+use crate::log::{
+    CommitLog, LogBase, LogOptions, StoreLock, base, check_segment_bytes, checkpoint,
+};
 use crate::poison::Poison;
 use crate::seed::{remove_dir, remove_file};
 use crate::small_file;
@@ -60,7 +64,9 @@ pub(crate) fn refuse_unfinished(root: &Path) -> Result<()> {
     }
     Err(Error::Inconsistent {
         path: root.to_path_buf(),
-        what: "an import into this store was not finished; run storetool import again".to_owned(),
+        what: "an import or restore into this store was not finished; run that storetool command \
+               again"
+            .to_owned(),
     })
 }
 
@@ -88,7 +94,23 @@ impl NewStore {
     /// [`Error::Inconsistent`] when the folders contain anything else; [`Error::Locked`],
     /// [`Error::Io`].
     pub fn begin(options: &StoreOptions) -> Result<NewStore> {
+        Self::begin_with(options, LogBase::default(), |_, _| Ok(()))
+    }
+
+    /// [`begin`](Self::begin) for the copy of a store whose log begins at `base`. `fill` gets the
+    /// empty log and the path of the state database, which is opened after it has written both.
+    ///
+    /// # Errors
+    /// As [`begin`](Self::begin) and [`State::open`]; [`Error::Malformed`] for an invalid base; the
+    /// error of `fill`.
+    pub fn begin_with<E: From<Error>>(
+        options: &StoreOptions,
+        base: LogBase,
+        fill: impl FnOnce(&CommitLog, &Path) -> std::result::Result<(), E>,
+    ) -> std::result::Result<NewStore, E> {
         check_segment_bytes(options.segment_bytes)?;
+        base.check(options.segment_bytes)
+            .map_err(|what| Error::Malformed { what })?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let root = options.root.clone();
         let log_dir = log_dir(options);
@@ -108,6 +130,10 @@ impl NewStore {
         if unfinished.is_some() {
             remove_leftovers(&folders, &log_dir)?;
         }
+        if base != LogBase::default() {
+            let (mut file, _) = BaseFile::open(&*disk, &log_dir, options.segment_bytes)?;
+            file.save(&base)?;
+        }
         let poison = Poison::default();
         let log_options = LogOptions {
             dir: log_dir,
@@ -118,7 +144,9 @@ impl NewStore {
         };
         let keep: StoreLock = Arc::new(locks);
         let log = CommitLog::open_with(disk.clone(), log_options, poison.clone(), Some(keep))?;
-        let state = State::open(root.join("state"), log.clone(), options.state.clone())?;
+        let state_dir = root.join("state");
+        fill(&log, &state_dir)?;
+        let state = State::open(state_dir, log.clone(), options.state.clone())?;
         Ok(NewStore {
             log,
             state,
@@ -214,7 +242,7 @@ fn refuse_used(folder: &Path, log_dir: &Path) -> Result<()> {
         if let Some(name) = inside.iter().find(|name| !IGNORED.contains(&name.as_str())) {
             return Err(Error::Inconsistent {
                 path: folder.to_path_buf(),
-                what: format!("it has {name} in it; an import needs a folder for a new store"),
+                what: format!("it has {name} in it; storetool needs a folder for a new store"),
             });
         }
     }

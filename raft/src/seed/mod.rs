@@ -21,12 +21,17 @@
 //! sets the rate and remembers how far it is; the source keeps no more than a folder of hard links.
 //! A seeded member does not vote until it has caught up, because it may lack entries that it
 //! acknowledged earlier.
+//!
+//! A backup fetches the same copy from outside the group, see [`SeedClient`].
 
+mod client;
 pub(crate) mod hints;
 mod pace;
+mod plan;
 mod receive;
 mod source;
 
+pub use client::{SeedClient, SeedCopy, SeedStream};
 pub use receive::open_store;
 pub(crate) use source::Source;
 

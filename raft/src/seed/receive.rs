@@ -9,31 +9,27 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftmq_store::disk::RealDisk;
-use raftmq_store::{
-    Error, LogBase, LogId, OwnLog, Poison, SeedFolder, Store, StoreOptions, VoteFile,
-};
+use raftmq_store::{Error, OwnLog, Poison, SeedFolder, Store, StoreOptions, VoteFile};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::Pace;
 use super::hints;
+use super::plan::{Goal, next};
 use crate::log_repair::{needs, trimmed_elsewhere};
-use crate::network::{Identity, Links, Network, reserve, wire};
+use crate::network::{Identity, Links, Network, reserve};
 use crate::options::{GroupOptions, StartError};
 use crate::pb;
-use crate::types::store_log_id;
 use crate::vote_keeper::VoteKeeper;
 
 /// Pause after an attempt that failed.
 const AGAIN: Duration = Duration::from_secs(1);
 /// How often progress, or the reason for the lack of it, is logged.
 const TELL_EVERY: Duration = Duration::from_secs(5);
-/// A source that sends nothing for this long is given up.
-const SILENCE: Duration = Duration::from_secs(15);
 /// How long a source may take to copy its state. One whose disk hangs would never answer.
-const BEGIN_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const BEGIN_WITHIN: Duration = Duration::from_secs(60);
 /// Entries by which a follower may be behind the leader and still be preferred as the source.
 const CLOSE: u64 = 10_000;
 
@@ -324,37 +320,7 @@ impl Receiver {
                 plan.segment_bytes
             ));
         }
-        let plain = |name: &str| {
-            !name.is_empty()
-                && name.len() <= 255
-                && name != "."
-                && name != ".."
-                && !name.contains(['/', '\0'])
-        };
-        if let Some(file) = plan.files.iter().find(|file| !plain(&file.name)) {
-            return wrong(format!("{:?} is no file name", file.name));
-        }
-        let Some(applied) = plan.applied else {
-            return wrong("it names no entry".to_owned());
-        };
-        if plan.applied_end < plan.log_start || !plan.log_start.is_multiple_of(ours) {
-            return wrong(format!(
-                "a log from {} to {}",
-                plan.log_start, plan.applied_end
-            ));
-        }
-        let id = |id: pb::LogId| store_log_id(&wire::from_log_id(id));
-        Ok(Goal {
-            applied: id(applied),
-            end: plan.applied_end,
-            base: LogBase {
-                position: plan.log_start,
-                next_index: plan.first_index,
-                prev: plan.previous.map(id),
-                prev_crc: plan.previous_crc,
-                genesis: plan.genesis,
-            },
-        })
+        Goal::of(plan).or_else(wrong)
     }
 
     async fn fetch_file(
@@ -390,7 +356,7 @@ impl Receiver {
         let link = self.network.bulk(source);
         let mut stream = link.client()?.seed_file(request).await?.into_inner();
         while offset < info.size {
-            let data = next(&mut stream).await?;
+            let data = next(&mut stream).await.map_err(Stop::Again)?;
             if data.is_empty() || data.len() as u64 > info.size - offset {
                 return Err(Stop::Again(format!("{} came in pieces", info.name)));
             }
@@ -425,7 +391,7 @@ impl Receiver {
             let link = self.network.bulk(source);
             let mut stream = link.client()?.seed_log(request).await?.into_inner();
             while refill.position() < goal.end {
-                let data = next(&mut stream).await?;
+                let data = next(&mut stream).await.map_err(Stop::Again)?;
                 if data.is_empty() {
                     return Err(Stop::Again("the log came in pieces".to_owned()));
                 }
@@ -465,30 +431,11 @@ impl Receiver {
     }
 }
 
-/// How far log and state reach after seeding.
-struct Goal {
-    applied: LogId,
-    end: u64,
-    base: LogBase,
-}
-
-/// The next piece, if its CRC is right.
-async fn next(stream: &mut Streaming<pb::SeedChunk>) -> Result<bytes::Bytes, Stop> {
-    let message = timeout(SILENCE, stream.message())
-        .await
-        .map_err(|_elapsed| Stop::Again("the source has stopped sending".to_owned()))??;
-    let chunk = message.ok_or_else(|| Stop::Again("the source ended too early".to_owned()))?;
-    if crc32c::crc32c(&chunk.data) != chunk.crc {
-        return Err(Stop::Again("a piece arrived damaged".to_owned()));
-    }
-    Ok(chunk.data)
-}
-
 fn is_complete(reply: &pb::SurveyReply) -> bool {
     !reply.recovering && reply.applied.is_some()
 }
 
-fn choose(answers: Vec<(u64, pb::SurveyReply)>, silent: Option<u64>) -> Option<u64> {
+pub(super) fn choose(answers: Vec<(u64, pb::SurveyReply)>, silent: Option<u64>) -> Option<u64> {
     let applied = |reply: &pb::SurveyReply| reply.applied.map_or(0, |id| id.index);
     let furthest = answers.iter().map(|(_, reply)| applied(reply)).max()?;
     answers

@@ -28,6 +28,9 @@ const SEEDS_MAX: usize = 2;
 const CHUNK: usize = 128 * 1024;
 /// How long a copy may keep the log from being trimmed.
 const HOLD_MAX: Duration = Duration::from_secs(3600);
+/// The position with which a client says that it needs a copy no longer. Earlier versions respond
+/// with an empty stream, and keep the copy for [`IDLE`].
+pub(super) const RELEASE: u64 = u64::MAX;
 
 /// Keeps copies of the state for members that fetch them.
 pub(crate) struct Source {
@@ -73,7 +76,7 @@ impl Source {
         self.holds_log();
         if self.seeds.lock().len() >= SEEDS_MAX {
             return Err(Status::resource_exhausted(format!(
-                "{SEEDS_MAX} members are being seeded from here already"
+                "{SEEDS_MAX} members or backups are copying from here already"
             )));
         }
         let number = loop {
@@ -174,6 +177,9 @@ impl Source {
     pub(crate) fn log(&self, number: u64, position: u64) -> Result<pb::SeedChunk, Status> {
         let seed = self.seed(number)?;
         let limit = seed.plan.applied_end;
+        if position == RELEASE {
+            self.seeds.lock().remove(&number);
+        }
         if position >= limit {
             return Ok(chunk(Bytes::new()));
         }
