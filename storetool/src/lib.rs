@@ -1,15 +1,17 @@
-//! `storetool`: work on a store whose member is stopped.
+//! `storetool`: work on a store whose member is stopped, and backups of a running group.
 //!
 //! `dump`, `verify` and `marks` change nothing, and go on behind damage; `import` makes a new
-//! store from one of RocketMQ's.
+//! store from one of RocketMQ's, `restore` from a `backup`.
 //!
 //! The crate depends on the broker: `import` reads a member's conf as the member does, and writes the rows of delayed messages as a
 //! leader would.
 
+mod backup;
 mod dump;
 mod import;
 mod marks;
 mod output;
+mod progress;
 mod queues;
 mod verify;
 
@@ -18,8 +20,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use anyhow::Context as _;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use raftmq_broker::config::Config;
+use raftmq_broker::config::checked::{self, Environment};
 use raftmq_proto::table;
+use raftmq_store::disk::{Disk as _, RealDisk};
 use raftmq_store::inspect::Marks;
 use serde_json::{Map, Value};
 
@@ -69,6 +75,11 @@ fn run(matches: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
             };
             import::run(&options, out).map(|()| true)
         }
+        Some(("backup", given)) => backup::create(given, out).map(|()| true),
+        Some(("verify-backup", given)) => backup::verify(&path(given, "backup"), out),
+        Some(("restore", given)) => {
+            backup::restore(&path(given, "from"), &path(given, "conf"), out).map(|()| true)
+        }
         _ => anyhow::bail!("no command given: see --help"),
     }
 }
@@ -80,6 +91,25 @@ fn json(matches: &ArgMatches) -> bool {
 
 fn path(given: &ArgMatches, name: &str) -> PathBuf {
     given.get_one::<PathBuf>(name).cloned().unwrap_or_default()
+}
+
+/// Reads a member's config file as the member does.
+fn read_conf(path: &Path) -> anyhow::Result<Config> {
+    let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(checked::read(&text, &[], &Environment::of_process())?)
+}
+
+/// Fails unless the file system of `dir`, which need not exist yet, has `needed` bytes available.
+fn require_space(dir: &Path, needed: u64, command: &str) -> anyhow::Result<()> {
+    let existing = dir.ancestors().find(|dir| dir.is_dir());
+    let existing = existing.unwrap_or_else(|| Path::new("."));
+    let available = RealDisk.space(existing)?.available;
+    anyhow::ensure!(
+        available >= needed,
+        "{}: {available} bytes are available, the {command} needs about {needed}",
+        existing.display()
+    );
+    Ok(())
 }
 
 /// The folders of a store.
@@ -170,7 +200,7 @@ fn command() -> Command {
             .value_parser(value_parser!(u64))
     };
     Command::new("storetool")
-        .about("Looks at the store of a stopped member, and imports RocketMQ's")
+        .about("Inspects, backs up and restores stores, and imports RocketMQ's")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
@@ -207,7 +237,8 @@ fn command() -> Command {
                 .arg(commit_log)
                 .arg(json.clone()),
         )
-        .subcommand(import_command(json))
+        .subcommand(import_command(json.clone()))
+        .subcommands(backup::commands().map(|command| command.arg(json.clone())))
 }
 
 fn import_command(json: Arg) -> Command {

@@ -44,7 +44,7 @@ fn verify(root: &Path) -> (bool, Value) {
     (result.unwrap(), serde_json::from_str(&text).unwrap())
 }
 
-fn record(topic: &str, queue_id: i32, offset: u64, body: &[u8]) -> BytesMut {
+pub(crate) fn record(topic: &str, queue_id: i32, offset: u64, body: &[u8]) -> BytesMut {
     let mut out = BytesMut::new();
     let host = "127.0.0.1:1".parse().unwrap();
     let record = NewRecord {

@@ -147,7 +147,7 @@ impl Verify<'_> {
             self.finding(
                 &importing,
                 None,
-                "an import into this store was not finished",
+                "an import or restore into this store was not finished",
             )?;
         }
         let refill = place.commit_log.join("refill");

@@ -19,20 +19,18 @@ mod tests;
 mod waiting;
 mod write;
 
-use std::io::{IsTerminal, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use raftmq_broker::config::checked::{self, Environment};
 use raftmq_broker::options::{group_options, store_options};
 use raftmq_proto::body::{TopicConfig, perm};
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::sys_flag;
-use raftmq_store::disk::{Disk as _, RealDisk};
 use raftmq_store::{NewStore, StoreOptions};
 
 use super::output::Output;
+use super::progress::Progress;
+use super::{read_conf, require_space};
 use plan::Plan;
 use reader::{Found, Reader};
 use report::Report;
@@ -59,9 +57,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options, out: &mut Output) -> anyhow::Result<()> {
-    let conf = std::fs::read(&options.conf)
-        .with_context(|| format!("cannot read {}", options.conf.display()))?;
-    let conf = checked::read(&conf, &[], &Environment::of_process())?;
+    let conf = read_conf(&options.conf)?;
     let target = store_options(&conf.group, &conf.node);
     let peers = group_options(&conf.group, &conf.node).peers;
     let source = Source::find(
@@ -271,18 +267,10 @@ impl Import {
     /// Checks that the disk has room for the new log, which is hardly larger than the old one.
     fn check_room(&self, target: &StoreOptions) -> anyhow::Result<()> {
         let log = target.commit_log_dir.as_deref().unwrap_or(&target.root);
-        let existing = log.ancestors().find(|dir| dir.is_dir());
-        let existing = existing.unwrap_or_else(|| Path::new("."));
-        let available = RealDisk.space(existing)?.available;
         let files = self.source.parts.iter().flat_map(|part| &part.files);
         let used = files.map(|file| used_bytes(&file.path).unwrap_or(file.len));
         let needed = used.sum::<u64>() / 100 * 105 + target.prepare_ahead;
-        ensure!(
-            available >= needed,
-            "{}: {available} bytes are available, the import needs about {needed}",
-            existing.display()
-        );
-        Ok(())
+        require_space(log, needed, "import")
     }
 }
 
@@ -291,52 +279,4 @@ fn used_bytes(path: &Path) -> Option<u64> {
     use std::os::unix::fs::MetadataExt as _;
     let meta = std::fs::metadata(path).ok()?;
     Some(meta.len().min(meta.blocks() * 512))
-}
-
-/// Prints the progress to standard error now and then.
-struct Progress {
-    what: &'static str,
-    total: u64,
-    shown: Instant,
-    terminal: bool,
-    any: bool,
-}
-
-impl Progress {
-    fn new(what: &'static str, total: u64) -> Progress {
-        Progress {
-            what,
-            total,
-            shown: Instant::now(),
-            terminal: std::io::stderr().is_terminal(),
-            any: false,
-        }
-    }
-
-    fn show(&mut self, done: u64) {
-        let pause = Duration::from_secs(if self.terminal { 1 } else { 10 });
-        if self.shown.elapsed() < pause {
-            return;
-        }
-        self.shown = Instant::now();
-        self.any = true;
-        const MIB: u64 = 1 << 20;
-        let end = if self.terminal { '\r' } else { '\n' };
-        let mut to = std::io::stderr().lock();
-        // The output may be closed.
-        drop(write!(
-            to,
-            "{}: {} of at most {} MiB{end}",
-            self.what,
-            done / MIB,
-            self.total / MIB
-        ));
-        drop(to.flush());
-    }
-
-    fn end(self) {
-        if self.any && self.terminal {
-            eprintln!();
-        }
-    }
 }

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
+use raftmq_broker::config::checked::{self, Environment};
 use raftmq_proto::message::record::{
     NewRecord, RecordRef, stamp_physical_offset, stamp_queue_offset, stamp_store_timestamp,
 };

@@ -118,7 +118,7 @@ def waiting(ctx: Context) -> None:
     had come before does not come again."""
     stock = StockBroker(ctx.work / "stock", settings=(*UNHURRIED, KEEP_ALL, *WAITS))
     with stock:
-        before = clients(Context(stock, ctx.work / "old", ctx.scale, ctx.jars))
+        before = clients(Context(stock, ctx.work / "old", ctx.scale, ctx.jars), is_new=False)
     due = {record["body"]: int(record["at"]) for record in before["Timers"].of("due")}
     due["2-0"] = int(before["Delay"].of("sent")[-1]["at"]) + LONG
     due["once-0"] = max(int(record["at"]) for record in before["Retry"].of("got") if record["body"] == "once-0") + LONG
@@ -130,7 +130,7 @@ def waiting(ctx: Context) -> None:
         ahead = first - LEAD - int(time.time() * 1000)
         ours.shift_clocks(ahead)
         ours.start()
-        after = clients(Context(ours, ctx.work / "new", ctx.scale, ctx.jars))
+        after = clients(Context(ours, ctx.work / "new", ctx.scale, ctx.jars), is_new=True)
     finally:
         ours.stop()
     for client in after.values():
@@ -145,10 +145,9 @@ def waiting(ctx: Context) -> None:
         check(not waiting, f"{member} still has something that waits: {waiting}")
 
 
-def clients(ctx: Context) -> dict:
+def clients(ctx: Context, is_new: bool) -> dict:
     """Runs the client drivers side by side until each has received what is expected, and no more than that. Those of the new
     cluster only receive, and know how the transactions of the old one ended."""
-    is_new = ctx.cluster.kind == "ours"
     expected = {name: after if is_new else before for name, (_, before, after) in WAITING.items()}
     running = {}
     with contextlib.ExitStack() as stack:

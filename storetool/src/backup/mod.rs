@@ -1,0 +1,104 @@
+//! `storetool backup`, `verify-backup` and `restore`.
+//!
+//! | path in a backup | content |
+//! |---|---|
+//! | `state/` | a checkpoint of one member's state database |
+//! | `log/` | the commit log up to that checkpoint: segments without their unused ends |
+//! | `manifest.json` | size and checksum of every file; written last |
+
+mod create;
+mod log_writer;
+mod manifest;
+mod restore;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use clap::{Arg, ArgAction, Command, value_parser};
+use serde_json::json;
+
+use crate::output::Output;
+use crate::progress::Progress;
+pub(crate) use create::create;
+use manifest::Manifest;
+pub(crate) use restore::restore;
+
+pub(crate) fn commands() -> [Command; 3] {
+    let path = |name: &'static str, value: &'static str| {
+        let arg = Arg::new(name).value_name(value).required(true);
+        arg.value_parser(value_parser!(PathBuf))
+    };
+    let conf = path("conf", "FILE").short('c').long("configFile");
+    let number = |name: &'static str, value: &'static str| {
+        let arg = Arg::new(name).long(name).value_name(value);
+        arg.value_parser(value_parser!(u64))
+    };
+    let backup = Command::new("backup")
+        .about("Copies a running broker group into a directory")
+        .args([
+            conf.clone().help("Config file of any member of the group"),
+            path("to", "DIR").long("to").help("New or empty directory"),
+            number("rate", "BYTES").help("Bytes per second, 0 for no limit [default: seedRateMax]"),
+            number("timeout", "SECONDS")
+                .default_value("60")
+                .help("How long to retry without progress"),
+            Arg::new("allow-stale")
+                .long("allow-stale")
+                .action(ArgAction::SetTrue)
+                .help("Do not require a quorum; acknowledged messages may be missing"),
+        ]);
+    let verify = Command::new("verify-backup")
+        .about("Checks every file of a backup; exit code 1 if it is incomplete or corrupt")
+        .arg(path("backup", "DIR").help("Directory of the backup"));
+    let restore = Command::new("restore")
+        .about("Creates the store of one member of a new broker group from a backup")
+        .args([
+            path("from", "DIR")
+                .long("from")
+                .help("Directory of the backup"),
+            conf.help("Config file of the new member"),
+        ]);
+    [backup, verify, restore]
+}
+
+/// Checks a backup without changing it; true if it is intact.
+pub(crate) fn verify(dir: &Path, out: &mut Output) -> anyhow::Result<bool> {
+    ensure!(dir.is_dir(), "{} is not a directory", dir.display());
+    let manifest = Manifest::read(dir);
+    let findings = match &manifest {
+        Ok(manifest) => findings(dir, manifest)?,
+        Err(error) => vec![format!("{error:#}")],
+    };
+    for finding in &findings {
+        out.text(finding)?;
+    }
+    let fine = findings.is_empty();
+    let manifest = manifest.ok();
+    if let Some(manifest) = manifest.as_ref().filter(|_| fine) {
+        out.text(format!("{} is intact: {manifest}", dir.display()))?;
+    }
+    let backup = manifest.as_ref().map(Manifest::summary);
+    out.value(&json!({"fine": fine, "findings": findings, "backup": backup}))?;
+    out.flush()?;
+    Ok(fine)
+}
+
+fn findings(dir: &Path, manifest: &Manifest) -> anyhow::Result<Vec<String>> {
+    let mut findings = manifest.compare_listing(dir)?;
+    if !findings.is_empty() {
+        return Ok(findings);
+    }
+    let mut progress = Progress::new("verifying", manifest.bytes());
+    let mut done = 0;
+    for file in manifest.files() {
+        let result = file.read(dir, |reader| Ok(io::copy(reader, &mut io::sink())?));
+        findings.extend(result.err().map(|error| format!("{error:#}")));
+        done += file.bytes;
+        progress.show(done);
+    }
+    progress.end();
+    Ok(findings)
+}

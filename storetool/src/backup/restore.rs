@@ -1,0 +1,224 @@
+//! `storetool restore`: creates one member's store of a new group from a backup.
+//!
+//! The new group must be distinct from the original, which may still run:
+//!
+//! - Members identify their group by the CRC of the first entry, a membership. The addresses in all
+//!   old memberships are overwritten with a salt, which changes that CRC and keeps a member that
+//!   replays them from contacting the original. Entries keep their size, so messages keep their
+//!   physical offsets and IDs.
+//! - Nameservers identify a group by its log ID, which is replaced with the salt.
+//!
+//! The salt depends only on the backup and on settings that all new members share. So they get
+//! identical logs without coordination, and reject a member restored from another backup.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::BytesMut;
+use raftmq_broker::options::{group_options, store_options};
+use raftmq_proto::command::{Command, Op, Step, Write};
+use raftmq_proto::table;
+use raftmq_raft::offline::{erase_addresses, first_membership};
+use raftmq_store::entry::{HEADER, Header};
+use raftmq_store::identity::FORMAT_NEWEST;
+use raftmq_store::{CommitLog, EntryKind, FlushMode, LogId, NewEntry, NewStore, StoreOptions};
+use serde_json::json;
+
+use super::manifest::{Manifest, sync_dir};
+use crate::output::Output;
+use crate::progress::Progress;
+use crate::{read_conf, require_space};
+
+/// Key in [`table::GROUP`] of the ID to which nameservers bind the broker name.
+pub(super) const LOG_ID: &[u8] = b"logId";
+/// Bytes of entries per append.
+const BATCH_BYTES: usize = 1 << 20;
+
+pub(crate) fn restore(dir: &Path, conf: &Path, out: &mut Output) -> anyhow::Result<()> {
+    let conf = read_conf(conf)?;
+    let target = StoreOptions {
+        // One flush at the end is enough: no member starts with an unfinished store.
+        flush: FlushMode::Async {
+            interval: Duration::from_millis(500),
+        },
+        ..store_options(&conf.group, &conf.node)
+    };
+    let peers = group_options(&conf.group, &conf.node).peers;
+    let members = first_membership(&peers).map_err(anyhow::Error::msg)?;
+    let manifest = Manifest::read(dir)?;
+    check(dir, &manifest, &target)?;
+
+    let name = &conf.group.broker_name;
+    let salt = hash(&[
+        manifest.id.as_bytes(),
+        &members,
+        target.group.as_bytes(),
+        name.as_bytes(),
+    ]);
+    // A genesis of 0 means "unknown", which members accept from anyone.
+    let base = manifest.base(((salt >> 32) as u32).max(1));
+    let store = NewStore::begin_with(&target, base, |log, state| {
+        copy_state(dir, &manifest, state)?;
+        copy_log(dir, &manifest, salt, log)
+    })?;
+    let last = Some(manifest.last());
+    ensure!(
+        store.state.applied() == last && store.log.last().or(base.prev) == last,
+        "the log or the state of the backup does not end at entry {}",
+        manifest.last()
+    );
+    let level = store.state.feature_level();
+    ensure!(
+        level <= FORMAT_NEWEST,
+        "the backup has feature level {level}, and this version supports up to {FORMAT_NEWEST}"
+    );
+
+    let term = manifest.last().term.saturating_add(1);
+    append(&store, term, EntryKind::Membership, &members)?;
+    // At a lower level the group has no ID yet, and generates one when it raises the level.
+    let log_id = (level >= table::FEATURE_LEVEL_STEPS).then(|| format!("{salt:016x}"));
+    if let Some(log_id) = &log_id {
+        let writes = vec![
+            Write::put(table::GROUP, LOG_ID, log_id.as_bytes()),
+            Write::put(table::GROUP, table::BROKER_NAME, name.as_bytes()),
+        ];
+        let command = Command {
+            time_ms: manifest.started_ms,
+            ops: vec![Op::Step(Step { records: 0, writes })],
+        };
+        append(&store, term, EntryKind::Data, &command.encode())?;
+    }
+    // No vote is written: if the new group has run before, this member may have acknowledged
+    // entries that the backup lacks. Without a vote it recovers as after the loss of its disk.
+    store.log.sync()?;
+    store
+        .committed
+        .save(store.log.last().context("the log is empty")?)?;
+    store.finish()?;
+
+    out.text(format!("{}: restored {manifest}", target.root.display()))?;
+    if let Some(log_id) = &log_id {
+        out.text(format!("log ID, the same on all members: {log_id}"))?;
+    }
+    out.value(&json!({"backup": manifest.summary(), "store": target.root, "logId": log_id}))?;
+    out.flush()
+}
+
+/// The checks that need not read the files. Checksums are verified while copying.
+fn check(dir: &Path, manifest: &Manifest, target: &StoreOptions) -> anyhow::Result<()> {
+    let findings = manifest.compare_listing(dir)?;
+    if let Some(first) = findings.first() {
+        bail!("{first}; storetool verify-backup lists all problems");
+    }
+    ensure!(
+        target.segment_bytes == manifest.segment_bytes,
+        "mappedFileSizeCommitLog is {}, and has to be {} as in the backup",
+        target.segment_bytes,
+        manifest.segment_bytes
+    );
+    let log = target.commit_log_dir.as_deref().unwrap_or(&target.root);
+    let backup = dir.canonicalize()?;
+    for path in [&target.root, log] {
+        let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
+        ensure!(
+            !existing.is_some_and(|existing| existing.starts_with(&backup)),
+            "{} is inside the backup: choose another directory for the store",
+            path.display()
+        );
+    }
+    NewStore::check(target)?;
+    // The files of an unfinished restore are deleted first, and their space may be needed.
+    if !log.read_dir().is_ok_and(|mut names| names.next().is_some()) {
+        let needed = manifest.bytes().saturating_add(target.prepare_ahead);
+        require_space(log, needed, "restore")?;
+    }
+    Ok(())
+}
+
+/// FNV-1a. Unlike the standard library's hashers, it is the same in every build.
+fn hash(parts: &[&[u8]]) -> u64 {
+    let bytes = parts.iter().flat_map(|part| part.iter().chain(&[0xff]));
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+    })
+}
+
+fn copy_state(dir: &Path, manifest: &Manifest, to: &Path) -> anyhow::Result<()> {
+    fs::create_dir(to).with_context(|| format!("cannot create {}", to.display()))?;
+    for file in &manifest.state {
+        let path = to.join(file.path.file_name().unwrap_or_default());
+        file.read(dir, |reader| {
+            let copied = File::create_new(&path).and_then(|mut copy| {
+                io::copy(reader, &mut copy)?;
+                copy.sync_all()
+            });
+            copied.with_context(|| format!("cannot write {}", path.display()))
+        })?;
+    }
+    sync_dir(to)
+}
+
+fn copy_log(dir: &Path, manifest: &Manifest, salt: u64, log: &CommitLog) -> anyhow::Result<()> {
+    let mut progress = Progress::new("restoring", manifest.bytes());
+    for file in &manifest.log {
+        file.read(dir, |reader| {
+            while !reader.fill_buf()?.is_empty() {
+                let (entries, end) = read_batch(reader, salt)?;
+                log.append(entries, Box::new(drop))?;
+                ensure!(log.end_position() == end, "entries have changed position");
+                progress.show(end.saturating_sub(manifest.log_start));
+            }
+            Ok(())
+        })?;
+    }
+    progress.end();
+    Ok(log.sync()?)
+}
+
+/// Reads entries, for which the log will compute new CRCs. Also returns the position after them.
+fn read_batch(reader: &mut dyn BufRead, salt: u64) -> anyhow::Result<(Vec<NewEntry>, u64)> {
+    let (mut entries, mut bytes, mut end) = (Vec::new(), 0, 0);
+    while bytes < BATCH_BYTES && !reader.fill_buf()?.is_empty() {
+        let mut header = [0; HEADER];
+        reader.read_exact(&mut header)?;
+        let header = Header::decode(&header).map_err(anyhow::Error::msg)?;
+        let mut body = BytesMut::zeroed(header.size as usize - HEADER);
+        reader.read_exact(&mut body)?;
+        if header.kind == EntryKind::Membership {
+            let erased = erase_addresses(&body, salt).map_err(anyhow::Error::msg)?;
+            body = erased.as_slice().into();
+        }
+        entries.push(NewEntry::Fresh {
+            id: header.id,
+            kind: header.kind,
+            command_len: header.command_len,
+            body,
+        });
+        bytes += header.size as usize;
+        end = header.position.saturating_add(header.size.into());
+    }
+    Ok((entries, end))
+}
+
+/// Appends and applies an entry without messages.
+fn append(store: &NewStore, term: u64, kind: EntryKind, body: &[u8]) -> anyhow::Result<()> {
+    let index = store.log.next_index();
+    let entry = NewEntry::Fresh {
+        id: LogId::new(term, index),
+        kind,
+        command_len: u32::try_from(body.len())?,
+        body: body.into(),
+    };
+    store.log.append([entry], Box::new(drop))?;
+    let applied = store
+        .state
+        .apply(&store.log.read(index, index + 1, None)?)?;
+    ensure!(
+        applied.iter().all(|entry| entry.refused_ops.is_empty()),
+        "the state of the backup rejects the new log ID"
+    );
+    Ok(())
+}
