@@ -2,20 +2,24 @@
 //!
 //! A follower that hears no leader waits for the leader's lease and a random time more, as it
 //! cannot tell a dead leader from a slow one. If the leader's process ends, its connections end
-//! with it. A follower that sees this stands for election when the lease is over, without the
-//! random time. It begins with a pre-vote, so a connection that broke for another reason does not
-//! depose a live leader: this member, or those it asks, hear from the leader within the lease.
+//! with it. A follower that sees this connects to the leader's port. If that is refused, it ends
+//! the lease at once; otherwise it only leaves out the random time.
+//!
+//! Invariant: no decision relies on the lease, as linearizable reads take a round of heartbeats. So
+//! ending it early is safe. An election begins with a pre-vote, and each follower ends only its own
+//! lease: a leader that a majority still reaches is not deposed.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::network::RepairSource;
-use crate::types::Raft;
+use crate::network::{Lane, Links, RepairSource};
+use crate::types::{Raft, TransferLeaderRequest, Vote};
 use crate::voter_state::VoterState;
 
 /// Pause between two rounds of pre-votes: the members that are asked may have heard the leader
@@ -23,6 +27,9 @@ use crate::voter_state::VoterState;
 const AGAIN: Duration = Duration::from_millis(20);
 /// Each member waits this part of a lease, one `TURNS`th, for every voter with a lower id, so that the votes are not split.
 const TURNS: u32 = 6;
+/// Pauses before each connection to the leader's port, in milliseconds. A dying process may close
+/// that port after its connections.
+const PROBES_MS: [u64; 5] = [0, 2, 8, 20, 60];
 
 /// Held by each stream of entries from a member; notifies when the stream has ended and that member is the leader.
 pub(crate) struct EndOfStream {
@@ -47,6 +54,7 @@ fn leader(raft: &Raft) -> Option<u64> {
 pub(crate) struct PromptElection {
     pub(crate) self_id: u64,
     pub(crate) raft: Raft,
+    pub(crate) links: Arc<Links>,
     /// The leader's lease.
     pub(crate) lease: Duration,
     /// When a leader was last heard.
@@ -63,17 +71,23 @@ impl PromptElection {
     pub(crate) async fn run(self) {
         loop {
             self.stream_ended.notified().await;
-            let Some(gone) = leader(&self.raft).filter(|leader| *leader != self.self_id) else {
+            let vote = self.raft.server_metrics().borrow_watched().vote;
+            let gone = vote.leader_id.voted_for;
+            if leader(&self.raft) != Some(gone) || gone == self.self_id {
                 continue;
-            };
+            }
             let ended = Instant::now();
+            let expiry = *self.heard.lock() + self.lease;
+            let refused = timeout_at(expiry, self.is_refused(gone)).await == Ok(true);
+            let released = (refused && self.end_lease(vote, gone).await).then(Instant::now);
             while leader(&self.raft) == Some(gone) && self.may_stand() {
                 let (heard, now) = (*self.heard.lock(), Instant::now());
-                let due = heard + self.lease + self.turn(gone);
+                let expiry = heard + self.lease;
+                let due = released.unwrap_or(expiry) + self.turn(gone);
                 // Messages that the leader sent before its connection ended may arrive up to half a
                 // lease later; a leader that is heard after that is alive. After one more lease the
                 // ordinary election timeout is due.
-                if heard > ended + self.lease / 2 || now > due + self.lease {
+                if heard > ended + self.lease / 2 || now > expiry.max(due) + self.lease {
                     break;
                 }
                 if now < due {
@@ -85,6 +99,27 @@ impl PromptElection {
                 }
             }
         }
+    }
+
+    /// Whether the leader's host says that nothing listens on its port.
+    async fn is_refused(&self, leader: u64) -> bool {
+        let link = self.links.link(leader, Lane::Control);
+        for pause in PROBES_MS {
+            sleep(Duration::from_millis(pause)).await;
+            let refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+            if link.connect().await.is_err_and(refused) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Ends the lease of the leader with this vote, for the rest of its term. openraft does that
+    /// for a leadership transfer; one to the leader itself starts no election here.
+    async fn end_lease(&self, vote: Vote, leader: u64) -> bool {
+        tracing::info!(leader, "the leader's port refuses connections");
+        let request = TransferLeaderRequest::new(vote, leader, None);
+        self.raft.handle_transfer_leader(request).await.is_ok()
     }
 
     /// How long this member waits to let voters with lower ids stand first.

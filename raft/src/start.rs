@@ -275,6 +275,7 @@ pub(crate) async fn start(
     let succession = PromptElection {
         self_id: options.self_id,
         raft: raft.clone(),
+        links: network.links.clone(),
         lease: options.election_max,
         heard: heard.clone(),
         stream_ended,

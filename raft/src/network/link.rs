@@ -260,7 +260,7 @@ impl Link {
     }
 
     /// A connection without gRPC.
-    pub(super) async fn connect(&self) -> io::Result<Connection> {
+    pub(crate) async fn connect(&self) -> io::Result<Connection> {
         connect(self.address().parse().map_err(io::Error::other)?).await
     }
 

@@ -87,6 +87,8 @@ pub struct Plan {
     pub padding: u64,
     /// Whether some messages wait for their time.
     pub timers: bool,
+    /// The only fault is the loss of the leader.
+    pub failover: bool,
 }
 
 impl Plan {
@@ -143,6 +145,7 @@ impl Plan {
             width: random.range(1, 6) as usize,
             think: random.range(2, 60) * MS,
             padding: *random.pick(&[50, 500, 4000]),
+            failover: variant.failover || flaw == Some(Flaw::SilentKill),
             timers: !variant.messages_only,
             trim_every: (may_trim && random.percent(60)).then(|| random.range(200, 1500) * MS),
         };
@@ -159,6 +162,12 @@ impl Plan {
             // Other faults often interrupt the sequence, and the test of this flaw has few seeds.
             plan.kinds = vec![Kind::LongPause];
             plan.every = plan.every.max(2 * SECOND);
+        }
+        if plan.failover {
+            // A data centre's network and SSDs. The leader stays down until everything is healed.
+            (plan.latency, plan.disk) = ((100_000, MS), (100_000, 2 * MS));
+            (plan.loss_percent, plan.async_flush) = (0, false);
+            plan.trouble = 3 * SECOND;
         }
         plan
     }

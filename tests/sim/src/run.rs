@@ -10,13 +10,14 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --flaw \
+    --outages, --messages-only, --failover, --flaw \
     lying-disk|forgetful|no-term-recovery|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
-    impatient|forgetting|halved|torn|trimming";
+    impatient|forgetting|halved|torn|trimming|silent-kill";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
+const FAILOVER: &str = "--failover";
 /// Failures after which no more seeds are tried.
 const FAILURES_MAX: usize = 20;
 /// Lines shown of a failure.
@@ -57,6 +58,8 @@ pub enum Flaw {
     Torn,
     /// The log is trimmed whatever rows there are.
     Trimming,
+    /// The followers do not notice that the leader was killed.
+    SilentKill,
 }
 
 /// As on the command line.
@@ -71,6 +74,9 @@ impl fmt::Display for Variant {
         if self.messages_only {
             write!(f, " {MESSAGES_ONLY}")?;
         }
+        if self.failover {
+            write!(f, " {FAILOVER}")?;
+        }
         match self.flaw {
             Some(flaw) => write!(f, " --flaw {}", flaw.word()),
             None => Ok(()),
@@ -79,7 +85,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 15] = [
+    const ALL: [Flaw; 16] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -95,6 +101,7 @@ impl Flaw {
         Flaw::Halved,
         Flaw::Torn,
         Flaw::Trimming,
+        Flaw::SilentKill,
     ];
 
     fn word(self) -> &'static str {
@@ -114,6 +121,7 @@ impl Flaw {
             Flaw::Halved => "halved",
             Flaw::Torn => "torn",
             Flaw::Trimming => "trimming",
+            Flaw::SilentKill => "silent-kill",
         }
     }
 
@@ -144,6 +152,8 @@ pub struct Variant {
     /// No message waits for its time, the log is not trimmed, and no store or vote is lost. Some
     /// seeds of `tests/seeds.rs` need this to show the same faults.
     pub messages_only: bool,
+    /// The only fault is the loss of the leader, and its successor has a time limit.
+    pub failover: bool,
 }
 
 pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
@@ -175,6 +185,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         }
         if *option == MESSAGES_ONLY {
             command.variant.messages_only = true;
+            continue;
+        }
+        if *option == FAILOVER {
+            command.variant.failover = true;
             continue;
         }
         let (value, rest) = options.split_first().ok_or(USAGE)?;

@@ -33,6 +33,11 @@ fn invariants_hold_after_outages() {
     run(10, &[OUTAGES]);
 }
 
+#[test]
+fn a_lost_leader_is_replaced_in_time() {
+    run(15, &["--failover"]);
+}
+
 /// Seeds of long runs that have shown a violation. They need `--messages-only`: with waiting messages in the log the same faults
 /// would not meet the group in the same state. Seeds that showed a violation with waiting messages are among those of the short
 /// run.

@@ -65,6 +65,7 @@ fn what_is_not_so_is_not_believed() {
         ("scribbled", "identical_segments"),
         ("stuck", "liveness"),
         ("torn", "whole_steps"),
+        ("silent-kill", "failover_time"),
     ] {
         breaks(flaw, &[invariant]);
     }

@@ -14,12 +14,14 @@
 //! | [`needed_records`] | when the log is trimmed, whenever a member begins to lead | rows that name records |
 //! | [`dense_offsets`] | at the end | RocketMQ's consume queues |
 //! | [`identical_segments`] | at the end | one log, byte for byte |
+//! | [`failover_time`] | with `--failover`, while there is no leader | the failover targets |
 //! | [`liveness`] | after all is healed | there is a leader, everything gets through |
 
 pub mod delivery;
 pub mod delivery_by_row;
 pub mod dense_offsets;
 pub mod election_safety;
+pub mod failover_time;
 pub mod identical_segments;
 pub mod leader_completeness;
 pub mod liveness;

@@ -176,6 +176,8 @@ impl Simulation {
         self.members[id].crash(power, &mut random);
         let delay = if self.healed.is_some() {
             100 * MS
+        } else if self.plan.failover {
+            self.plan.trouble
         } else {
             self.random.range(20 * MS, self.plan.mended)
         };

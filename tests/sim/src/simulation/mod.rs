@@ -1,5 +1,6 @@
 //! The loop: each task that has something to do runs until it waits; then time jumps to the next event.
 
+mod failover;
 mod life;
 mod membership;
 mod process;
@@ -23,6 +24,7 @@ pub use process::run;
 
 use crate::faults::Plan;
 use crate::history::{Check, EntryMark, History, QUEUES, Violation};
+use crate::invariants::failover_time::Outage;
 use crate::invariants::{
     delivery, delivery_by_row, dense_offsets, identical_segments, liveness, log_matching,
     no_acknowledged_loss, single_delivery, whole_steps,
@@ -58,6 +60,7 @@ enum Due {
     Read,
     Trim,
     Fault,
+    LoseLeader,
     ResumeDeposed(usize),
     Mend(Mend),
     Heal,
@@ -93,6 +96,7 @@ struct Simulation {
     history: History,
     said: Arc<Mutex<Vec<Said>>>,
     healed: Option<Nanos>,
+    outage: Option<Outage>,
     /// Clients want nothing new stored.
     closing: bool,
     proof: Vec<u64>,
@@ -139,6 +143,7 @@ impl Simulation {
             history: History::default(),
             said: Arc::default(),
             healed: None,
+            outage: None,
             closing: false,
             proof: Vec::new(),
             wrong_clocks: BTreeSet::new(),
@@ -184,13 +189,17 @@ impl Simulation {
         }
         self.after(500 * MS, Due::Offsets);
         self.after(500 * MS, Due::Read);
-        self.after(SECOND, Due::Fault);
+        match self.plan.failover {
+            true => self.after(2 * SECOND, Due::LoseLeader),
+            false => self.after(SECOND, Due::Fault),
+        }
         self.after(self.plan.trouble + SECOND, Due::Heal);
         if let Some(every) = self.plan.trim_every {
             self.after(every, Due::Trim);
         }
         loop {
             self.run_members()?;
+            self.check_outage()?;
             if self.is_done()? {
                 return self.check_end();
             }
@@ -296,6 +305,7 @@ impl Simulation {
                 self.after(delay, Due::Fault);
                 self.fault()
             }
+            Due::LoseLeader => self.lose_leader(),
             Due::Mend(mend) => {
                 if self.healed.is_none() {
                     return self.mend(mend);
