@@ -321,9 +321,10 @@ async fn connect(pool: Weak<Pool>, address: String, attempt: watch::Sender<Attem
     drop(owner);
     attempt.send_replace(Some(Ok(connection.clone())));
     drop(attempt);
+    let (mut read, write) = stream.into_split();
     connection
         .run(
-            stream.into_split(),
+            (&mut read, write),
             BytesMut::new(),
             handler,
             Stop::never(),

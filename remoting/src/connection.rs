@@ -198,6 +198,14 @@ impl Connection {
         self.push_request(command)
     }
 
+    /// Sends the response to a request that arrived on another connection of the same peer.
+    ///
+    /// # Errors
+    /// As [`send_oneway`](Self::send_oneway).
+    pub fn send_response(&self, response: RemotingCommand) -> Result<(), ClientError> {
+        self.push_request(response)
+    }
+
     /// Sends a request and waits for its answer. Requests are pipelined; dropping the future gives the answer up.
     ///
     /// # Errors
@@ -462,7 +470,7 @@ impl Connection {
     /// more is read, requests in flight get `drain` to be answered, and the connection closes.
     pub(crate) async fn run(
         &self,
-        (mut read, mut write): (OwnedReadHalf, OwnedWriteHalf),
+        (read, mut write): (&mut OwnedReadHalf, OwnedWriteHalf),
         buffer: BytesMut,
         handler: Arc<dyn Handler>,
         stop: Stop,
@@ -488,7 +496,7 @@ impl Connection {
         });
         let end = {
             let _closes = OpenConnection::new(self, &*handler);
-            let end = self.read_frames(&mut read, buffer, &handler, stop).await;
+            let end = self.read_frames(read, buffer, &handler, stop).await;
             if matches!(end, End::Stopped) {
                 let answered = self.until_in_flight(|requests, _| requests == 0);
                 if timeout(drain, answered).await.is_err() {
@@ -498,7 +506,7 @@ impl Connection {
                 self.shared.queue.finish();
                 let _flushed = timeout(drain, self.closed()).await;
                 // Closing a socket with unread bytes resets it, and the peer may lose answers on their way.
-                let _quiet = timeout(LINGER.min(drain), discard(&mut read)).await;
+                let _quiet = timeout(LINGER.min(drain), discard(read)).await;
             }
             end
         };

@@ -394,15 +394,26 @@ async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
     };
     let connection = Connection::new(source.unwrap_or(peer), local, shared.options.limits());
     let handler = Arc::clone(&shared.handler);
+    // If this process dies, the kernel resets the connection. Java clients before 5.1.3 fail their
+    // requests on a reset, but wait for the timeout after an orderly close.
+    set_linger(read.as_ref(), Some(Duration::ZERO));
     connection
         .run(
-            (read, write),
+            (&mut read, write),
             buffer,
             handler,
             shared.stop_for_connection(),
             shared.options.drain,
         )
         .await;
+    // A reset would discard the responses that the kernel has not sent yet.
+    set_linger(read.as_ref(), None);
+}
+
+fn set_linger(stream: &TcpStream, linger: Option<Duration>) {
+    if let Err(error) = socket2::SockRef::from(stream).set_linger(linger) {
+        debug!(%error, "cannot set SO_LINGER");
+    }
 }
 
 /// Without this the kernel copies and keeps megabytes for each peer that does not read, which count
