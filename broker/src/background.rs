@@ -40,6 +40,7 @@ impl Processors {
             spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
             spawn(Arc::clone(&self.pulls).run_timeouts()),
             spawn(Arc::clone(&self.pulls).run_leader_changes()),
+            spawn(Arc::clone(&self.dispatch.stalled.witness).run()),
             spawn(self.sweep(group)),
             spawn(Arc::clone(&self.stats).run_sharing(group.clone())),
             spawn(Arc::clone(&self.retention).run()),
@@ -76,6 +77,7 @@ impl Processors {
             Arc::new(name),
             Arc::clone(&self.locks) as _,
             Arc::clone(&self.offsets) as _,
+            Arc::clone(&self.dispatch.stalled) as _,
             Arc::clone(&self.timers) as _,
             Arc::clone(&self.transactions) as _,
             Arc::new(Relocator {

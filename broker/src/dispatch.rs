@@ -26,6 +26,7 @@ use crate::pull::{PullProcessor, Role};
 use crate::requests::{self, AnsweredBy, Handler, Row};
 use crate::runtime::Runtime;
 use crate::send::SendProcessor;
+use crate::stalled::StalledConsumers;
 use crate::stats::share;
 use crate::timers::Timers;
 use crate::transactions::Transactions;
@@ -38,6 +39,7 @@ pub(crate) struct Dispatch {
     pub(crate) pulls: Arc<PullProcessor>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
+    pub(crate) stalled: Arc<StalledConsumers>,
     pub(crate) admin: Arc<Admin>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) transactions: Arc<Transactions>,
@@ -256,6 +258,8 @@ pub(crate) struct Port {
 
 impl raftmq_remoting::Handler for Port {
     fn handle(&self, request: RemotingCommand, responder: Responder) {
+        let connection = responder.connection().id();
+        self.dispatch.stalled.witness.note(&request, connection);
         let mut pending =
             PendingRequest::from_client(request, responder, &self.dispatch.admin.stats);
         pending.via_endpoint = self.is_endpoint;
@@ -288,8 +292,17 @@ impl ForwardHandler for FromPeers {
                 let answer = dispatch.admin.stats.tell(&dispatch.group, &pending.request);
                 pending.answer(answer);
             }
-            Some(dispatch) => dispatch.handle(pending),
+            Some(dispatch) => match dispatch.stalled.respond(&pending.request) {
+                Some(response) => pending.answer(response),
+                None => dispatch.handle(pending),
+            },
             None => pending.refuse(Refusal::busy("this member is starting or stopping")),
+        }
+    }
+
+    fn abandoned(&self, request: &RemotingCommand) {
+        if let Some(dispatch) = self.dispatch.get().and_then(Weak::upgrade) {
+            dispatch.stalled.pull_lost(request);
         }
     }
 }

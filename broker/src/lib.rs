@@ -42,6 +42,7 @@ mod retention;
 mod runtime;
 mod send;
 mod spread;
+mod stalled;
 mod start_error;
 mod stats;
 mod stored;

@@ -29,6 +29,7 @@ use crate::runtime::Runtime;
 use crate::send::message::Stamp;
 use crate::send::{SendProcessor, checks};
 use crate::spread::TopicPropagation;
+use crate::stalled::StalledConsumers;
 use crate::stats::Stats;
 use crate::time::now_ms;
 use crate::timers::Timers;
@@ -86,6 +87,7 @@ impl Processors {
             metadata: metadata.clone(),
             registry: Mutex::new(Registry::default()),
             subscriptions_from_peers: Mutex::default(),
+            hidden: Mutex::default(),
             notify_changes: node.clients.notify_changes,
             expiry: node.clients.expiry,
             auto_create_group: node.topics.get().auto_create_group,
@@ -194,6 +196,10 @@ impl Processors {
                 pulls: Arc::clone(&pulls),
                 clients: Arc::clone(&clients),
                 offsets: Arc::clone(&offsets),
+                stalled: Arc::new(StalledConsumers::new(
+                    Arc::clone(&clients),
+                    Arc::clone(&offsets),
+                )),
                 admin,
                 timers: Arc::clone(&timers),
                 transactions: Arc::clone(&transactions),

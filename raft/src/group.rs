@@ -34,6 +34,9 @@ use crate::types::store_log_id;
 use crate::upkeep::{DiskTrouble, ScrubStats};
 use crate::voter_state::VoterState;
 
+/// See [`Group::ask_reachable`].
+const SILENT_MEMBER_WAIT: Duration = Duration::from_millis(100);
+
 /// Most threads that wait for the disk or for name resolution. A DNS server that does not answer
 /// blocks one thread for each peer.
 const BLOCKING_THREADS_MAX: usize = 64;
@@ -215,6 +218,12 @@ impl Group {
         self.inner.role.clone()
     }
 
+    /// Whether the current term began with a leadership transfer to this member.
+    pub fn was_handed_leadership(&self) -> bool {
+        let election = &self.inner.transfer.network.election;
+        election.transferred.load(Ordering::Relaxed) == self.inner.role.borrow().term
+    }
+
     /// Whether this member leads and a quorum has answered it within its lease.
     pub fn holds_lease(&self) -> bool {
         self.inner.lease.holds()
@@ -325,15 +334,42 @@ impl Group {
         request: &'a RemotingCommand,
         timeout: Duration,
     ) -> BoxFuture<'a, Vec<RemotingCommand>> {
-        Box::pin(async move {
-            let (forwarder, own) = (&self.inner.forwarder, self.local_addr());
-            let others = self.inner.transfer.network.links.others();
-            let asked = others
-                .into_iter()
-                .map(|member| forwarder.send(member, request, own, timeout, false));
-            let answers = futures::future::join_all(asked).await;
-            answers.into_iter().filter_map(Result::ok).collect()
-        })
+        Box::pin(self.ask_each(request, timeout, false))
+    }
+
+    /// As [`ask_others`](Self::ask_others), but a leader waits only briefly for members that do not
+    /// respond to its heartbeats.
+    pub fn ask_reachable<'a>(
+        &'a self,
+        request: &'a RemotingCommand,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Vec<RemotingCommand>> {
+        Box::pin(self.ask_each(request, timeout, true))
+    }
+
+    async fn ask_each(
+        &self,
+        request: &RemotingCommand,
+        timeout: Duration,
+        hurry: bool,
+    ) -> Vec<RemotingCommand> {
+        let (forwarder, own) = (&self.inner.forwarder, self.local_addr());
+        let lease = self.inner.lease.length();
+        let silent: Vec<u64> = progress(&self.inner.raft)
+            .into_iter()
+            .filter(|member| hurry && member.silent.is_none_or(|silent| silent > lease))
+            .map(|member| member.id)
+            .collect();
+        let others = self.inner.transfer.network.links.others();
+        let asked = others.into_iter().map(|member| {
+            let timeout = match silent.contains(&member) {
+                true => timeout.min(SILENT_MEMBER_WAIT),
+                false => timeout,
+            };
+            forwarder.send(member, request, own, timeout, false)
+        });
+        let answers = futures::future::join_all(asked).await;
+        answers.into_iter().filter_map(Result::ok).collect()
     }
 
     /// Changes the members of the group, one change at a time. Returns once the change is

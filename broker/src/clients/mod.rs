@@ -5,6 +5,7 @@
 //! knows them already. A member that has just started may lack some, as may a new leader that some clients could not reach for a while:
 //! these members ask the others.
 
+pub(crate) mod hidden;
 pub(crate) mod ids;
 mod registrations;
 pub(crate) mod registry;
@@ -42,8 +43,8 @@ const SCAN_PERIOD: Duration = Duration::from_secs(10);
 
 /// Within this time every client that reaches a member has sent it a heartbeat: RocketMQ's clients send one every 30 s.
 const ALL_HEARD: Duration = Duration::from_secs(40);
-/// How long the other members may take to report the clients that they know. If one of them is dead, consumers wait so long for each
-/// answer about their group, and they give up after 3 s.
+/// How long the other members may take to report the clients that they know. Consumers give up on a
+/// request about their group after 3 s.
 const OTHERS_WITHIN: Duration = Duration::from_millis(500);
 
 /// The clients of this member.
@@ -55,6 +56,8 @@ pub(crate) struct Clients {
     /// Consumer groups without a heartbeat to this member yet, as other members report them. Emptied once every client must have
     /// sent its first heartbeat.
     pub(crate) subscriptions_from_peers: Mutex<PeerSubscriptions>,
+    /// Consumers that are made to release their queues, see [`crate::stalled`].
+    pub(crate) hidden: hidden::Hidden,
     /// `notifyConsumerIdsChangedEnable`.
     pub(crate) notify_changes: bool,
     /// `channelExpiredTimeout`.
@@ -283,6 +286,7 @@ impl Clients {
     /// missing, the others would take over its queues while it still reads from them.
     pub(crate) async fn consumer_ids(&self, request: &RemotingCommand) -> Outcome {
         let header: GetConsumerListByGroupRequestHeader = header(request)?;
+        let mask = self.hidden.lock().get(&header.consumer_group).cloned();
         let mut consumer_id_list = self.registry().consumer_ids(&header.consumer_group);
         if self.may_lack_some() {
             let others = self.known_to_others(&header.consumer_group).await;
@@ -290,6 +294,9 @@ impl Clients {
             consumer_id_list.extend(clients.map(|client| client.client_id));
             consumer_id_list.sort_unstable();
             consumer_id_list.dedup();
+        }
+        if let Some(mask) = mask {
+            mask.apply(&mut consumer_id_list);
         }
         if consumer_id_list.is_empty() {
             self.check_exists(&header.consumer_group)?;
@@ -357,7 +364,7 @@ impl Clients {
         };
         let request =
             RemotingCommand::request(request::GET_CONSUMER_CONNECTION_LIST).with_header(&header);
-        let answers = self.group.ask_others(&request, OTHERS_WITHIN).await;
+        let answers = self.group.ask_reachable(&request, OTHERS_WITHIN).await;
         let known = answers.into_iter().filter_map(|answer| {
             let known = ConsumerConnection::from_json(&answer.body.to_bytes());
             known.ok().filter(|_| answer.code == response::SUCCESS)
@@ -388,12 +395,15 @@ impl Clients {
         }
     }
 
-    fn notify(&self, changes: Vec<registry::Change<Connection>>) {
+    /// Whether the consumers of a group are told to rebalance.
+    pub(crate) fn notifies(&self, group: &str) -> bool {
+        let config = self.group.store().state.group(group);
+        self.notify_changes && config.is_none_or(|config| config.notify_consumer_ids_changed_enable)
+    }
+
+    pub(crate) fn notify(&self, changes: Vec<registry::Change<Connection>>) {
         for change in changes {
-            let config = self.group.store().state.group(&change.group);
-            if !self.notify_changes
-                || config.is_some_and(|config| !config.notify_consumer_ids_changed_enable)
-            {
+            if !self.notifies(&change.group) {
                 continue;
             }
             let header = NotifyConsumerIdsChangedRequestHeader {

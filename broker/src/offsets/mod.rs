@@ -445,6 +445,11 @@ impl Offsets {
         self.pending_offsets.lock().forget(gone);
     }
 
+    /// When a group last pulled a queue from this leader.
+    pub(crate) fn last_pull(&self, group: &str, topic: &str, queue_id: i32) -> Option<Instant> {
+        self.pulled.lock().get(group, topic, queue_id)?.last_pull
+    }
+
     /// Proposes pending offsets, for as long as the member runs.
     pub(crate) async fn run_saving(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(SAVE_PERIOD);

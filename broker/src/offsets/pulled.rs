@@ -29,6 +29,8 @@ pub(super) struct Position {
     owner: u64,
     former_owner: u64,
     owner_pulled: Instant,
+    /// When any consumer last pulled.
+    pub(super) last_pull: Option<Instant>,
     /// The offset of an operator's reset, until a consumer pulls below it. Some consumers keep
     /// committing the position that they had before, which must not undo a skip.
     pub(super) floor: i64,
@@ -40,6 +42,7 @@ impl Position {
         let client = hash(client);
         let is_owned = now.saturating_duration_since(self.owner_pulled) < OWNED_FOR;
         self.offset = offset;
+        self.last_pull = Some(now);
         if client == self.former_owner && is_owned {
             return;
         }
@@ -86,6 +89,7 @@ impl Pulled {
                 owner: 0,
                 former_owner: 0,
                 owner_pulled: Instant::now(),
+                last_pull: None,
                 floor: 0,
             };
             change(&mut position);

@@ -1,5 +1,6 @@
 //! The sending side of Raft's own messages.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -335,6 +336,9 @@ impl NetVote<Types> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError> {
         let term = rpc.vote.leader_id.term;
+        if rpc.leadership_transfer {
+            self.election.transferred.store(term, Ordering::Relaxed);
+        }
         let deadline = self
             .election
             .deadline(term, Instant::now(), option.hard_ttl());

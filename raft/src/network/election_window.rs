@@ -4,6 +4,7 @@
 //! over after a known time. openraft's request timeout does not ensure it: a candidate that was
 //! paused would still count the responses that it finds in its sockets.
 
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,12 +12,16 @@ use tokio::time::Instant;
 
 /// The term of this member's latest candidacy, and the time of its first request.
 #[derive(Default)]
-pub(crate) struct ElectionWindow(Mutex<Option<(u64, Instant)>>);
+pub(crate) struct ElectionWindow {
+    latest: Mutex<Option<(u64, Instant)>>,
+    /// The term of the latest candidacy that a leadership transfer started.
+    pub(crate) transferred: AtomicU64,
+}
 
 impl ElectionWindow {
     /// The deadline for responses to a vote request that is sent `now`.
     pub(super) fn deadline(&self, term: u64, now: Instant, length: Duration) -> Instant {
-        let mut latest = self.0.lock();
+        let mut latest = self.latest.lock();
         let current = latest.filter(|(latest, _)| *latest >= term);
         let (_, opened) = *latest.insert(current.unwrap_or((term, now)));
         opened + length

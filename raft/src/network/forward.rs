@@ -45,6 +45,23 @@ pub trait ForwardHandler: Send + Sync + 'static {
         from_client: SocketAddr,
         reply: Box<dyn FnOnce(RemotingCommand) + Send>,
     );
+
+    /// The member that forwarded this held request has died or given it up. Must not block.
+    fn abandoned(&self, _request: &RemotingCommand) {}
+}
+
+/// Reports a held request if gRPC drops its call before there is a response.
+struct Abandoned<'a> {
+    handler: &'a dyn ForwardHandler,
+    frame: Option<Bytes>,
+}
+
+impl Drop for Abandoned<'_> {
+    fn drop(&mut self) {
+        if let Some(Ok(request)) = self.frame.take().map(RemotingCommand::decode) {
+            self.handler.abandoned(&request);
+        }
+    }
 }
 
 /// Why a request could not be forwarded.
@@ -226,6 +243,10 @@ impl Forwarder {
         let handler = self.handler.clone();
         let response_bytes = self.response_bytes.clone();
         let frame = request.frame;
+        let mut abandoned = Abandoned {
+            handler: &*self.handler,
+            frame: held.then(|| frame.clone()),
+        };
         self.runtime.spawn(async move {
             match RemotingCommand::decode(frame) {
                 Ok(command) => {
@@ -252,7 +273,9 @@ impl Forwarder {
             }
         });
         let hold = Duration::from_millis(u64::from(request.timeout_ms)).min(HOLD_MAX);
-        match tokio::time::timeout(hold, answered).await {
+        let answered = tokio::time::timeout(hold, answered).await;
+        abandoned.frame = None;
+        match answered {
             Ok(Ok(Ok((answer, permit)))) => {
                 let frame = answer.encode().slice(LENGTH_WORD..);
                 let mut response = Response::new(pb::ForwardReply { frame });

@@ -1,0 +1,259 @@
+//! Restarts the pulls of consumers that still wait for a member that has died.
+//!
+//! Most clients wait 30 s for the response to a pull, even if its connection has closed. There are
+//! two remedies; [`Remedy`] says which one helps which client.
+//!
+//! - A [`witness`] fails the pulls that the dead member had reported.
+//! - A rebalance starts new pulls. The leader hides the consumers from their group's client list,
+//!   which makes them release their queues, and then lists them again.
+//!
+//! Invariant: no queue changes its owner, as a hidden client leaves a placeholder in the list. A
+//! consumer that was only slow loses nothing either: it continues at its committed offset.
+
+mod candidates;
+mod witness;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use raftmq_proto::body::perm;
+use raftmq_proto::code::request;
+use raftmq_proto::frame::{LanguageCode, RemotingCommand};
+use raftmq_proto::header::PullMessageRequestHeader;
+use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::clients::Clients;
+use crate::clients::hidden::Mask;
+use crate::leader::{LeaderService, Leadership};
+use crate::offsets::Offsets;
+use crate::pending_request::header;
+use witness::Witness;
+
+/// Time for consumers to pull again by themselves. It also lets a supervisor restart the dead
+/// member, or a load balancer close its connections; a request sent there earlier would time out.
+const GRACE: Duration = Duration::from_secs(1);
+/// After this time the lost pulls have timed out.
+const PULL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Consumers are hidden until none has requested the list for this long, once for each topic.
+const QUIET: Duration = Duration::from_millis(200);
+const HIDDEN_MAX: Duration = Duration::from_secs(2);
+/// After a rebalance, an orderly Go consumer pauses 3 s before it pulls.
+const RESTART_TIME: Duration = Duration::from_secs(3);
+/// Rebalances for one fault. A custom allocation strategy may leave a queue unread on purpose.
+const REBALANCES_MAX: u32 = 3;
+
+/// Marks the requests between members, and says what to do. Older members reject them.
+const ACTION_FIELD: &str = "raftmqStalled";
+/// How long the other members may take to respond.
+const OTHERS_WITHIN: Duration = Duration::from_millis(500);
+
+fn peer_request(action: &str) -> RemotingCommand {
+    RemotingCommand::request(request::NOTIFY_CONSUMER_IDS_CHANGED).with_field(ACTION_FIELD, action)
+}
+
+/// Since this version the Java client fails its pulls when their connection closes.
+const V5_1_3: i32 = 439;
+
+/// What restarts a client's lost pulls.
+struct Remedy {
+    witness: bool,
+    rebalance: bool,
+}
+
+impl Remedy {
+    fn of(language: LanguageCode, version: i32) -> Remedy {
+        let (witness, rebalance) = match language {
+            LanguageCode::JAVA if version < V5_1_3 => (true, true),
+            // It pauses 3 s after a failed pull.
+            LanguageCode::GO => (false, true),
+            // It takes a queue again only after the old pull has ended, and spins until then.
+            LanguageCode::CPP => (true, false),
+            _ => (false, false),
+        };
+        Remedy { witness, rebalance }
+    }
+}
+
+/// Why a consumer group may have stalled.
+struct Suspicion {
+    since: Instant,
+    /// The queue whose pull was lost; `None` after a failover, which loses all.
+    queue: Option<(String, i32)>,
+}
+
+/// The leader's service that restarts stalled consumers.
+pub(crate) struct StalledConsumers {
+    clients: Arc<Clients>,
+    offsets: Arc<Offsets>,
+    pub(crate) witness: Arc<Witness>,
+    /// At most one entry for each consumer group that exists.
+    lost: Mutex<BTreeMap<String, Suspicion>>,
+    has_lost: Notify,
+}
+
+impl StalledConsumers {
+    pub(crate) fn new(clients: Arc<Clients>, offsets: Arc<Offsets>) -> Self {
+        Self {
+            witness: Arc::new(Witness::new(Arc::clone(&clients))),
+            clients,
+            offsets,
+            lost: Mutex::default(),
+            has_lost: Notify::new(),
+        }
+    }
+
+    /// Responds to another member's request of this module; `None` for any other request.
+    pub(crate) fn respond(&self, request: &RemotingCommand) -> Option<RemotingCommand> {
+        if request.code != request::NOTIFY_CONSUMER_IDS_CHANGED {
+            return None;
+        }
+        candidates::respond(&self.clients, request).or_else(|| self.witness.respond(request))
+    }
+
+    /// Notes a pull that a follower forwarded and no longer waits for. Behind a load balancer, the
+    /// death of a follower loses pulls without a failover.
+    pub(crate) fn pull_lost(&self, request: &RemotingCommand) {
+        let Ok(pull) = header::<PullMessageRequestHeader>(request) else {
+            return;
+        };
+        let (group, topic) = (pull.consumer_group, pull.topic);
+        let state = &self.clients.group.store().state;
+        if state.group(&group).is_some() && state.topic(&topic).is_some() {
+            let suspicion = Suspicion {
+                since: Instant::now(),
+                queue: Some((topic, pull.queue_id)),
+            };
+            self.lost.lock().insert(group, suspicion);
+            self.has_lost.notify_one();
+        }
+    }
+
+    async fn watch(&self) {
+        self.lost.lock().clear();
+        let mut suspects = BTreeMap::new();
+        if !self.clients.group.was_handed_leadership() {
+            // Pulls that waited for the election arrived before it ended.
+            let now = Instant::now();
+            let since = now.checked_sub(GRACE).unwrap_or(now);
+            let groups = candidates::list(&self.clients, None).await.into_keys();
+            suspects.extend(groups.map(|group| (group, Suspicion { since, queue: None })));
+        }
+        let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+        loop {
+            for (group, suspicion) in std::mem::take(&mut suspects) {
+                if busy.insert(group.clone()) {
+                    running.push(async move {
+                        self.restart(&group, suspicion).await;
+                        group
+                    });
+                } else {
+                    // It waits until the group's earlier restart has ended.
+                    suspects.insert(group, suspicion);
+                }
+            }
+            tokio::select! {
+                Some(group) = running.next() => drop(busy.remove(&group)),
+                () = self.has_lost.notified() => suspects.append(&mut self.lost.lock()),
+            }
+        }
+    }
+
+    /// Rebalances a consumer group until it pulls again.
+    async fn restart(&self, group: &str, suspicion: Suspicion) {
+        let (mut rebalances, mut is_first) = (0, true);
+        while rebalances < REBALANCES_MAX && suspicion.since.elapsed() < PULL_TIMEOUT {
+            let listed = candidates::list(&self.clients, Some(group));
+            let (mut listed, ()) = tokio::join!(listed, sleep(GRACE));
+            let Some(found) = listed.remove(group) else {
+                return;
+            };
+            if !self.clients.notifies(group) || !self.is_stalled(group, &found.topics, &suspicion) {
+                return;
+            }
+            // A witness is about to act, which causes no redelivery.
+            if std::mem::take(&mut is_first) && found.has_witness {
+                continue;
+            }
+            // It does not count while the consumers cannot reach the broker group.
+            if self.rebalance(group, found.ids).await {
+                rebalances += 1;
+                log_limited!(info, group, "rebalanced consumers whose pulls were lost");
+                sleep(RESTART_TIME).await;
+            }
+        }
+    }
+
+    fn is_stalled(&self, group: &str, topics: &BTreeSet<String>, suspicion: &Suspicion) -> bool {
+        let is_unread = |topic: &str, queue_id| {
+            let last = self.offsets.last_pull(group, topic, queue_id);
+            last.is_none_or(|last| last < suspicion.since)
+        };
+        if let Some((topic, queue_id)) = &suspicion.queue {
+            return is_unread(topic, *queue_id);
+        }
+        let state = &self.clients.group.store().state;
+        // A new consumer group finds the route of its retry topic up to 30 s after it started.
+        let topics = topics.iter().filter(|topic| !name::is_retry_topic(topic));
+        topics
+            .filter_map(|topic| state.topic(topic).map(|config| (topic, config)))
+            .filter(|(_, config)| perm::is_readable(config.perm))
+            .any(|(topic, config)| (0..config.read_queue_nums).any(|id| is_unread(topic, id)))
+    }
+
+    /// Makes these consumers release their queues and take them again. False if none responded.
+    async fn rebalance(&self, group: &str, ids: BTreeSet<String>) -> bool {
+        let hiding = Hiding::begin(&self.clients, group, ids);
+        let mut responded = false;
+        let until_quiet = async {
+            while timeout(QUIET, hiding.mask.applied.notified()).await.is_ok() {
+                responded = true;
+            }
+        };
+        // A group that rebalances all the time is never quiet.
+        let _elapsed = timeout(HIDDEN_MAX, until_quiet).await;
+        responded
+    }
+}
+
+impl LeaderService for StalledConsumers {
+    fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
+        Box::pin(async move { self.watch().await })
+    }
+}
+
+/// Hides consumers until it is dropped, which the end of a leadership does too.
+struct Hiding<'a> {
+    clients: &'a Clients,
+    group: &'a str,
+    mask: Arc<Mask>,
+}
+
+impl<'a> Hiding<'a> {
+    fn begin(clients: &'a Clients, group: &'a str, ids: BTreeSet<String>) -> Self {
+        let applied = Notify::new();
+        let mask = Arc::new(Mask { ids, applied });
+        let hidden = &clients.hidden;
+        hidden.lock().insert(group.to_owned(), Arc::clone(&mask));
+        candidates::notify(clients, group);
+        Self {
+            clients,
+            group,
+            mask,
+        }
+    }
+}
+
+impl Drop for Hiding<'_> {
+    fn drop(&mut self) {
+        self.clients.hidden.lock().remove(self.group);
+        candidates::notify(self.clients, self.group);
+    }
+}

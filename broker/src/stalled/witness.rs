@@ -1,0 +1,174 @@
+//! Fails the pulls that a dead member held.
+//!
+//! Clients match responses by their `opaque`, on whichever connection they arrive. So each member
+//! reports the latest pull of each queue to the others. When it falls silent, they fail these
+//! pulls, and the client pulls again. A pull that was not reported yet stays lost.
+//!
+//! Invariant: the response is an error and carries no offset. Should it reach a request that was not
+//! lost, that request is only repeated.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::{ACTION_FIELD, OTHERS_WITHIN, PULL_TIMEOUT, Remedy, peer_request};
+use crate::clients::Clients;
+
+const REPORT: &str = "report";
+/// Bounds the rate of reports, and with it their cost.
+const REPORT_PAUSE: Duration = Duration::from_millis(5);
+/// An empty report shows that the member is alive.
+const KEEPALIVE: Duration = Duration::from_millis(100);
+/// By then a load balancer has dropped a frozen member, where the next pull would be lost too.
+const SILENCE: Duration = Duration::from_millis(1400);
+/// Pulls that are kept for one member, about 5 MiB at most. More are not reported.
+const PULLS_MAX: usize = 16_384;
+
+/// The consumer group and `opaque` of a pull, by a hash of its client and queue.
+type Pulls = HashMap<u64, (String, i32)>;
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    /// Differs for each start of a member, as a restarted one must not vouch for its old pulls.
+    run: u64,
+    pulls: Pulls,
+}
+
+/// What one run of another member has reported.
+struct Reported {
+    heard: Instant,
+    pulls: HashMap<u64, (Instant, (String, i32))>,
+}
+
+/// Reports this member's pulls, and keeps those of the others.
+pub(crate) struct Witness {
+    clients: Arc<Clients>,
+    hasher: RandomState,
+    unreported: Mutex<Pulls>,
+    has_unreported: Notify,
+    others: Mutex<HashMap<u64, Reported>>,
+}
+
+impl Witness {
+    pub(crate) fn new(clients: Arc<Clients>) -> Self {
+        Self {
+            clients,
+            hasher: RandomState::new(),
+            unreported: Mutex::default(),
+            has_unreported: Notify::new(),
+            others: Mutex::default(),
+        }
+    }
+
+    /// Notes a request of a client of this member.
+    pub(crate) fn note(&self, request: &RemotingCommand, connection: u64) {
+        let is_pull = matches!(
+            request.code,
+            request::PULL_MESSAGE | request::LITE_PULL_MESSAGE
+        );
+        if !is_pull || !Remedy::of(request.language, request.version).witness {
+            return;
+        }
+        let fields = ["consumerGroup", "topic", "queueId"].map(|it| request.ext_fields.get(it));
+        let mut unreported = self.unreported.lock();
+        if let Some(group) = fields[0].filter(|group| group.len() <= name::GROUP_MAX)
+            && unreported.len() < PULLS_MAX
+        {
+            let key = self.hasher.hash_one((connection, fields));
+            unreported.insert(key, (group.to_owned(), request.opaque));
+            self.has_unreported.notify_one();
+        }
+    }
+
+    /// Responds to another member's report; `None` for any other request.
+    pub(crate) fn respond(&self, request: &RemotingCommand) -> Option<RemotingCommand> {
+        if request.ext_fields.get(ACTION_FIELD)? != REPORT {
+            return None;
+        }
+        let report: Report = serde_json::from_slice(&request.body.to_bytes()).ok()?;
+        let (mut others, now) = (self.others.lock(), Instant::now());
+        let known = others.entry(report.run).or_insert_with(|| Reported {
+            heard: now,
+            pulls: HashMap::new(),
+        });
+        known.heard = now;
+        for (key, pull) in report.pulls {
+            if known.pulls.len() < PULLS_MAX || known.pulls.contains_key(&key) {
+                known.pulls.insert(key, (now, pull));
+            }
+        }
+        Some(RemotingCommand::success())
+    }
+
+    /// Runs as long as the member does.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.report(), self.watch());
+    }
+
+    async fn report(&self) {
+        let run = self.hasher.hash_one(());
+        loop {
+            self.has_unreported.notified().await;
+            let mut last_pull = Instant::now();
+            while last_pull.elapsed() < PULL_TIMEOUT {
+                let pulls = std::mem::take(&mut *self.unreported.lock());
+                let body = serde_json::to_vec(&Report { run, pulls }).unwrap_or_default();
+                let request = peer_request(REPORT).with_body(body);
+                let group = self.clients.group.clone();
+                // A dead member must not delay the reports to a live one.
+                self.clients.runtime.spawn(async move {
+                    group.ask_others(&request, OTHERS_WITHIN).await;
+                });
+                sleep(REPORT_PAUSE).await;
+                if timeout(KEEPALIVE, self.has_unreported.notified())
+                    .await
+                    .is_ok()
+                {
+                    last_pull = Instant::now();
+                }
+            }
+        }
+    }
+
+    async fn watch(&self) {
+        loop {
+            sleep(KEEPALIVE).await;
+            let now = Instant::now();
+            let mut lost = Vec::new();
+            self.others.lock().retain(|_, member| {
+                member.pulls.retain(|_, (at, _)| now < *at + PULL_TIMEOUT);
+                let is_alive = now < member.heard + SILENCE;
+                if !is_alive {
+                    lost.extend(member.pulls.drain().map(|(_, (_, pull))| pull));
+                }
+                is_alive
+            });
+            for (group, opaque) in lost {
+                self.fail(&group, opaque);
+            }
+        }
+    }
+
+    /// A pull does not name its client, so all clients of the group get the response.
+    fn fail(&self, group: &str, opaque: i32) {
+        let remark = "the member that held this pull does not respond".to_owned();
+        let mut response = RemotingCommand::failure(response::FLOW_CONTROL, remark);
+        response.opaque = opaque;
+        let registry = self.clients.registry();
+        let members = registry.consumer_group(group).into_iter();
+        let members = members.flat_map(|group| group.members());
+        for client in members.filter(|client| Remedy::of(client.language, client.version).witness) {
+            // The pull of a client that cannot be reached times out.
+            drop(client.connection.send_response(response.clone()));
+        }
+    }
+}
