@@ -34,7 +34,7 @@ for program in "${BINARIES[@]}"; do
 done
 cp -r "$PROJECT"/deploy/bin/{dledger,launch.sh,common.sh,fast-try.sh,mqshutdown,os.sh,tools.sh} "$ROOT/bin"
 cp -r "$PROJECT"/deploy/conf/. "$ROOT/conf"
-cp -r "$PROJECT/deploy/observability" "$ROOT/conf"
+cp -r "$PROJECT"/deploy/{haproxy,observability} "$ROOT/conf"
 cp "$PROJECT"/docs/*.{md,svg} "$ROOT/docs"
 # Links from the pages to other folders of the checkout would lead nowhere in a package.
 sed -i -E 's/\[([^]]*)\]\(\.\.[^)]*\)/\1/g' "$ROOT"/docs/*.md

@@ -58,6 +58,7 @@ if $TESTS; then
     need go golang-go
     # A test has keepalived move a virtual IP to the leader.
     need keepalived keepalived
+    need haproxy haproxy
     need ip iproute2
     # The Helm chart's tests run kube-proxy, and the image's awk.
     need nft nftables

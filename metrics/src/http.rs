@@ -1,4 +1,4 @@
-//! The HTTP server of `/metrics`, `/healthz` and `/readyz`, which are all read-only.
+//! The HTTP server of `/metrics`, `/healthz`, `/readyz` and `/availz`, which are all read-only.
 //!
 //! Each connection gets one response and is closed after a few seconds at the latest. Only a few
 //! are open at once, and a new one displaces the oldest, so silent clients cannot fail a health
@@ -51,6 +51,14 @@ pub trait Source: Send + Sync + 'static {
     /// # Errors
     /// When it does not: the reason, in one line.
     fn ready(&self) -> Result<(), String>;
+
+    /// Whether a load balancer should keep its clients here, for `/availz`.
+    ///
+    /// # Errors
+    /// When it should not: the reason, in one line.
+    fn available(&self) -> Result<(), String> {
+        self.ready()
+    }
 }
 
 /// Publishes the figures of a [`Source`] over HTTP until it is dropped.
@@ -153,16 +161,11 @@ impl Pages {
         match request.uri().path() {
             "/metrics" => self.metrics().await,
             "/healthz" => text(StatusCode::OK, "ok\n"),
-            "/readyz" => match self.source.ready() {
-                Ok(()) => text(StatusCode::OK, "ok\n"),
-                Err(reason) => {
-                    let line = reason.replace(['\r', '\n'], " ");
-                    text(StatusCode::SERVICE_UNAVAILABLE, format!("{line}\n"))
-                }
-            },
+            "/readyz" => verdict(self.source.ready()),
+            "/availz" => verdict(self.source.available()),
             _ => text(
                 StatusCode::NOT_FOUND,
-                "there are /metrics, /healthz and /readyz\n",
+                "there are /metrics, /healthz, /availz and /readyz\n",
             ),
         }
     }
@@ -191,6 +194,16 @@ impl Pages {
                     "metrics not collected, the log says why\n",
                 )
             }
+        }
+    }
+}
+
+fn verdict(outcome: Result<(), String>) -> Response<Full<Bytes>> {
+    match outcome {
+        Ok(()) => text(StatusCode::OK, "ok\n"),
+        Err(reason) => {
+            let line = reason.replace(['\r', '\n'], " ");
+            text(StatusCode::SERVICE_UNAVAILABLE, format!("{line}\n"))
         }
     }
 }

@@ -68,21 +68,10 @@ impl MemberFigures {
     /// # Errors
     /// With the reason.
     pub fn ready(&self) -> Result<(), String> {
-        let stopped = || "this member is starting or stopping".to_owned();
-        let dispatch = self.dispatch.upgrade().ok_or_else(stopped)?;
+        let dispatch = self.running()?;
         let group = &dispatch.group;
-        if let Some(reason) = &*group.fatal().borrow() {
-            return Err(format!("this member has failed: {reason}"));
-        }
-        if *group.removed().borrow() {
-            return Err("this member was removed from its group".to_owned());
-        }
-        match &*group.quorum_state().borrow() {
-            QuorumState::Lost(loss) => return Err(loss.to_string()),
-            QuorumState::Electing => {
-                return Err("no leader is known, one is being elected".to_owned());
-            }
-            QuorumState::Led => {}
+        if *group.quorum_state().borrow() == QuorumState::Electing {
+            return Err("no leader is known, one is being elected".to_owned());
         }
         if group.recovering() {
             return Err("this member catches up and does not vote yet".to_owned());
@@ -106,6 +95,27 @@ impl MemberFigures {
             return Err(format!("{behind} committed entries are not applied yet"));
         }
         Ok(())
+    }
+
+    /// Whether requests to this member reach a leader, now or after the election in progress.
+    pub(super) fn available(&self) -> Result<(), String> {
+        self.running().map(drop)
+    }
+
+    fn running(&self) -> Result<Arc<Dispatch>, String> {
+        let stopped = || "this member is starting or stopping".to_owned();
+        let dispatch = self.dispatch.upgrade().ok_or_else(stopped)?;
+        let group = &dispatch.group;
+        if let Some(reason) = &*group.fatal().borrow() {
+            return Err(format!("this member has failed: {reason}"));
+        }
+        if *group.removed().borrow() {
+            return Err("this member was removed from its group".to_owned());
+        }
+        if let QuorumState::Lost(loss) = &*group.quorum_state().borrow() {
+            return Err(loss.to_string());
+        }
+        Ok(dispatch)
     }
 
     /// Writes all figures; false if the member has ended.

@@ -41,6 +41,15 @@ impl ProcessFigures {
     fn members(&self) -> Vec<(String, Option<MemberFigures>)> {
         self.members.lock().clone()
     }
+
+    fn check_all(&self, check: fn(&MemberFigures) -> Result<(), String>) -> Result<(), String> {
+        for (group, figures) in self.members() {
+            let starting = || Err("this member is starting".to_owned());
+            let outcome = figures.as_ref().map_or_else(starting, check);
+            outcome.map_err(|reason| format!("group {group}: {reason}"))?;
+        }
+        Ok(())
+    }
 }
 
 impl Source for ProcessFigures {
@@ -60,12 +69,11 @@ impl Source for ProcessFigures {
 
     /// All members have to be ready: a load balancer cannot send a client to some of them.
     fn ready(&self) -> Result<(), String> {
-        for (group, figures) in self.members() {
-            let starting = || Err("this member is starting".to_owned());
-            let ready = figures.map_or_else(starting, |figures| figures.ready());
-            ready.map_err(|reason| format!("group {group}: {reason}"))?;
-        }
-        Ok(())
+        self.check_all(MemberFigures::ready)
+    }
+
+    fn available(&self) -> Result<(), String> {
+        self.check_all(MemberFigures::available)
     }
 }
 
