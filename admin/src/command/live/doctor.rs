@@ -36,6 +36,10 @@ const REPORTED: [(&str, &str); 3] = [
     ),
 ];
 
+/// The remedies for a group that clients can only find by its route. Servers cannot fix that.
+const WITHOUT_ENDPOINT: &str = "set leaderEndpoint to a load balancer over all members \
+    (haproxy.cfg) or to a virtual IP; or call setPollNameServerInterval(1000) in Java clients";
+
 pub(super) const COMMAND: Command = Command {
     name: "doctor",
     class: "DoctorCommand",
@@ -67,9 +71,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             "start the brokers with this nameserver in namesrvAddr; if they run, their logs say whom they register with",
         ));
     }
+    let mut without_endpoint = Vec::new();
     for (name, group) in &info.broker_addr_table {
         let addresses: Vec<&String> = group.broker_addrs.values().collect();
         findings.extend(broker_group(call.admin, name, &addresses).await);
+        if lacks_endpoint(call.admin, &addresses).await {
+            without_endpoint.push(name.as_str());
+        }
     }
     findings.extend(consumers(call.admin).await);
     let as_json = || {
@@ -88,6 +96,15 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         if findings.is_empty() {
             let groups = info.broker_addr_table.len();
             writeln!(call.out, "nothing is wrong with {groups} broker group(s)")?;
+        }
+        // Advice is not a problem: it changes neither the exit code nor the JSON.
+        if !without_endpoint.is_empty() {
+            writeln!(
+                call.out,
+                " advice: if the leader's host of {} is lost, clients fail for up to 30 s, until \
+                 they poll their route\n     do: {WITHOUT_ENDPOINT}",
+                without_endpoint.join(", ")
+            )?;
         }
     }
     match findings.len() {
@@ -109,6 +126,25 @@ async fn nameservers(admin: &Admin) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Whether a group spans several hosts and has no leader endpoint.
+async fn lacks_endpoint(admin: &Admin, addresses: &[&String]) -> bool {
+    let hosts = addresses.iter().filter_map(|it| it.rsplit_once(':'));
+    if hosts
+        .map(|(host, _port)| host)
+        .collect::<BTreeSet<_>>()
+        .len()
+        < 2
+    {
+        return false;
+    }
+    for address in addresses {
+        if let Ok(settings) = admin.broker_settings(address).await {
+            return settings.get("leaderEndpoint").is_none_or(String::is_empty);
+        }
+    }
+    false
 }
 
 async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<Finding> {
