@@ -1,0 +1,42 @@
+"""Failover on separate hosts as applications with default settings see it; see `harness.matrix`."""
+
+import functools
+import os
+import sys
+
+from .. import golang, python
+from ..java import Jars
+from ..matrix.rows import ROWS
+from ..paths import COMPAT, JAVA_VERSIONS
+from ..process import check, run
+from ..registry import JAVA, Context, plain_case
+from .deploy import require_namespaces
+
+TOOLS = (*JAVA, "go", "haproxy", "ss")
+
+
+def measure(row: str, faults: int, clients: list[str], ctx: Context) -> None:
+    require_namespaces("nothing")
+    # The namespace has no network to fetch them from.
+    golang.build()
+    python.fetch()
+    for version in JAVA_VERSIONS:
+        Jars(version).fetch()
+    isolated = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
+    program = [sys.executable, "-B", "-m", "harness.matrix", ctx.work, row, faults, *clients]
+    done = run([*isolated, *program], seconds=900, env={"PYTHONPATH": str(COMPAT)})
+    check(done.returncode == 0, done.stdout)
+    lines = [f"{row}: longest gap, median/max of {faults} fault(s)", *done.stdout.splitlines()]
+    print("".join(f"      {line}\n" for line in lines), end="", flush=True)
+
+
+@plain_case("deploy/haproxy", TOOLS, shared=False, only="ours", waits=40)
+def haproxy(ctx: Context) -> None:
+    """Go consumers keep their queues and their order, and do not wait for their lost pulls."""
+    measure("haproxy-kill", 1, ["go"], ctx)
+
+
+for name in ROWS:
+    count = int(os.environ.get("RAFTMQ_FAULTS", "10"))
+    register = plain_case(f"failover/{name}", TOOLS, False, "ours", is_long=True, alone=True)
+    register(functools.partial(measure, name, count, [*JAVA_VERSIONS, "go", "python"]))
