@@ -26,6 +26,7 @@ use crate::ports::{ClientPorts, ENDPOINT_KEY};
 use crate::processors::Processors;
 use crate::pull::Waker;
 use crate::register::{BrokerInfo, Changes, Registrar};
+use crate::runtime::spawn;
 use crate::start_error::StartError;
 use crate::stats::Stats;
 
@@ -53,8 +54,9 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Opens the store, joins the group and listens for clients, on the current tokio runtime. Requests that need a
-    /// leader wait until there is one; see [`role_known`](Self::role_known).
+    /// Waits until `brokerIP1` resolves, opens the store, joins the group and listens for clients,
+    /// on the current tokio runtime. Requests that need a leader wait until there is one; see
+    /// [`role_known`](Self::role_known).
     ///
     /// # Errors
     /// See [`StartError`].
@@ -65,6 +67,8 @@ impl Broker {
                 node,
                 values,
             } = config;
+            let (access_tx, access) = watch::channel(Access::None);
+            let addresses = Arc::new(Addresses::resolve(&node, access.clone()).await);
             let options = group_options(&group_config, &node);
             let store = open_store(&options, store_options(&group_config, &node)).await?;
             let observer = Arc::new(Observer::default());
@@ -79,9 +83,14 @@ impl Broker {
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect();
             let stats = Arc::clone(&observer.stats);
-            let (access_tx, access) = watch::channel(Access::None);
-            let addresses = Arc::new(Addresses::new(&node, access.clone()));
-            let parts = Processors::new(&group, &group_config, &node, settings, stats, addresses);
+            let parts = Processors::new(
+                &group,
+                &group_config,
+                &node,
+                settings,
+                stats,
+                Arc::clone(&addresses),
+            );
             // The dispatch exists before any request can come: from peers, then from clients.
             drop(from_peers.dispatch.set(Arc::downgrade(&parts.dispatch)));
             let own = ServerOptions::new(SocketAddr::new(node.listen.bind, node.listen.port));
@@ -101,8 +110,8 @@ impl Broker {
             drop(observer.waker.set(waker));
             let card = BrokerInfo {
                 names: parts.names.clone(),
-                address: node.listen.address(),
-                ha_address: node.listen.ha_address(),
+                address: node.advertised.get().address(),
+                ha_address: node.advertised.get().ha_address(),
                 endpoint: node.endpoint.as_ref().map(EndpointConfig::address),
                 self_id: node.self_id,
                 permission: node.permission,
@@ -127,6 +136,7 @@ impl Broker {
                 Changes {
                     topics: topics_changed,
                     access,
+                    advertised: addresses.route(),
                 },
                 Arc::clone(&parts.registered),
             );
@@ -136,7 +146,7 @@ impl Broker {
             let Processors {
                 offsets, creating, ..
             } = parts;
-            tasks.push(creating);
+            tasks.extend([creating, spawn(addresses.follow_dns())]);
             Ok(Broker {
                 group,
                 address,
@@ -151,7 +161,7 @@ impl Broker {
         })
     }
 
-    /// Where clients reach this member.
+    /// Where this member listens for clients.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -5,6 +5,7 @@
 
 use std::ffi::OsString;
 use std::io::Write as _;
+use std::net::ToSocketAddrs as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ use crate::metrics::{ProcessFigures, export};
 
 /// How long the threads of a member that was taken down may take to let go of its store.
 const LET_GO_WITHIN: Duration = Duration::from_secs(10);
+
+/// A start that waits longer for `brokerIP1` to resolve says so on standard error.
+const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs the members that the arguments of a command line name (without the program's name), and ends the process.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ! {
@@ -65,6 +69,12 @@ fn run(options: &Options) -> anyhow::Result<()> {
             .flat_map(|member| &member.config.values.warnings)
         {
             eprintln!("mqbroker: {warning}");
+        }
+        for member in &members {
+            let advertised = member.config.node.advertised.get();
+            if let Err(error) = (&*advertised.host, 0).to_socket_addrs() {
+                eprintln!("mqbroker: {}: {error}", unresolved(&advertised.host));
+            }
         }
         return members.iter().try_for_each(|member| {
             if let (Some(file), true) = (&member.file, members.len() > 1) {
@@ -154,6 +164,12 @@ fn print_config(config: &Config, print: Print) -> anyhow::Result<()> {
         writeln!(out, "{key}={value}")?;
     }
     Ok(())
+}
+
+fn unresolved(host: &str) -> String {
+    format!(
+        "configuration key brokerIP1 = '{host}' has not resolved; the start waits until it does"
+    )
 }
 
 /// Prints a line. If the output is closed, the broker serves all the same.
@@ -270,12 +286,27 @@ async fn run_member(
     let group = config.group.name.clone();
     let (name, address) = (
         config.group.broker_name.clone(),
-        config.node.listen.address(),
+        config.node.advertised.get().address(),
     );
+    let resolved = Arc::clone(&config.node.resolved_host);
+    let host = config.node.advertised.get().host.clone();
+    // The log may go to a file, but an operator who starts the process looks at its output.
+    let explain_delay = async {
+        tokio::time::sleep(RESOLVED_WITHIN).await;
+        if resolved.lock().is_none() {
+            drop(writeln!(
+                std::io::stderr(),
+                "mqbroker: {}",
+                unresolved(&host)
+            ));
+        }
+        std::future::pending::<()>().await;
+    };
     // If the member has to be seeded, the start takes as long as the seeding.
     let broker = tokio::select! {
         broker = start(config, patience) => broker?,
         () = stop() => return Ok(Ended::Stop),
+        () = explain_delay => return Ok(Ended::Stop),
     };
     figures.set(&group, broker.figures());
     let booted = async {

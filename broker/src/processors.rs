@@ -97,7 +97,7 @@ impl Processors {
         let pulls = Arc::new(PullProcessor {
             group: group.clone(),
             rules: pull::checks::Rules {
-                host: node.listen.host.clone(),
+                host: node.advertised.get().host.clone(),
                 send: node.send.clone(),
                 lite_pull: node.pull.get().lite_pull,
                 expressions: Arc::new(Expressions::new(node.pull.get().property_filter)),
@@ -145,7 +145,7 @@ impl Processors {
             group.clone(),
             node.delays.clone(),
             names.broker.clone(),
-            addresses.leader,
+            Arc::clone(&addresses),
             Arc::clone(&stats),
         ));
         let transactions = Arc::new(Transactions {
@@ -154,7 +154,7 @@ impl Processors {
             reserved: Live::new(node.retention.owner(), |settings| {
                 &settings.retention.options.reserved
             }),
-            store_host: addresses.leader,
+            addresses: Arc::clone(&addresses),
             clients: Arc::clone(&clients),
             metadata: metadata.clone(),
             timers: Arc::clone(&timers),
@@ -165,24 +165,24 @@ impl Processors {
             let sends = Arc::new(SendProcessor {
                 group: group.clone(),
                 rules: checks::Rules {
-                    host: node.listen.host.clone(),
+                    host: node.advertised.get().host.clone(),
                     send: node.send.clone(),
                     topics: node.topics.clone(),
                 },
                 stamp: Stamp {
                     cluster: names.cluster.clone(),
-                    store_host: addresses.leader,
                     send: node.send.clone(),
                     delays: node.delays.clone(),
                 },
+                addresses: Arc::clone(&addresses),
                 lookup: GroupLookup::new(group.clone(), Arc::clone(&locks)),
                 metadata: metadata.clone(),
                 spread: Arc::new(TopicPropagation::new(
                     names.clone(),
-                    &node.nameservers.addresses,
+                    Arc::clone(&registered),
                 )),
                 registered: Arc::clone(&registered),
-                unique_keys: UniqueKeys::new(node.listen.store_host.ip()),
+                unique_keys: UniqueKeys::new(addresses.own().ip()),
                 stats: Arc::clone(&stats),
                 timers: Arc::clone(&timers),
                 runtime: runtime.clone(),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 
+use crate::admin::settings;
 use crate::dispatch::Dispatch;
 use crate::pending_request::{Outcome, PendingRequest, Refusal};
 use crate::pull::Role;
@@ -169,7 +170,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
 
         // The broker and its group
         GET_BROKER_CONFIG                   => row(Here,                        Now(|d, _| d.admin.configuration())),
-        UPDATE_BROKER_CONFIG                => row(Here,                        Later(|d, r| Box::pin(d.admin.change_settings(r)))),
+        UPDATE_BROKER_CONFIG                => row(Here,                        Take(|d, r, _| settings::update(d, r))),
         VIEW_BROKER_STATS_DATA              => row(LeaderElseHere,              Now(|d, r| d.admin.stats_item(r))),
         GET_BROKER_RUNTIME_INFO             => row(Here,                        Now(|d, r| d.admin.runtime_info(r))),
         CLEAN_EXPIRED_CONSUMEQUEUE          => row(Here,                        Later(|d, _| Box::pin(d.admin.clean_expired_queues()))),

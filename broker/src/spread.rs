@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use crate::admin::Names;
+use crate::register::KnownTopics;
 use crate::runtime::spawn;
 
 /// Most topics that are being created in other groups at a time. A topic beyond that gets queues in the groups
@@ -31,16 +32,16 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Makes topics in other groups.
 pub(crate) struct TopicPropagation {
     names: Names,
-    nameservers: Vec<String>,
+    registered: Arc<KnownTopics>,
     client: Client,
     places: Arc<Semaphore>,
 }
 
 impl TopicPropagation {
-    pub(crate) fn new(names: Names, nameservers: &[String]) -> TopicPropagation {
+    pub(crate) fn new(names: Names, registered: Arc<KnownTopics>) -> TopicPropagation {
         TopicPropagation {
             names,
-            nameservers: nameservers.to_vec(),
+            registered,
             client: Client::new(ClientOptions::default()),
             places: Arc::new(Semaphore::new(AT_A_TIME)),
         }
@@ -97,7 +98,7 @@ impl TopicPropagation {
     }
 
     async fn cluster(&self) -> Option<ClusterInfo> {
-        for address in &self.nameservers {
+        for address in &self.registered.nameservers() {
             let question = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
             let answer = self.client.invoke(address, question, ANSWER_WITHIN).await;
             if let Ok(answer) = answer

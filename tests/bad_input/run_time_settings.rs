@@ -129,7 +129,7 @@ fn a_setting_is_in_force_at_once_and_after_a_restart() -> Result<()> {
         ("maxMessageSize=99999999", [response::INVALID_PARAMETER]),
         (
             "maxMessageSize=2000\nlistenPort=1",
-            [response::NO_PERMISSION],
+            [response::INVALID_PARAMETER],
         ),
         (
             "maxMessageSize=2000\nnoSuchKey=1",
@@ -245,7 +245,7 @@ fn no_request_makes_a_broker_run_or_write_anything() -> Result<()> {
         "dLegerPeers=n0-127.0.0.1:1".to_owned(),
         "dLegerSelfId=n1".to_owned(),
         "flushDiskType=ASYNC_FLUSH".to_owned(),
-        "listenPort=1".to_owned(),
+        "bindAddress=127.0.0.1".to_owned(),
     ] {
         let reply = change(&address, UPDATE_BROKER_CONFIG, &text)?;
         require_refusal(&reply, &[response::NO_PERMISSION], &text)?;

@@ -28,20 +28,27 @@ impl Admin {
         value: &str,
         request: &RemotingCommand,
     ) -> Result<(), Refusal> {
-        if !self.group.serves() && request.ext_fields.get(FOR_LEADER_FIELD).is_none() {
+        let may_forward = request.ext_fields.get(FOR_LEADER_FIELD).is_none();
+        if !self.group.serves() && may_forward {
             return self.set_permission_at_leader(value).await;
         }
         let bits = properties_file::integer(value);
         let bits =
             bits.ok_or_else(|| Refusal::invalid(format!("{KEY} = '{value}' is not 0 to 7")))?;
         let replicated = permission::replicate(&self.group, bits, self.configured_permission);
-        timeout(REPLICATED_WITHIN, replicated)
+        let outcome = timeout(REPLICATED_WITHIN, replicated)
             .await
             .map_err(|_elapsed| {
                 Refusal::error(format!(
                     "outcome unknown: no quorum has acknowledged the new {KEY}"
                 ))
-            })??;
+            })?;
+        match outcome {
+            Err(deposed) if deposed.ask_leader && may_forward => {
+                return self.set_permission_at_leader(value).await;
+            }
+            outcome => outcome?,
+        }
         self.adopt_permission().await;
         let version = self.group.store().state.topic_version();
         self.registered.wait_until_known(version.counter).await;
@@ -54,7 +61,7 @@ impl Admin {
             .with_body(properties_file::format(KEY, value).into_bytes());
         let forwarded = self
             .group
-            .forward(change, self.addresses.own, REPLICATED_WITHIN * 2);
+            .forward(change, self.addresses.own(), REPLICATED_WITHIN * 2);
         let response = forwarded.await.map_err(|error| {
             Refusal::error(format!(
                 "outcome unknown: only the leader can change {KEY}: {error}"

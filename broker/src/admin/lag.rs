@@ -40,7 +40,7 @@ impl Admin {
         let header: GetConsumeStatsInBrokerHeader = header(request)?;
         let state = &self.group.store().state;
         let mut body = ConsumeStatsList {
-            broker_addr: Some(self.addresses.leader.to_string()),
+            broker_addr: Some(self.addresses.leader().to_string()),
             ..ConsumeStatsList::default()
         };
         for group in state.groups() {

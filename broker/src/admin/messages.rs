@@ -55,7 +55,7 @@ impl Admin {
     /// A record whose store host is the address that nameservers give for the leader. Tools take a message with another store
     /// host for one that has not been consumed yet.
     pub(super) fn stored_here(&self, record: Bytes) -> Bytes {
-        with_store_host(record, self.addresses.leader)
+        with_store_host(record, self.addresses.leader())
     }
 
     /// Answers `VIEW_MESSAGE_BY_ID` (33). An ID is an address and a position. The client has
@@ -66,8 +66,8 @@ impl Admin {
         })?;
         let record = match (pending.is_forwarded(), pending.via_endpoint) {
             (true, _) => record,
-            (false, true) => with_store_host(record, self.addresses.leader),
-            (false, false) => with_store_host(record, self.addresses.own),
+            (false, true) => with_store_host(record, self.addresses.leader()),
+            (false, false) => with_store_host(record, self.addresses.own()),
         };
         Ok(RemotingCommand::success().with_body(record))
     }

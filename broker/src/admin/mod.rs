@@ -13,7 +13,7 @@ mod messages;
 mod outgrown;
 pub(crate) mod queues;
 pub(crate) mod runtime;
-mod settings;
+pub(crate) mod settings;
 mod size;
 mod stats;
 pub(crate) mod subscriptions;

@@ -14,10 +14,12 @@ use raftmq_proto::message::name;
 use raftmq_proto::properties_file;
 
 use super::{Admin, outgrown};
+use crate::config::advertised::{HOST, PORT};
 use crate::config::agreement::{self, MemberSettings};
 use crate::config::running::ChangeError;
+use crate::dispatch::Dispatch;
 use crate::metadata_writer::{Change, put_topic};
-use crate::pending_request::{Outcome, Refusal};
+use crate::pending_request::{Outcome, PendingRequest, Refusal};
 use crate::permission;
 use crate::pull::follower_id;
 use crate::runtime::spawn_blocking;
@@ -38,12 +40,35 @@ const OF_TOPICS: [&str; 3] = [
     "traceTopicEnable",
 ];
 
+/// Handles `UPDATE_BROKER_CONFIG` (25). It is never forwarded as a whole, as all settings except
+/// the permission belong to the member that was addressed.
+pub(crate) fn update(dispatch: &Dispatch, pending: PendingRequest) {
+    let admin = Arc::clone(&dispatch.admin);
+    dispatch.runtime.spawn(async move {
+        let change = admin.change_settings(&pending.request, pending.via_endpoint);
+        let outcome = change.await;
+        pending.finish(outcome);
+    });
+}
+
 impl Admin {
-    /// Answers `UPDATE_BROKER_CONFIG` (25).
-    pub(crate) async fn change_settings(&self, request: &RemotingCommand) -> Outcome {
+    async fn change_settings(&self, request: &RemotingCommand, via_endpoint: bool) -> Outcome {
         let running = Arc::clone(self.topics.owner());
         let mut body = request.body.to_bytes().to_vec();
         let mut settings = running.check(&body).map_err(rejection)?;
+        let host = settings.get(HOST).cloned();
+        let mut address_change = None;
+        if host.is_some() || settings.contains_key(PORT) {
+            if via_endpoint {
+                let text = format!(
+                    "{HOST} and the advertised port belong to one member, but the leaderEndpoint \
+                     leads to any: send the request to that member's own address"
+                );
+                return Err(Refusal::new(response::NO_PERMISSION, text));
+            }
+            let prepared = self.addresses.prepare(host.as_deref()).await;
+            address_change = Some(prepared.map_err(Refusal::invalid)?);
+        }
         if let Some(value) = settings.remove(permission::KEY) {
             self.set_permission(&value, request).await?;
             let lines = settings
@@ -56,6 +81,9 @@ impl Admin {
         let changed = spawn_blocking(change).await;
         let changed = changed.map_err(|error| Refusal::error(error.to_string()))?;
         let changed = changed.map_err(rejection)?;
+        if let Some(change) = address_change {
+            change.commit();
+        }
         for (key, value) in &changed.settings {
             tracing::info!(key, value, "setting changed");
         }

@@ -33,7 +33,7 @@ impl Admin {
         let topics = self.offsets.topics_of(&header.group);
         let body = TopicList {
             topic_list: topics.into_iter().collect(),
-            broker_addr: Some(self.addresses.leader.to_string()),
+            broker_addr: Some(self.addresses.leader().to_string()),
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }

@@ -2,11 +2,13 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_proto::{address, properties_file, table};
 use raftmq_store::inspect::Marks;
 
+use super::advertised::advertised;
 pub use super::environment::Environment;
 use super::keys;
 use super::later::{delays, transactions};
@@ -77,6 +79,7 @@ fn check(
         .unwrap_or(&broker_name)
         .to_owned();
     values.set("dLegerGroup", group_name.as_str());
+    let endpoint = endpoint(values, &listen, &me)?;
     let changeable = changeable(values)?;
     let group = GroupConfig {
         cluster: values.text("brokerClusterName").to_owned(),
@@ -92,7 +95,6 @@ fn check(
         check_name(key, name)?;
     }
     let preferred_leaders = preferred_leaders(values, &group.peers)?;
-    let endpoint = endpoint(values, &listen, &me)?;
     let shutdown_forward = millis(values, "shutdownForwardMs", 0, 600_000);
     let raft = raft(values, &listen, &me)?;
     let store = store(values)?;
@@ -115,6 +117,8 @@ fn check(
         preferred_leaders,
         shutdown_forward,
         listen,
+        advertised: Live::new(&running, |settings| &settings.advertised),
+        resolved_host: Arc::default(),
         endpoint,
         raft,
         store,
@@ -148,6 +152,7 @@ pub(super) fn changeable(values: &mut Values) -> Result<Changeable, ConfigError>
     let send = send(values);
     segment_bytes(values, send.body_max)?;
     Ok(Changeable {
+        advertised: advertised(values)?,
         send,
         topics: topics(values),
         pull: pull(values),
@@ -212,40 +217,10 @@ fn fill_computed(values: &mut Values, environment: &Environment) {
 fn listen(values: &mut Values) -> Result<ListenConfig, ConfigError> {
     let port = port_of(values)?;
     let bind = ip_of(values, "bindAddress")?;
-    let host = values.text("brokerIP1").trim_matches(['[', ']']).to_owned();
-    let resolved = (host.as_str(), port).to_socket_addrs().map(|addresses| {
-        // Old clients cannot read an IPv6 store host, so IPv4 is preferred where a name has both.
-        addresses.min_by_key(SocketAddr::is_ipv6)
-    });
-    let store_host = match resolved {
-        Ok(Some(address)) => address,
-        Ok(None) => {
-            return Err(refused(
-                "brokerIP1",
-                &host,
-                "a name or address that resolves",
-            ));
-        }
-        Err(error) => {
-            return Err(refused(
-                "brokerIP1",
-                &host,
-                &format!("a name or address that resolves ({error})"),
-            ));
-        }
-    };
-    if store_host.ip().is_unspecified() {
-        values.warnings.push(format!(
-            "configuration key brokerIP1 = '{host}' is no address that clients can connect to; bindAddress is the key that says where to \
-             listen"
-        ));
-    }
     let idle = values.number("serverChannelMaxIdleTimeSeconds", 1, 86_400);
     Ok(ListenConfig {
         bind,
         port,
-        host,
-        store_host,
         idle: Duration::from_secs(idle.unsigned_abs()),
     })
 }
@@ -266,11 +241,7 @@ fn endpoint(
     let Some(text) = values.optional("leaderEndpoint") else {
         return Ok(None);
     };
-    let parts = text.rsplit_once(':').map(|(host, port)| {
-        let host = host.trim_matches(['[', ']']);
-        (host.to_owned(), port.parse::<u16>())
-    });
-    let Some((host, Ok(port @ 3..))) = parts.filter(|(host, _)| is_host(host)) else {
+    let Some((host, port)) = endpoint_address(text) else {
         return Err(refused(
             "leaderEndpoint",
             text,
@@ -301,8 +272,16 @@ fn endpoint(
     Ok(Some(EndpointConfig { host, port, bind }))
 }
 
+/// The host and port of a valid `leaderEndpoint`.
+pub(super) fn endpoint_address(text: &str) -> Option<(String, u16)> {
+    let (host, port) = text.rsplit_once(':')?;
+    let host = host.trim_matches(['[', ']']);
+    let port = port.parse().ok().filter(|port| *port >= 3)?;
+    is_host(host).then(|| (host.to_owned(), port))
+}
+
 /// Whether clients can connect to this host. Java clients split addresses at `;` and at the last `:`.
-fn is_host(host: &str) -> bool {
+pub(super) fn is_host(host: &str) -> bool {
     match host.parse::<IpAddr>() {
         Ok(ip) => !ip.is_unspecified(),
         Err(_) => {
@@ -466,6 +445,7 @@ fn nameservers(values: &mut Values) -> Result<NameserverConfig, ConfigError> {
     }
     Ok(NameserverConfig {
         addresses,
+        all_addresses: values.flag("fetchNameSrvAddrByDnsLookup"),
         period: millis(values, "registerNameServerPeriod", 10_000, 60_000),
         compressed: values.flag("compressedRegister"),
     })

@@ -24,7 +24,7 @@ pub enum Use {
     /// Read at the start and obeyed.
     Applied,
     /// Read at the start and obeyed, and `updateBrokerConfig` may change it while the member runs ([`super::running`]). Keys that a
-    /// member's safety, its files or its ports depend on are not changeable.
+    /// member's safety, its files or its bound ports depend on are not changeable.
     Changeable,
     /// Known; its feature does not exist yet, so a value other than the default is warned about.
     Later,
@@ -86,8 +86,10 @@ pub const OWN: &[&str] = &[
     "brokerConfigPath",
     "rocketmqHome",
     "namesrvAddr",
+    "fetchNameSrvAddrByDnsLookup",
     "listenPort",
     "brokerIP1",
+    "advertisedPort",
     "bindAddress",
     "leaderEndpointBindAddress",
     "storePathRootDir",
@@ -150,7 +152,8 @@ pub const KEYS: &[Key] = &[
     key("rocketmqHome", Text, "", Applied),
     key("namesrvAddr", Text, "", Applied),
     key("listenPort", Int, "10911", Applied),
-    key("brokerIP1", Text, "", Applied),
+    key("brokerIP1", Text, "", Changeable),
+    key("advertisedPort", Int, "", Changeable),
     key("brokerPermission", Int, "6", Changeable),
     key("defaultTopicQueueNums", Int, "8", Changeable),
     key("autoCreateTopicEnable", Flag, "true", Changeable),
@@ -213,7 +216,7 @@ pub const KEYS: &[Key] = &[
     key("brokerId", Int, "0", NotApplicable),
     key("brokerIP2", Text, "", NotApplicable),
     key("messageStorePlugIn", Text, "", NotApplicable),
-    key("fetchNameSrvAddrByDnsLookup", Flag, "false", NotApplicable),
+    key("fetchNameSrvAddrByDnsLookup", Flag, "false", Applied),
     key("fetchNamesrvAddrByAddressServer", Flag, "false", NotApplicable),
     key("enableSlaveActingMaster", Flag, "false", NotApplicable),
     key("enableRemoteEscape", Flag, "false", NotApplicable),

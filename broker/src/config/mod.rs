@@ -3,6 +3,7 @@
 //! [`GroupConfig`] must be equal on all members of a group; [`NodeConfig`] is this member's own. Reading the file is
 //! [`values`], its key table [`keys`], the command line [`cli`]. What may change later is [`running`].
 
+pub mod advertised;
 pub mod agreement;
 pub mod checked;
 pub mod cli;
@@ -20,9 +21,12 @@ pub mod values;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use advertised::Advertised;
 use later::{DelayConfig, TransactionSettings};
+use parking_lot::Mutex;
 use peers::PeerAddress;
 use retention::RetentionSettings;
 use running::Live;
@@ -66,8 +70,12 @@ pub struct NodeConfig {
     /// `shutdownForwardMs`, up to 10 min: how long a member that stops still serves clients that do not know the new leader yet.
     /// RocketMQ's clients ask for routes every 30 s.
     pub shutdown_forward: Duration,
-    /// Client ports and the address told to clients.
+    /// Client ports.
     pub listen: ListenConfig,
+    /// The address told to clients.
+    pub advertised: Live<Advertised>,
+    /// What its host last resolved to.
+    pub resolved_host: ResolvedHost,
     /// `leaderEndpoint`: the address that follows leadership, if there is one.
     pub endpoint: Option<EndpointConfig>,
     /// Raft port and timing.
@@ -98,31 +106,18 @@ pub struct NodeConfig {
     pub metrics: Option<MetricsConfig>,
 }
 
-/// Client ports and the address told to clients.
+/// Shared by the clones of a config, so that a restart within the process does not depend on DNS.
+pub type ResolvedHost = Arc<Mutex<Option<IpAddr>>>;
+
+/// Client ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenConfig {
     /// `bindAddress`: the interface the client ports are bound on.
     pub bind: IpAddr,
     /// `listenPort`, 3..=65535; the fast port is this minus two.
     pub port: u16,
-    /// `brokerIP1`: the host told to clients, a name or an address.
-    pub host: String,
-    /// The address written into records as their store host: `host` resolved, with `port`.
-    pub store_host: SocketAddr,
     /// `serverChannelMaxIdleTimeSeconds`: a connection without traffic for this long is closed.
     pub idle: Duration,
-}
-
-impl ListenConfig {
-    /// `host:port` as clients are told.
-    pub fn address(&self) -> String {
-        host_port(&self.host, self.port)
-    }
-
-    /// The address told as the HA server: nothing listens there, nameservers demand the field.
-    pub fn ha_address(&self) -> String {
-        host_port(&self.host, self.port.saturating_add(1))
-    }
 }
 
 /// The address that follows leadership.
@@ -214,6 +209,8 @@ pub enum FlushDisk {
 pub struct NameserverConfig {
     /// `namesrvAddr`. Empty: the member runs unregistered.
     pub addresses: Vec<String>,
+    /// `fetchNameSrvAddrByDnsLookup`: each address of a name is a nameserver of its own.
+    pub all_addresses: bool,
     /// `registerNameServerPeriod`, 10 s to 60 s.
     pub period: Duration,
     /// `compressedRegister`.

@@ -19,6 +19,7 @@ use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::properties_file;
 
+use super::advertised::{self, Advertised};
 use super::conf_file::{self, WriteError};
 use super::keys::{self, Use};
 use super::later::TransactionSettings;
@@ -35,6 +36,8 @@ type Settings = BTreeMap<&'static str, String>;
 /// All settings that may change at run time. A change replaces the whole struct.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Changeable {
+    /// The address told to clients.
+    pub advertised: Advertised,
     /// What a send may carry.
     pub send: SendSettings,
     /// Which topics and groups exist by themselves, and which may be made by a request.
@@ -285,7 +288,7 @@ fn take(values: &mut Values, request: &[u8]) -> Result<Vec<&'static str>, Change
             let text = format!("configuration key {name} is there twice, in two spellings");
             return Err(ChangeError::Invalid(text));
         }
-        let taken = values.take(written, &entry.value);
+        let taken = values.take(name, &entry.value);
         taken.map_err(|error| ChangeError::Invalid(error.to_string()))?;
         names.push(name);
     }
@@ -294,18 +297,27 @@ fn take(values: &mut Values, request: &[u8]) -> Result<Vec<&'static str>, Change
 
 /// The name of a key that may change, or why it may not.
 fn changeable(written: &str, black_list: &str) -> Result<&'static str, &'static str> {
-    let (name, _) = keys::resolve(written);
+    let name = at_run_time(written);
     let Some(key) = keys::find(name) else {
         return Err("it is not known");
     };
     let mut listed = black_list.split(';').map(str::trim);
-    if listed.any(|listed| listed.eq_ignore_ascii_case(name)) {
+    if listed.any(|listed| at_run_time(listed) == name) {
         return Err("it is on the configBlackList");
     }
     match key.usage {
         Use::Changeable => Ok(key.name),
         Use::Applied => Err("set it in the member's conf file, and start the member again"),
         Use::Later | Use::NotApplicable | Use::Silent => Err("it has no effect in this broker"),
+    }
+}
+
+/// The key that a request means. RocketMQ advertises a changed `listenPort` without binding it,
+/// which test containers use for their mapped port. Here the next start must not bind it either.
+fn at_run_time(written: &str) -> &str {
+    match keys::resolve(written).0 {
+        "listenPort" => advertised::PORT,
+        name => name,
     }
 }
 

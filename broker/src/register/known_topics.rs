@@ -1,5 +1,6 @@
 //! Which version of the topics each nameserver knows, and whether any of them accepts this log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -14,8 +15,8 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(1);
 /// The version of the topics that each nameserver knows: a change of a topic is answered once they have it.
 #[derive(Debug)]
 pub(crate) struct KnownTopics {
-    /// For each nameserver the counter of the topics' data version; `None` while the nameserver does not answer.
-    topics: watch::Sender<Vec<Option<i64>>>,
+    /// For each nameserver that answers, the counter of the topics' data version.
+    topics: watch::Sender<BTreeMap<String, i64>>,
     /// Set when the broker name belongs to another log and no nameserver lists this one. Only a
     /// successful registration clears it.
     conflict: ArcSwapOption<String>,
@@ -24,9 +25,10 @@ pub(crate) struct KnownTopics {
 }
 
 impl KnownTopics {
+    /// `nameservers` counts the configured ones, whether or not their names resolve.
     pub(crate) fn new(nameservers: usize) -> KnownTopics {
         KnownTopics {
-            topics: watch::Sender::new(vec![None; nameservers]),
+            topics: watch::Sender::new(BTreeMap::new()),
             conflict: ArcSwapOption::empty(),
             name_confirmed: AtomicBool::new(nameservers == 0),
         }
@@ -37,23 +39,30 @@ impl KnownTopics {
         self.name_confirmed.store(true, Relaxed);
     }
 
-    /// Notes what a nameserver knows; `None` while it does not answer.
-    pub(super) fn note(&self, nth: usize, topics: Option<i64>) {
+    /// Notes what a nameserver knows.
+    pub(super) fn note(&self, nameserver: &str, topics: i64) {
         self.topics.send_modify(|known| {
-            if let Some(known) = known.get_mut(nth) {
-                *known = topics;
-            }
-            if topics.is_some() {
-                self.conflict.store(None);
-            }
+            known.insert(nameserver.to_owned(), topics);
+            self.conflict.store(None);
         });
+    }
+
+    /// Notes that this member is not registered at a nameserver.
+    pub(super) fn forget(&self, nameserver: &str) {
+        self.topics
+            .send_if_modified(|known| known.remove(nameserver).is_some());
+    }
+
+    /// The nameservers at which this member is registered.
+    pub(crate) fn nameservers(&self) -> Vec<String> {
+        self.topics.borrow().keys().cloned().collect()
     }
 
     /// Notes that a nameserver binds the broker name to another log.
     pub(super) fn note_conflict(&self, why: &str) {
         // The borrow keeps a concurrent `note` out until the conflict is stored.
         let known = self.topics.borrow();
-        if known.iter().all(Option::is_none) {
+        if known.is_empty() {
             self.conflict.store(Some(Arc::new(why.to_owned())));
         }
     }
@@ -78,7 +87,7 @@ impl KnownTopics {
     /// Returns once every nameserver that answers knows this state of the topics, or after a second.
     pub(crate) async fn wait_until_known(&self, counter: i64) {
         let mut known = self.topics.subscribe();
-        let all = known.wait_for(|known| known.iter().flatten().all(|known| *known >= counter));
+        let all = known.wait_for(|known| known.values().all(|known| *known >= counter));
         if timeout(KNOWN_WITHIN, all).await.is_err() {
             tracing::warn!("a nameserver does not know the changed topics yet");
         }
@@ -96,12 +105,12 @@ mod tests {
     async fn waits_for_nameservers_that_answer() {
         let registered = Arc::new(KnownTopics::new(2));
         registered.wait_until_known(5).await;
-        registered.note(0, Some(4));
+        registered.note("a:1", 4);
         let waits = Arc::clone(&registered);
         let waiting = tokio::spawn(async move { waits.wait_until_known(5).await });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
-        registered.note(0, Some(5));
+        registered.note("a:1", 5);
         let begun = Instant::now();
         waiting.await.unwrap();
         assert!(begun.elapsed() < KNOWN_WITHIN);

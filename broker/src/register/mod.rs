@@ -8,20 +8,21 @@
 //! With a leader endpoint, the leader is broker id 0 under the endpoint's address, and under its own address it keeps its broker
 //! id as a follower: consumers then stay connected to every member, and a new leader knows them.
 
+mod discovery;
 mod known_topics;
 mod nameserver;
 mod ownership;
 mod pages;
 mod registration;
 mod session;
+mod sessions;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use raftmq_raft::{Group, Role};
 use raftmq_remoting::Client;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::Instrument as _;
@@ -32,20 +33,21 @@ pub(crate) use known_topics::KnownTopics;
 use nameserver::{unregister, until_replaced};
 pub(crate) use registration::{BrokerInfo, Changes};
 use registration::{Registration, prepare};
-use session::Session;
+use sessions::Sessions;
 
 /// How long a new leader may take to register before the old one leaves all the same.
 const REPLACED_WITHIN: Duration = Duration::from_secs(2);
 
-/// The running tasks: one that prepares registrations, and one for each nameserver.
+/// The running tasks: one that prepares registrations, and one that runs the sessions.
 pub(crate) struct Registrar {
     info: BrokerInfo,
-    /// Each address with its [`Session::listed`].
-    nameservers: Vec<(String, Arc<AtomicBool>)>,
     client: Arc<Client>,
     current: watch::Receiver<Option<Arc<Registration>>>,
     role: watch::Receiver<Role>,
-    tasks: Vec<JoinHandle<()>>,
+    preparing: JoinHandle<()>,
+    sessions: JoinHandle<Vec<String>>,
+    /// Dropping it ends the sessions.
+    stop: oneshot::Sender<()>,
 }
 
 impl Registrar {
@@ -59,30 +61,24 @@ impl Registrar {
         registered: Arc<KnownTopics>,
     ) -> Registrar {
         let (tell, current) = watch::channel(None);
-        let mut tasks = Vec::new();
         let role = group.role();
-        let prepare = prepare(info.clone(), group.clone(), changes, tell);
-        tasks.push(spawn(prepare));
-        let mut nameservers = Vec::new();
-        for (nth, address) in config.addresses.iter().enumerate() {
-            let registered = Arc::clone(&registered);
-            let session = Session {
-                address: address.clone(),
-                config: config.clone(),
-                client: Arc::clone(&client),
-                group: group.clone(),
-                listed: Arc::default(),
-            };
-            nameservers.push((address.clone(), Arc::clone(&session.listed)));
-            tasks.push(spawn(session.run(registered, nth, current.clone())));
-        }
+        let preparing = spawn(prepare(info.clone(), group.clone(), changes, tell));
+        let sessions = Sessions {
+            config,
+            client: Arc::clone(&client),
+            group,
+            known: registered,
+            current: current.clone(),
+        };
+        let (stop, stopped) = oneshot::channel();
         Registrar {
             info,
-            nameservers,
             client,
             current,
             role,
-            tasks,
+            preparing,
+            sessions: spawn(sessions.run(stopped)),
+            stop,
         }
     }
 
@@ -90,11 +86,11 @@ impl Registrar {
     /// as the leader and another one leads, it unregisters from each nameserver once that knows the new leader: without a leader
     /// in the route, producers have nowhere to send.
     pub(crate) async fn leave(self) {
-        for task in self.tasks {
-            task.abort();
-            // The task holds the group, and with it the store's lock.
-            drop(task.await);
-        }
+        drop(self.stop);
+        self.preparing.abort();
+        // The tasks hold the group, and with it the store's lock.
+        drop(self.preparing.await);
+        let listed = self.sessions.await.unwrap_or_default();
         let Some(last) = self.current.borrow().clone() else {
             return;
         };
@@ -110,10 +106,7 @@ impl Registrar {
             role.by_endpoint = false;
         }
         let mut leaving = tokio::task::JoinSet::new();
-        for (address, listed) in self.nameservers {
-            if !listed.load(Relaxed) {
-                continue;
-            }
+        for address in listed {
             let info = last.info.clone();
             let client = Arc::clone(&self.client);
             let leave = async move {

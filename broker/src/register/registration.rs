@@ -9,6 +9,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::admin::Names;
+use crate::config::advertised::Advertised;
 use crate::endpoint::Access;
 use crate::leader::broker_name;
 use crate::pull::follower_id;
@@ -49,6 +50,8 @@ pub(crate) struct Changes {
     pub(crate) topics: Arc<Notify>,
     /// Whether this member is reached over the endpoint.
     pub(crate) access: watch::Receiver<Access>,
+    /// This member's own address.
+    pub(crate) advertised: watch::Receiver<Advertised>,
 }
 
 impl BrokerInfo {
@@ -103,9 +106,9 @@ fn registered_role(raft_role: &Role, access: Access, info: &BrokerInfo) -> Optio
     })
 }
 
-/// Publishes a registration whenever the member's role or a topic changes.
+/// Publishes a registration whenever the member's role, its address or a topic changes.
 pub(super) async fn prepare(
-    info: BrokerInfo,
+    mut info: BrokerInfo,
     group: Group,
     mut changes: Changes,
     tell: watch::Sender<Option<Arc<Registration>>>,
@@ -117,6 +120,8 @@ pub(super) async fn prepare(
     let mut log_id = None;
     loop {
         let access = *changes.access.borrow_and_update();
+        let advertised = changes.advertised.borrow_and_update().clone();
+        (info.address, info.ha_address) = (advertised.address(), advertised.ha_address());
         let gone = *removed.borrow_and_update();
         let role = registered_role(&raft_role.borrow_and_update(), access, &info).filter(|_| !gone);
         if gone && told.take().is_some() {
@@ -173,6 +178,7 @@ pub(super) async fn prepare(
             changed = removed.changed() => if changed.is_err() { return },
             // Without an endpoint the channel has no sender, and this branch is disabled.
             Ok(()) = changes.access.changed() => {}
+            Ok(()) = changes.advertised.changed() => {}
             () = changes.topics.notified() => sleep(GATHER).await,
         }
     }

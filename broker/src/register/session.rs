@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raftmq_proto::body::DataVersion;
 use raftmq_raft::Group;
 use raftmq_remoting::{Client, Connection};
@@ -32,11 +33,21 @@ const SMALL_TABLE: usize = 128;
 pub(super) struct Session {
     pub(super) address: String,
     pub(super) config: NameserverConfig,
+    /// The addresses of all nameservers, this one included.
+    pub(super) nameservers: watch::Receiver<Vec<String>>,
     pub(super) client: Arc<Client>,
     pub(super) group: Group,
+    pub(super) standing: Arc<Standing>,
+}
+
+/// Whether a nameserver accepts this member.
+pub(super) struct Standing {
     /// Whether this member may be in the routes. Otherwise it must not unregister: RocketMQ's 4.x
     /// nameservers remove by name and broker ID, which would hit the owner of the name.
-    pub(super) listed: Arc<AtomicBool>,
+    pub(super) listed: AtomicBool,
+    /// The other log that owns the broker name. It is remembered so that this member does not race
+    /// it for the name when a nameserver loses its disk.
+    pub(super) rival: Mutex<Option<String>>,
 }
 
 /// The last complete registration.
@@ -51,16 +62,17 @@ struct Sent {
 }
 
 impl Session {
-    /// Registers after every change and periodically. Reports each outcome to `known`, in which
-    /// this is the `nth` nameserver.
+    /// Registers after every change and periodically. Reports each outcome to `known`.
     pub(super) async fn run(
         self,
         known: Arc<KnownTopics>,
-        nth: usize,
         mut current: watch::Receiver<Option<Arc<Registration>>>,
     ) {
         let mut pause = RETRY_PAUSE;
-        let (mut reported, mut rival) = (None, None);
+        let mut reported = None;
+        let mut nameservers = self.nameservers.clone();
+        // The last registration that the nameserver may have received.
+        let mut advertised: Option<Arc<Registration>> = None;
         let mut sent: Option<Sent> = None;
         let mut last: Option<Arc<Registration>> = None;
         loop {
@@ -69,9 +81,10 @@ impl Session {
             if let Some(before) = std::mem::replace(&mut last, registration.clone())
                 && name != Some(&before.info.names.broker)
             {
-                known.note(nth, None);
-                (sent, rival) = (None, None);
-                if self.listed.swap(false, Relaxed) {
+                known.forget(&self.address);
+                (sent, advertised) = (None, None);
+                *self.standing.rival.lock() = None;
+                if self.standing.listed.swap(false, Relaxed) {
                     unregister(
                         &self.address,
                         &before.info,
@@ -84,16 +97,27 @@ impl Session {
             }
             let mut next = Instant::now() + self.config.period;
             if let Some(registration) = registration {
-                let outcome = match self.check_owner(&registration, &mut rival).await {
+                let outcome = match self.check_owner(&registration).await {
                     Ok(()) => {
                         // Before the registration, which gives producers their route.
                         known.confirm_name();
+                        let former = advertised.replace(Arc::clone(&registration));
+                        let address = &registration.info.address;
+                        if let Some(former) = former.filter(|one| one.info.address != *address) {
+                            // The new address goes first, so that the route has no gap.
+                            drop(self.send(&registration, None).await);
+                            self.withdraw(&former).await;
+                            sent = None;
+                        }
                         self.send(&registration, sent.take()).await
                     }
                     Err(failure) => Err(failure),
                 };
                 self.report(outcome.as_ref().err(), &mut reported);
-                known.note(nth, outcome.as_ref().ok().map(|sent| sent.version.counter));
+                match &outcome {
+                    Ok(sent) => known.note(&self.address, sent.version.counter),
+                    Err(_) => known.forget(&self.address),
+                }
                 if let Err(Failure::NameTaken(why)) = &outcome {
                     known.note_conflict(why);
                 }
@@ -113,45 +137,57 @@ impl Session {
             };
             tokio::select! {
                 changed = current.changed() => if changed.is_err() { return },
+                Ok(()) = nameservers.changed() => {}
                 () = forgotten => {}
                 () = sleep_until(next) => {}
             }
         }
     }
 
-    /// Fails if the broker name belongs to another log. `rival` remembers that log, so that this
-    /// member does not race it for the name when a nameserver loses its disk.
-    async fn check_owner(
-        &self,
-        registration: &Registration,
-        rival: &mut Option<String>,
-    ) -> Result<(), Failure> {
-        let nameservers = &self.config.addresses;
+    /// Removes the entry of an address that this member no longer advertises. When it expired, the
+    /// nameserver would close the connection, and so remove the new address too.
+    async fn withdraw(&self, former: &Registration) {
+        // RocketMQ's 4.x nameservers remove by broker ID, and a route must not lose its leader.
+        let role = RegisteredRole {
+            broker_id: former.info.follower_id(),
+            by_endpoint: false,
+            ..former.role
+        };
+        unregister(&self.address, &former.info, &self.client, role, false).await;
+    }
+
+    /// Fails if the broker name belongs to another log.
+    async fn check_owner(&self, registration: &Registration) -> Result<(), Failure> {
+        let rival = &self.standing.rival;
         let claim = Claim {
             client: &self.client,
             name: &registration.info.names.broker,
             log_id: registration.log_id.as_deref(),
         };
-        let mut owner = claim.owner(&self.address).await?.or_else(|| rival.clone());
+        let mut owner = claim
+            .owner(&self.address)
+            .await?
+            .or_else(|| rival.lock().clone());
+        let nameservers = &self.nameservers.borrow().clone();
         if owner.is_none() {
             let log = self.group.store().log.clone();
             let flush = async { matches!(spawn_blocking(move || log.flush()).await, Ok(Ok(()))) };
             owner = claim.acquire(&self.address, nameservers, flush).await?;
         }
         let Some(owner) = owner.filter(|owner| Some(&**owner) != claim.log_id) else {
-            *rival = None;
+            *rival.lock() = None;
             return Ok(());
         };
         // A serving leader has applied the ID if the log has one; a follower may be behind.
         if claim.log_id.is_none() && registration.role.broker_id != 0 {
             return Err(Failure::CatchingUp);
         }
-        if self.listed.swap(false, Relaxed) {
+        if self.standing.listed.swap(false, Relaxed) {
             // Unlike unregistering, this removes only our own addresses from the routes.
             self.client.close(&self.address);
         }
         let conflict = claim.conflict(&owner, nameservers);
-        *rival = claim.log_id.and(Some(owner));
+        *rival.lock() = claim.log_id.and(Some(owner));
         Err(Failure::NameTaken(conflict))
     }
 
@@ -194,7 +230,7 @@ impl Session {
             paged: base.is_some() || (large && merges_topics(client, address).await?),
             refresh: base.is_some_and(|base| base.version == version),
         };
-        self.listed.store(true, Relaxed);
+        self.standing.listed.store(true, Relaxed);
         register(
             client,
             address,

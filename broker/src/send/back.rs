@@ -92,7 +92,7 @@ impl SendProcessor {
             copy.annotate(properties::DELAY, 0);
         }
         copy.annotate(properties::WAIT, false);
-        let messages = copy.messages(self.stamp.store_host);
+        let messages = copy.messages(self.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         let (stored_in, bytes) = (Arc::clone(&messages.topic), messages.records.len());
         let unique_key = record.property(properties::UNIQ_KEY).unwrap_or_default();

@@ -23,8 +23,6 @@ use crate::transactions;
 pub(crate) struct Stamp {
     /// `brokerClusterName`, stored as the property CLUSTER.
     pub(crate) cluster: String,
-    /// The address consumers are told as the store host.
-    pub(crate) store_host: SocketAddr,
     /// `regionId` and `traceOn`, stored as MSG_REGION and TRACE_ON, and the limits of a message.
     pub(crate) send: Live<SendSettings>,
     /// How long a message may be delayed.
@@ -40,6 +38,8 @@ pub(crate) struct Envelope<'a> {
     /// The message goes to a dead-letter topic, so a delay in its properties does not count.
     pub(crate) dead: bool,
     pub(crate) born_host: SocketAddr,
+    /// The address consumers are told as the store host.
+    pub(crate) store_host: SocketAddr,
 }
 
 /// Records ready to be proposed.
@@ -107,15 +107,7 @@ pub(crate) fn single(
         ..envelope
     };
     let mut records = BytesMut::new();
-    append(
-        stamp,
-        envelope,
-        header,
-        header.flag,
-        body,
-        &text,
-        &mut records,
-    )?;
+    append(envelope, header, header.flag, body, &text, &mut records)?;
     Ok(Message {
         records,
         count: 1,
@@ -202,7 +194,6 @@ pub(crate) fn batch(
             refuse_waiting(header, &item.properties, now_ms)?;
         }
         append(
-            stamp,
             envelope,
             header,
             item.flag,
@@ -318,7 +309,6 @@ fn push(text: &mut String, name: &str, value: &str) {
 }
 
 fn append(
-    stamp: &Stamp,
     envelope: Envelope<'_>,
     header: &SendMessageRequestHeader,
     flag: i32,
@@ -347,7 +337,7 @@ fn append(
             | multi_tags,
         born_timestamp: header.born_timestamp,
         born_host: envelope.born_host,
-        store_host: stamp.store_host,
+        store_host: envelope.store_host,
         reconsume_times: header.reconsume_times.unwrap_or(0),
         prepared_transaction_offset: 0,
         body,
@@ -376,7 +366,6 @@ mod tests {
     fn stamp_of(conf: &str) -> Stamp {
         Stamp {
             cluster: "C".to_owned(),
-            store_host: ([10, 0, 0, 1], 10911).into(),
             send: crate::config::of_text(&format!("regionId=R\n{conf}\n"))
                 .node
                 .send,
@@ -395,6 +384,10 @@ mod tests {
         multi_tags: false,
         dead: false,
         born_host: SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 5),
+        store_host: SocketAddr::new(
+            std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1)),
+            10911,
+        ),
     };
 
     fn header(properties: &str) -> SendMessageRequestHeader {

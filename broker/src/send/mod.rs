@@ -26,6 +26,7 @@ use raftmq_proto::message::{id, name, properties};
 use raftmq_raft::{Group, Messages, ProposeError, QuorumState, Step, Stored};
 use raftmq_store::pending::with_size;
 
+use crate::addresses::Addresses;
 use crate::dispatch::Dispatch;
 use crate::lookup::GroupLookup;
 use crate::metadata_writer::{self, Change, MetadataWriter};
@@ -53,6 +54,7 @@ pub(crate) struct SendProcessor {
     pub(crate) group: Group,
     pub(crate) rules: Rules,
     pub(crate) stamp: Stamp,
+    pub(crate) addresses: Arc<Addresses>,
     pub(crate) lookup: GroupLookup,
     pub(crate) metadata: MetadataWriter,
     pub(crate) registered: Arc<KnownTopics>,
@@ -126,6 +128,7 @@ impl SendProcessor {
             multi_tags: place.topic.topic_filter_type == TopicFilterType::MultiTag,
             dead: place.dead,
             born_host: pending.client(),
+            store_host: self.addresses.leader(),
         };
         let body = pending.request.body.to_bytes();
         let is_batch =
@@ -144,7 +147,7 @@ impl SendProcessor {
             )
         };
         match message {
-            Ok(message) => self.submit(pending, &place, message, tried),
+            Ok(message) => self.submit(pending, &place, message, envelope.store_host, tried),
             Err(refusal) => self.refuse(pending, refusal),
         }
     }
@@ -185,6 +188,7 @@ impl SendProcessor {
         pending: PendingRequest,
         place: &QueueChoice,
         message: Message,
+        store_host: SocketAddr,
         tried: Tried,
     ) {
         let Message {
@@ -218,7 +222,7 @@ impl SendProcessor {
             pending,
             topic: Arc::clone(&messages.topic),
             queue_id: place.queue_id,
-            store_host: self.stamp.store_host,
+            store_host,
             unique_key,
             count,
             due,

@@ -120,7 +120,7 @@ async fn push(
         reconsume_times: header.reconsume_times,
         unit_mode: header.unit_mode.unwrap_or_default(),
         born_host: client.to_string(),
-        store_host: dispatch.sends.stamp.store_host.to_string(),
+        store_host: dispatch.sends.addresses.leader().to_string(),
         store_timestamp: now_ms,
     };
     let message = RemotingCommand::request(PUSH_REPLY_MESSAGE_TO_CLIENT)

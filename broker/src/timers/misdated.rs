@@ -131,7 +131,7 @@ impl Timers {
             });
             match delay {
                 Some(delay) if delay <= waited => {
-                    let message = message(state, &key, now_ms, self.store_host)?;
+                    let message = message(state, &key, now_ms, self.addresses.leader())?;
                     delivery.messages.extend(message);
                     delivery.writes.push(Write::delete(table::TIMERS, key));
                     delivery.bytes += bytes.len();

@@ -29,6 +29,7 @@ use raftmq_store::State;
 use tokio::sync::{Notify, RwLock, RwLockWriteGuard};
 use tokio::time::timeout;
 
+use crate::addresses::Addresses;
 use crate::config::later::DelayConfig;
 use crate::leader::{LeaderService, Leadership};
 use crate::runtime::spawn_blocking;
@@ -53,7 +54,7 @@ pub(crate) struct Timers {
     pub(crate) config: DelayConfig,
     /// `brokerName`, which recall handles carry.
     pub(crate) broker_name: String,
-    pub(crate) store_host: SocketAddr,
+    pub(crate) addresses: Arc<Addresses>,
     pub(crate) stats: Arc<Stats>,
     /// Locked for writing by deliveries, for reading by recalls: a message is never recalled while it is being delivered.
     delivering: Arc<RwLock<()>>,
@@ -80,14 +81,14 @@ impl Timers {
         group: Group,
         config: DelayConfig,
         broker_name: String,
-        store_host: SocketAddr,
+        addresses: Arc<Addresses>,
         stats: Arc<Stats>,
     ) -> Timers {
         Timers {
             group,
             config,
             broker_name,
-            store_host,
+            addresses,
             stats,
             delivering: Arc::default(),
             sleeps_until: AtomicI64::new(i64::MAX),
@@ -145,7 +146,7 @@ impl Timers {
 
     /// Reads the messages that are due, from a row's key on.
     async fn read(&self, from: Vec<u8>) -> Result<Delivery, ProposeError> {
-        let (state, store_host) = (self.group.store().state.clone(), self.store_host);
+        let (state, store_host) = (self.group.store().state.clone(), self.addresses.leader());
         let now_ms = self.group.clock().now_ms();
         let read = move || Delivery::read(&state, &from, now_ms, store_host);
         match spawn_blocking(read).await {

@@ -44,7 +44,7 @@ impl Transactions {
                 copy.annotate(properties::TRANSACTION_CHECK_TIMES, open.checks);
                 // `resume` finds the row by this.
                 copy.half = open.half;
-                copy.messages(self.store_host).ok()
+                copy.messages(self.addresses.leader()).ok()
             });
             let moved = Write::put(table::GIVEN_UP, &*open.row.key, &*open.row.value);
             let step = Step {
@@ -112,7 +112,7 @@ impl Transactions {
         let given_up = state.given_up_transaction(half);
         let given_up = given_up.map_err(|error| Refusal::error(error.to_string()))?;
         let copy = MessageCopy::new(record, name::TRANS_HALF_TOPIC.into(), 0);
-        let messages = copy.messages(self.store_host);
+        let messages = copy.messages(self.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         let mut writes = vec![super::row(0)];
         writes.extend(given_up.map(|row| row.delete()));

@@ -19,7 +19,6 @@ mod check;
 mod given_up;
 
 use std::collections::HashSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +35,7 @@ use raftmq_store::pending::with_size;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
+use crate::addresses::Addresses;
 use crate::clients::Clients;
 use crate::config::later::TransactionSettings;
 use crate::config::running::Live;
@@ -55,7 +55,7 @@ pub(crate) struct Transactions {
     pub(crate) config: Live<TransactionSettings>,
     /// `fileReservedTime`: a transaction that is open for longer is given up.
     pub(crate) reserved: Live<Duration>,
-    pub(crate) store_host: SocketAddr,
+    pub(crate) addresses: Arc<Addresses>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) metadata: MetadataWriter,
     pub(crate) timers: Arc<Timers>,
@@ -238,7 +238,7 @@ impl Transactions {
         if let Some(checks) = checks {
             copy.annotate(properties::TRANSACTION_CHECK_TIMES, checks);
         }
-        let messages = copy.messages(self.store_host);
+        let messages = copy.messages(self.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         let unique_key = half_message.property(properties::UNIQ_KEY);
         let row = due.map(|due| due.row(0, unique_key.unwrap_or_default()));

@@ -25,8 +25,8 @@ fn stock_dledger_file_reads_without_a_warning() {
     assert_eq!(config.group.peers.len(), 3);
     assert_eq!(config.node.raft.bind, "0.0.0.0:40911".parse().unwrap());
     assert_eq!(config.node.store.flush, FlushDisk::Sync);
-    assert_eq!(config.node.listen.address(), "127.0.0.1:30911");
-    assert_eq!(config.node.listen.ha_address(), "127.0.0.1:30912");
+    assert_eq!(config.node.advertised.get().address(), "127.0.0.1:30911");
+    assert_eq!(config.node.advertised.get().ha_address(), "127.0.0.1:30912");
     assert_eq!(config.node.send.get().body_max, 4_194_304);
     assert_eq!(config.node.store.scrub_rate, Some(20 << 20));
     assert_eq!(config.node.store.flush_stall_max, Duration::from_secs(5));
@@ -288,13 +288,13 @@ fn a_store_without_a_configured_name_opens_under_another_host_name() {
 fn a_member_that_does_not_know_its_address_has_that_of_its_group() {
     let peers = STOCK.replace("n0-127.0.0.1:40911", "n0-10.0.0.1:40911");
     let member = config(&peers).unwrap();
-    assert_eq!(member.node.listen.address(), "10.0.0.1:30911");
+    assert_eq!(member.node.advertised.get().address(), "10.0.0.1:30911");
     let known = Environment {
         address: Some(IpAddr::from([10, 0, 0, 9])),
         ..Environment::default()
     };
     let member = read(peers.as_bytes(), &[], &known).unwrap();
-    assert_eq!(member.node.listen.address(), "10.0.0.9:30911");
+    assert_eq!(member.node.advertised.get().address(), "10.0.0.9:30911");
 }
 
 #[test]
