@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from signal import SIGKILL
 
 from .. import remoting
-from ..checks import acknowledged, all_of
+from ..checks import all_of
 from ..java import all_versions
 from ..paths import binaries
-from ..process import check
+from ..process import Child, check
 from . import network
 from .chart import VARIANTS
 from .control_plane import CORE, ZONES, ApiError
@@ -33,6 +33,15 @@ def measured(release: Release, event: str) -> Iterator[None]:
         failures = len(producer.of("failed")) - failed
         version = producer.name.partition("-")[2]
         print(f"{event}: Java {version}: {len(times)} sent, {failures} failed, gap {gap} ms")
+
+
+def require_no_failure(producers: list[Child], stopped_members: int) -> None:
+    """A 4.x client times out if it sends at the moment a stopping member closes its connection."""
+    for producer in producers:
+        failed = producer.of("failed")
+        timeouts = [record for record in failed if "call timeout" in record["cause"]]
+        excused = timeouts[:stopped_members] if "-4." in producer.name else []
+        check(failed == excused, f"{producer.name}: {len(failed)} sends failed: {failed[:3]}")
 
 
 def install(release: Release) -> None:
@@ -108,7 +117,8 @@ def upgrade(release: Release) -> None:
         for producer in producers:
             producer.wait_for(lambda p: p.of("sent")[-1]["broker"] == "b", 120, "a send to b")
     release.read_back()
-    sent = [record["body"] for producer in producers for record in acknowledged(producer)]
+    require_no_failure(producers, stopped_members=3)
+    sent = [record["body"] for producer in producers for record in producer.of("sent")]
     consumer.wait_for(*all_of(sent))
 
     release.kubectl("delete", "statefulset", f"{NAME}-b")
@@ -237,8 +247,7 @@ def external(release: Release) -> None:
             release.kubectl("delete", "pod", release.leader())
             release.wait_ready()
         release.read_back(namesrv, outside)
-        for producer in producers:
-            acknowledged(producer)
+        require_no_failure(producers, stopped_members=1)
         must(*release.tools.helm, "test", NAME, seconds=330)
 
     release.values["groups"][0]["nodePort"] = 30910
