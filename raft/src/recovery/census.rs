@@ -79,6 +79,19 @@ impl Census {
             && !is_quorum(&self.configs, &intact)
     }
 
+    /// Whether the membership is older than the leader that this member follows. A wiped member
+    /// replays the memberships in order. It may be the only voter of an early one, or one of
+    /// several that have left the group since.
+    pub(super) fn predates(&self, vote: Vote) -> bool {
+        let leader = vote.leader_id;
+        let is_voter = |voters: &BTreeSet<u64>| voters.contains(&leader.voted_for);
+        // A leader that was removed has written that in its own term.
+        let has_its_entries = self
+            .longest_log()
+            .is_some_and(|last| last.term >= leader.term);
+        vote.committed && !self.configs.iter().any(is_voter) && !has_its_entries
+    }
+
     /// The last entry of the most up-to-date log among the voters.
     pub(super) fn longest_log(&self) -> Option<LogId> {
         let replies = self.other_voters().filter_map(|id| self.replies.get(&id));
@@ -144,6 +157,15 @@ mod tests {
         assert!(enough(&[&[0, 1, 2], &[0, 1, 3]], &[1, 2, 3]));
         // A new member can replace a dead one.
         assert!(enough(&[&[1, 2, 3]], &[1, 2]));
+    }
+
+    #[test]
+    fn a_membership_without_the_leader_is_outdated_unless_it_removed_the_leader() {
+        let census = census(&[&[0, 1]], &[1]);
+        assert!(census.predates(Vote::new_committed(2, 7)));
+        assert!(!census.predates(Vote::new_committed(1, 7)));
+        assert!(!census.predates(Vote::new_committed(2, 1)));
+        assert!(!census.predates(spent_vote(2)));
     }
 
     #[test]

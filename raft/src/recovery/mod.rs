@@ -211,7 +211,8 @@ impl VotingRecovery {
         let census = self.census().await?;
         let floor = census.longest_log();
         let voter_state = VoterState::Salvaging { floor };
-        let knows_voters = census.has_membership || !self.options.join;
+        let is_outdated = self.vote.vote().is_some_and(|vote| census.predates(vote));
+        let knows_voters = (census.has_membership || !self.options.join) && !is_outdated;
         if knows_voters && census.needs_salvage() && *self.voter_state.borrow() != voter_state {
             tracing::error!(group = %self.options.group, member = self.options.self_id,
                 longest = ?floor, "too few members have kept all they acknowledged: going on with \

@@ -1,5 +1,6 @@
 //! Members that come and go on a running group.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::support::logs::said;
@@ -51,6 +52,52 @@ async fn voters(cluster: &Cluster) -> Vec<u64> {
     let mut status = cluster.group(leader).member_status().await;
     status.retain(|member| member.role != MemberRole::Learner);
     status.into_iter().map(|member| member.id).collect()
+}
+
+/// The first member is wiped. It has replayed only the entries from its time as the only voter when
+/// it loses contact with the others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replayed_membership_of_one_elects_no_leader() {
+    let mut cluster = Cluster::started("replays", 1).await;
+    cluster.store("t", 0, b"alone").await;
+    cluster.put_down(0).await;
+    let (store, early) = (cluster.folder(0), cluster.folder(9));
+    let copied = Command::new("cp").arg("-a").args([&store, &early]).status();
+    assert!(copied.unwrap().success());
+    cluster.start(0).await;
+    for _ in 0..2 {
+        let id = join(&mut cluster).await;
+        change(&cluster, MemberChange::Promote { id }).await;
+    }
+    cluster.put_down(0).await;
+    cluster.store("t", 0, b"acknowledged").await;
+    let leader = cluster.leader().await;
+    let term = cluster.group(leader).role().borrow().term;
+    cluster.kill(1);
+    cluster.kill(2);
+
+    std::fs::remove_dir_all(&store).unwrap();
+    std::fs::rename(&early, &store).unwrap();
+    let committed_and_recovering = [3];
+    let vote = [
+        &term.to_be_bytes()[..],
+        &leader.to_be_bytes(),
+        &committed_and_recovering,
+    ]
+    .concat();
+    let opened = open_store(&cluster.options(0), store).await;
+    opened.vote.save(&vote).unwrap();
+    drop(opened);
+    cluster.start(0).await;
+    // A member considers a salvage after 3 s without a leader.
+    let mut role = cluster.group(0).role();
+    let leads = tokio::time::timeout(Duration::from_secs(5), role.wait_for(|role| role.serving));
+    assert!(leads.await.is_err(), "a second group has a leader");
+
+    cluster.start(1).await;
+    cluster.start(2).await;
+    assert_eq!(cluster.store("t", 0, b"after").await.queue_offset, 2);
+    cluster.assert_equal().await;
 }
 
 /// A group of one grows to three members, and then its first member, the leader, is removed. The
