@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -45,8 +46,9 @@ const HELD_BYTES_MAX: usize = 4 * 1024;
 /// closing gets no answer.
 pub(crate) const QUIET: Duration = Duration::from_millis(500);
 
-/// The shortest silence that is enough, just before the server's deadline for stopping, see [`Connection::quiet_at`].
-const QUIET_MIN: Duration = Duration::from_millis(5);
+/// The silence of a peer that has just been served and is not about to send: a steady sender is at
+/// the start of its pause. See [`Connection::quiet_at`].
+const JUST_SERVED: Range<Duration> = Duration::from_millis(3)..Duration::from_millis(8);
 
 /// How often a stopping server looks at a connection whose requests are being worked on.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -450,18 +452,21 @@ impl Connection {
     /// When a stopping server may close this connection: once the peer has been silent for a while and has all its answers, and at
     /// `deadline` at the latest. `within` is the whole time from the start of the stop to `deadline`.
     ///
-    /// The silence has to last for [`QUIET`] at first, as a request that arrives at the moment of closing gets no answer. Some peers
-    /// never pause for so long, so a shorter silence is enough as `deadline` comes closer.
+    /// A request that arrives at the moment of closing gets no answer, so the silence has to last for
+    /// [`QUIET`]. Some peers never pause for so long. In the second half of the time they are closed
+    /// right after a response; a silence that shrinks would end exactly at their next request.
     fn quiet_at(&self, deadline: Instant, within: Duration) -> Instant {
-        let active = Duration::from_millis(self.shared.active_ms.load(SeqCst));
-        let left = deadline.saturating_duration_since(Instant::now());
-        let part = left.as_secs_f64() / within.as_secs_f64().max(f64::MIN_POSITIVE);
-        let silence = QUIET.mul_f64(part.min(1.0)).max(QUIET_MIN);
-        let mut quiet = self.shared.born + active + silence;
-        if self.shared.in_flight.requests.load(SeqCst) > 0 {
-            quiet = quiet.max(Instant::now() + LOOK_AGAIN);
+        let active = self.shared.born + Duration::from_millis(self.shared.active_ms.load(SeqCst));
+        let is_working = self.shared.in_flight.requests.load(SeqCst) > 0;
+        let (now, halfway) = (Instant::now(), deadline - within / 2);
+        let mut quiet = active + QUIET;
+        if is_working {
+            quiet = quiet.max(now + LOOK_AGAIN);
+        } else if now >= halfway && JUST_SERVED.contains(&now.saturating_duration_since(active)) {
+            return now;
         }
-        quiet.min(deadline)
+        let next_look = halfway.max(now + JUST_SERVED.start);
+        quiet.min(next_look).min(deadline)
     }
 
     /// Runs the connection until it is closed. `buffer` holds bytes that were read already.

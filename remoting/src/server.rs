@@ -104,8 +104,8 @@ impl ServerOptions {
 /// How a server that stops parts from its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StopNotice {
-    /// How long the server waits at most until each client is silent. That takes half a second without a byte at first, and
-    /// less towards the end of this time.
+    /// How long the server waits at most until each client is silent. That takes half a second without a byte, or in the
+    /// second half of this time a few milliseconds after a response.
     pub within: Duration,
     /// Another server accepts at the same address by now. Clients that know how (Java, after 5.3.3) are told to connect again
     /// (`GO_AWAY`), and repeat the request there.

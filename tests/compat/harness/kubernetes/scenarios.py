@@ -35,13 +35,10 @@ def measured(release: Release, event: str) -> Iterator[None]:
         print(f"{event}: Java {version}: {len(times)} sent, {failures} failed, gap {gap} ms")
 
 
-def require_no_failure(producers: list[Child], stopped_members: int) -> None:
-    """A 4.x client times out if it sends at the moment a stopping member closes its connection."""
+def require_no_failure(producers: list[Child]) -> None:
     for producer in producers:
         failed = producer.of("failed")
-        timeouts = [record for record in failed if "call timeout" in record["cause"]]
-        excused = timeouts[:stopped_members] if "-4." in producer.name else []
-        check(failed == excused, f"{producer.name}: {len(failed)} sends failed: {failed[:3]}")
+        check(not failed, f"{producer.name}: {len(failed)} sends failed: {failed[:3]}")
 
 
 def install(release: Release) -> None:
@@ -117,7 +114,7 @@ def upgrade(release: Release) -> None:
         for producer in producers:
             producer.wait_for(lambda p: p.of("sent")[-1]["broker"] == "b", 120, "a send to b")
     release.read_back()
-    require_no_failure(producers, stopped_members=3)
+    require_no_failure(producers)
     sent = [record["body"] for producer in producers for record in producer.of("sent")]
     consumer.wait_for(*all_of(sent))
 
@@ -247,7 +244,7 @@ def external(release: Release) -> None:
             release.kubectl("delete", "pod", release.leader())
             release.wait_ready()
         release.read_back(namesrv, outside)
-        require_no_failure(producers, stopped_members=1)
+        require_no_failure(producers)
         must(*release.tools.helm, "test", NAME, seconds=330)
 
     release.values["groups"][0]["nodePort"] = 30910
