@@ -4,6 +4,7 @@ pub(crate) mod dns;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
@@ -29,6 +30,8 @@ pub(crate) struct Addresses {
     /// The leader endpoint, if it is an IP address.
     endpoint: Option<SocketAddr>,
     access: watch::Receiver<Access>,
+    /// Whether a tool has requested this member's counters at the endpoint's port.
+    counted_at_endpoint: AtomicBool,
 }
 
 /// A change of the advertised address whose host resolves. It excludes other changes.
@@ -78,6 +81,7 @@ impl Addresses {
             changing: Mutex::default(),
             endpoint,
             access,
+            counted_at_endpoint: AtomicBool::new(false),
         }
     }
 
@@ -155,6 +159,15 @@ impl Addresses {
     /// Whether this member is in the route twice: at the endpoint, and as a follower at `own`.
     pub(crate) fn serves_endpoint(&self) -> bool {
         matches!(*self.access.borrow(), Access::Open(_))
+    }
+
+    /// Whether a request for counters is the second one of a tool that visits the whole route.
+    /// Behind a load balancer nothing arrives at the endpoint's port, so it never is.
+    pub(crate) fn is_counted_already(&self, via_endpoint: bool) -> bool {
+        let was_counted = self
+            .counted_at_endpoint
+            .fetch_or(via_endpoint, Ordering::Relaxed);
+        was_counted && !via_endpoint && self.serves_endpoint()
     }
 
     /// An address at which this member responds now.

@@ -24,7 +24,7 @@ impl Admin {
     /// Answers `GET_BROKER_RUNTIME_INFO` (28). Tools parse nearly all values as numbers, so none may be missing.
     pub(crate) fn runtime_info(&self, pending: &PendingRequest) -> Outcome {
         let mut table = BTreeMap::new();
-        let as_follower = self.addresses.serves_endpoint() && !pending.via_endpoint;
+        let as_follower = self.addresses.is_counted_already(pending.via_endpoint);
         self.add_counters(&mut table, as_follower);
         self.add_latencies(&mut table);
         self.add_store(&mut table);
