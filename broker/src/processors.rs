@@ -196,10 +196,7 @@ impl Processors {
                 pulls: Arc::clone(&pulls),
                 clients: Arc::clone(&clients),
                 offsets: Arc::clone(&offsets),
-                stalled: Arc::new(StalledConsumers::new(
-                    Arc::clone(&clients),
-                    Arc::clone(&offsets),
-                )),
+                stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls))),
                 admin,
                 timers: Arc::clone(&timers),
                 transactions: Arc::clone(&transactions),

@@ -25,7 +25,7 @@ const GROUP_FIELD: &str = "consumerGroup";
 pub(super) struct Candidates {
     pub(super) ids: BTreeSet<String>,
     pub(super) topics: BTreeSet<String>,
-    pub(super) has_witness: bool,
+    pub(super) is_last_resort: bool,
 }
 
 type ByGroup = BTreeMap<String, Candidates>;
@@ -50,7 +50,7 @@ fn list_here(clients: &Clients, only: Option<&str>) -> ByGroup {
         let found = Candidates {
             ids: members(group).map(|it| it.client_id.clone()).collect(),
             topics: group.subscriptions().keys().cloned().collect(),
-            has_witness: members(group).any(|it| remedy(it).witness),
+            is_last_resort: members(group).any(|it| remedy(it).is_last_resort),
         };
         (!found.ids.is_empty()).then_some((name, found))
     });
@@ -86,7 +86,7 @@ pub(super) async fn list(clients: &Clients, only: Option<&str>) -> ByGroup {
         let known = all.entry(name).or_default();
         known.ids.extend(more.ids);
         known.topics.extend(more.topics);
-        known.has_witness |= more.has_witness;
+        known.is_last_resort |= more.is_last_resort;
     }
     all
 }

@@ -24,7 +24,6 @@ use parking_lot::Mutex;
 use raftmq_proto::body::perm;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
-use raftmq_proto::header::PullMessageRequestHeader;
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 use tokio::sync::Notify;
@@ -33,8 +32,7 @@ use tokio::time::{sleep, timeout};
 use crate::clients::Clients;
 use crate::clients::hidden::Mask;
 use crate::leader::{LeaderService, Leadership};
-use crate::offsets::Offsets;
-use crate::pending_request::header;
+use crate::pull::PullProcessor;
 use witness::Witness;
 
 /// Time for consumers to pull again by themselves. It also lets a supervisor restart the dead
@@ -45,8 +43,13 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Consumers are hidden until none has requested the list for this long, once for each topic.
 const QUIET: Duration = Duration::from_millis(200);
 const HIDDEN_MAX: Duration = Duration::from_secs(2);
-/// After a rebalance, an orderly Go consumer pauses 3 s before it pulls.
-const RESTART_TIME: Duration = Duration::from_secs(3);
+/// A rebalance may take this long: clients wait 3 s per topic for a heartbeat to a dead host, and an
+/// orderly Go consumer 3 s more before it pulls.
+const REBALANCE_TIME: Duration = Duration::from_secs(10);
+/// A client requests the list from a random broker group of its topic, so it is notified repeatedly.
+const NOTICES: u32 = 4;
+/// The pulls that a follower forwarded are lost within this time of each other.
+const LOSS_TIME: Duration = Duration::from_millis(50);
 /// Rebalances for one fault. A custom allocation strategy may leave a queue unread on purpose.
 const REBALANCES_MAX: u32 = 3;
 
@@ -63,48 +66,54 @@ fn peer_request(action: &str) -> RemotingCommand {
 const V5_1_3: i32 = 439;
 
 /// What restarts a client's lost pulls.
+#[derive(Default)]
 struct Remedy {
     witness: bool,
     rebalance: bool,
+    /// It mostly recovers without a rebalance, which may cause redeliveries.
+    is_last_resort: bool,
 }
 
 impl Remedy {
     fn of(language: LanguageCode, version: i32) -> Remedy {
-        let (witness, rebalance) = match language {
-            LanguageCode::JAVA if version < V5_1_3 => (true, true),
+        match language {
+            // Newer versions lose a pull only in a race between their threads.
+            LanguageCode::JAVA => Remedy {
+                witness: version < V5_1_3,
+                rebalance: true,
+                is_last_resort: true,
+            },
             // It pauses 3 s after a failed pull.
-            LanguageCode::GO => (false, true),
+            LanguageCode::GO => Remedy {
+                rebalance: true,
+                ..Remedy::default()
+            },
             // It takes a queue again only after the old pull has ended, and spins until then.
-            LanguageCode::CPP => (true, false),
-            _ => (false, false),
-        };
-        Remedy { witness, rebalance }
+            LanguageCode::CPP => Remedy {
+                witness: true,
+                ..Remedy::default()
+            },
+            _ => Remedy::default(),
+        }
     }
-}
-
-/// Why a consumer group may have stalled.
-struct Suspicion {
-    since: Instant,
-    /// The queue whose pull was lost; `None` after a failover, which loses all.
-    queue: Option<(String, i32)>,
 }
 
 /// The leader's service that restarts stalled consumers.
 pub(crate) struct StalledConsumers {
     clients: Arc<Clients>,
-    offsets: Arc<Offsets>,
+    pulls: Arc<PullProcessor>,
     pub(crate) witness: Arc<Witness>,
-    /// At most one entry for each consumer group that exists.
-    lost: Mutex<BTreeMap<String, Suspicion>>,
+    /// Consumer groups that have lost a forwarded pull.
+    lost: Mutex<BTreeSet<String>>,
     has_lost: Notify,
 }
 
 impl StalledConsumers {
-    pub(crate) fn new(clients: Arc<Clients>, offsets: Arc<Offsets>) -> Self {
+    pub(crate) fn new(pulls: Arc<PullProcessor>) -> Self {
         Self {
-            witness: Arc::new(Witness::new(Arc::clone(&clients))),
-            clients,
-            offsets,
+            clients: Arc::clone(&pulls.clients),
+            witness: Arc::new(Witness::new(Arc::clone(&pulls.clients))),
+            pulls,
             lost: Mutex::default(),
             has_lost: Notify::new(),
         }
@@ -121,21 +130,16 @@ impl StalledConsumers {
     /// Notes a pull that a follower forwarded and no longer waits for. Behind a load balancer, the
     /// death of a follower loses pulls without a failover.
     pub(crate) fn pull_lost(&self, request: &RemotingCommand) {
-        let Ok(pull) = header::<PullMessageRequestHeader>(request) else {
-            return;
-        };
-        let (group, topic) = (pull.consumer_group, pull.topic);
         let state = &self.clients.group.store().state;
-        if state.group(&group).is_some() && state.topic(&topic).is_some() {
-            let suspicion = Suspicion {
-                since: Instant::now(),
-                queue: Some((topic, pull.queue_id)),
-            };
-            self.lost.lock().insert(group, suspicion);
+        let group = request.ext_fields.get("consumerGroup");
+        // Only groups that exist, which bounds the set.
+        if let Some(group) = group.filter(|group| state.group(group).is_some()) {
+            self.lost.lock().insert(group.to_owned());
             self.has_lost.notify_one();
         }
     }
 
+    /// A suspect is a consumer group, and the time since which it should have pulled every queue.
     async fn watch(&self) {
         self.lost.lock().clear();
         let mut suspects = BTreeMap::new();
@@ -144,61 +148,63 @@ impl StalledConsumers {
             let now = Instant::now();
             let since = now.checked_sub(GRACE).unwrap_or(now);
             let groups = candidates::list(&self.clients, None).await.into_keys();
-            suspects.extend(groups.map(|group| (group, Suspicion { since, queue: None })));
+            suspects.extend(groups.map(|group| (group, since)));
         }
         let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
-            for (group, suspicion) in std::mem::take(&mut suspects) {
+            for (group, since) in std::mem::take(&mut suspects) {
                 if busy.insert(group.clone()) {
                     running.push(async move {
-                        self.restart(&group, suspicion).await;
+                        self.restart(&group, since).await;
                         group
                     });
                 } else {
                     // It waits until the group's earlier restart has ended.
-                    suspects.insert(group, suspicion);
+                    suspects.insert(group, since);
                 }
             }
             tokio::select! {
                 Some(group) = running.next() => drop(busy.remove(&group)),
-                () = self.has_lost.notified() => suspects.append(&mut self.lost.lock()),
+                () = self.has_lost.notified() => {
+                    sleep(LOSS_TIME).await;
+                    let (groups, now) = (std::mem::take(&mut *self.lost.lock()), Instant::now());
+                    if !groups.is_empty() {
+                        // Consumers that have not stalled then show it by pulling again.
+                        self.pulls.resume_all_held();
+                    }
+                    suspects.extend(groups.into_iter().map(|group| (group, now)));
+                }
             }
         }
     }
 
     /// Rebalances a consumer group until it pulls again.
-    async fn restart(&self, group: &str, suspicion: Suspicion) {
-        let (mut rebalances, mut is_first) = (0, true);
-        while rebalances < REBALANCES_MAX && suspicion.since.elapsed() < PULL_TIMEOUT {
+    async fn restart(&self, group: &str, since: Instant) {
+        let (mut rebalances, mut is_first, mut not_before) = (0, true, since);
+        while rebalances < REBALANCES_MAX && since.elapsed() < PULL_TIMEOUT {
             let listed = candidates::list(&self.clients, Some(group));
             let (mut listed, ()) = tokio::join!(listed, sleep(GRACE));
             let Some(found) = listed.remove(group) else {
                 return;
             };
-            if !self.clients.notifies(group) || !self.is_stalled(group, &found.topics, &suspicion) {
+            if !self.clients.notifies(group) || !self.is_stalled(group, &found.topics, since) {
                 return;
             }
-            // A witness is about to act, which causes no redelivery.
-            if std::mem::take(&mut is_first) && found.has_witness {
-                continue;
-            }
+            let waits = std::mem::take(&mut is_first) && found.is_last_resort;
             // It does not count while the consumers cannot reach the broker group.
-            if self.rebalance(group, found.ids).await {
+            if !waits && Instant::now() >= not_before && self.rebalance(group, found.ids).await {
                 rebalances += 1;
+                not_before = Instant::now() + REBALANCE_TIME;
                 log_limited!(info, group, "rebalanced consumers whose pulls were lost");
-                sleep(RESTART_TIME).await;
             }
         }
     }
 
-    fn is_stalled(&self, group: &str, topics: &BTreeSet<String>, suspicion: &Suspicion) -> bool {
+    fn is_stalled(&self, group: &str, topics: &BTreeSet<String>, since: Instant) -> bool {
         let is_unread = |topic: &str, queue_id| {
-            let last = self.offsets.last_pull(group, topic, queue_id);
-            last.is_none_or(|last| last < suspicion.since)
+            let last = self.pulls.offsets.last_pull(group, topic, queue_id);
+            last.is_none_or(|last| last < since)
         };
-        if let Some((topic, queue_id)) = &suspicion.queue {
-            return is_unread(topic, *queue_id);
-        }
         let state = &self.clients.group.store().state;
         // A new consumer group finds the route of its retry topic up to 30 s after it started.
         let topics = topics.iter().filter(|topic| !name::is_retry_topic(topic));
@@ -211,6 +217,12 @@ impl StalledConsumers {
     /// Makes these consumers release their queues and take them again. False if none responded.
     async fn rebalance(&self, group: &str, ids: BTreeSet<String>) -> bool {
         let hiding = Hiding::begin(&self.clients, group, ids);
+        let notices = async {
+            for _ in 0..NOTICES {
+                candidates::notify(&self.clients, group);
+                sleep(QUIET / (2 * NOTICES)).await;
+            }
+        };
         let mut responded = false;
         let until_quiet = async {
             while timeout(QUIET, hiding.mask.applied.notified()).await.is_ok() {
@@ -218,7 +230,7 @@ impl StalledConsumers {
             }
         };
         // A group that rebalances all the time is never quiet.
-        let _elapsed = timeout(HIDDEN_MAX, until_quiet).await;
+        let ((), _elapsed) = tokio::join!(notices, timeout(HIDDEN_MAX, until_quiet));
         responded
     }
 }
@@ -242,7 +254,6 @@ impl<'a> Hiding<'a> {
         let mask = Arc::new(Mask { ids, applied });
         let hidden = &clients.hidden;
         hidden.lock().insert(group.to_owned(), Arc::clone(&mask));
-        candidates::notify(clients, group);
         Self {
             clients,
             group,
