@@ -59,6 +59,7 @@ if $TESTS; then
     # A test has keepalived move a virtual IP to the leader.
     need keepalived keepalived
     need haproxy haproxy
+    need jq jq
     need ip iproute2
     # The Helm chart's tests run kube-proxy, and the image's awk.
     need nft nftables

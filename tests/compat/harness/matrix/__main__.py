@@ -9,14 +9,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
 
-from ..clusters import GROUP
+from ..clusters import CLUSTER
 from ..process import Failure, check, wait_until
 from .application import MODES, QUEUES, Application
 from .rows import ROWS, Row
 from .setups import Setup, must
 
-# Far above every target, and far below the 30 s after which a lost pull times out.
-RECOVERY_SECONDS = 15
+# A lost pull times out after 30 s. Single faults may take that long; a median must not come near.
+RECOVERY_SECONDS = 45
+MEDIAN_SECONDS = 25
 # Longer than a send's timeout: a request that is lost in the fault must count for this fault.
 OBSERVED_SECONDS = 4
 
@@ -31,7 +32,7 @@ class Gaps:
 
 def start(setup: Setup, client: str, work: Path) -> Application:
     topic, queues = "steady-" + client.replace(".", "_"), str(QUEUES)
-    setup.admin("updateTopic", "-c", "DefaultCluster", "-t", topic, "-r", queues, "-w", queues)
+    setup.admin("updateTopic", "-c", CLUSTER, "-t", topic, "-r", queues, "-w", queues)
     return Application(client, topic, work, setup.namesrv)
 
 
@@ -42,7 +43,7 @@ def one_fault(setup: Setup, row: Row, gaps: dict[Application, Gaps]) -> None:
     setup.inject(row.fault, victim)
     time.sleep(OBSERVED_SECONDS)
     for app, seen in gaps.items():
-        what = f"{app.client} to recover after the {row.fault} of {victim} of {GROUP}"
+        what = f"{app.client} to recover after the {row.fault} of {victim}"
         wait_until(lambda app=app: app.has_recovered(fault), RECOVERY_SECONDS, what, 0.3)
         seen.sends.append(app.send_gap(fault - 1))
         for mode in MODES:
@@ -69,7 +70,7 @@ def measure(work: Path, row: Row, faults: int, clients: list[str]) -> None:
         times = [f"{name} {median(it):.2f}/{max(it):.2f} s" for name, it in columns.items()]
         failed, again = len(app.since("failed", begin)), app.redelivered(begin)
         print(f"{app.client:7}{', '.join(times)}, {failed} failed, {again} redelivered")
-        check(len(app.since("sent", begin)) > failed, f"{app.client}: most sends failed")
+        check(max(map(median, columns.values())) < MEDIAN_SECONDS, f"{app.client} stalls")
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import signal
 import time
 from pathlib import Path
 
-from ..clusters import GROUP, MEMBERS, OurCluster, start_namesrv
+from ..clusters import CLUSTER, GROUP, MEMBERS, OurCluster, start_namesrv
 from ..paths import PROJECT, binaries
 from ..process import Child, Failure, check, run, wait_until
 
@@ -105,6 +105,7 @@ class Hosts(Setup):
     def _start(self, member: str) -> Child:
         self.starts += 1
         settings = [
+            f"brokerClusterName={CLUSTER}",
             f"brokerName={GROUP}",
             f"brokerIP1={HOSTS[member]}",
             f"namesrvAddr={self.namesrv}",
