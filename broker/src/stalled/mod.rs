@@ -42,9 +42,13 @@ const GRACE: Duration = Duration::from_secs(1);
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Consumers are hidden until none has requested the list for this long, once for each topic.
 const QUIET: Duration = Duration::from_millis(200);
-const HIDDEN_MAX: Duration = Duration::from_secs(2);
-/// A rebalance may take this long: clients wait 3 s per topic for a heartbeat to a dead host, and an
-/// orderly Go consumer 3 s more before it pulls.
+const HIDDEN_MAX: Duration = Duration::from_secs(10);
+/// A member that takes this long to respond is frozen or its host is gone; a killed one refuses.
+const SILENT_AFTER: Duration = Duration::from_millis(90);
+/// Clients wait this long for a heartbeat to a silent member, for each topic that a rebalance
+/// changes. A Go consumer pauses as long after a failed pull.
+const CLIENT_WAIT: Duration = Duration::from_secs(3);
+/// A rebalance may take this long to show, with several such waits.
 const REBALANCE_TIME: Duration = Duration::from_secs(10);
 /// A client requests the list from a random broker group of its topic, so it is notified repeatedly.
 const NOTICES: u32 = 4;
@@ -83,10 +87,11 @@ impl Remedy {
                 rebalance: true,
                 is_last_resort: true,
             },
-            // It pauses 3 s after a failed pull.
+            // It pauses after a failed pull, so a rebalance is faster unless a member is silent.
             LanguageCode::GO => Remedy {
+                witness: true,
                 rebalance: true,
-                ..Remedy::default()
+                is_last_resort: false,
             },
             // It takes a queue again only after the old pull has ended, and spins until then.
             LanguageCode::CPP => Remedy {
@@ -180,19 +185,32 @@ impl StalledConsumers {
 
     /// Rebalances a consumer group until it pulls again.
     async fn restart(&self, group: &str, since: Instant) {
-        let (mut rebalances, mut is_first, mut not_before) = (0, true, since);
+        let (begun, mut rebalances) = (Instant::now(), 0);
+        let mut not_before = begun;
         while rebalances < REBALANCES_MAX && since.elapsed() < PULL_TIMEOUT {
-            let listed = candidates::list(&self.clients, Some(group));
-            let (mut listed, ()) = tokio::join!(listed, sleep(GRACE));
-            let Some(found) = listed.remove(group) else {
+            let listed = async {
+                let asked = Instant::now();
+                let found = candidates::list(&self.clients, Some(group))
+                    .await
+                    .remove(group);
+                (found, asked.elapsed() >= SILENT_AFTER)
+            };
+            let ((Some(found), has_silent), ()) = tokio::join!(listed, sleep(GRACE)) else {
                 return;
             };
             if !self.clients.notifies(group) || !self.is_stalled(group, &found.topics, since) {
                 return;
             }
-            let waits = std::mem::take(&mut is_first) && found.is_last_resort;
+            // Time for a witness, or the client itself, to recover.
+            let (patience, quiet) = match (found.is_last_resort, has_silent) {
+                (true, _) => (2 * GRACE, QUIET),
+                (false, true) => (2 * GRACE + CLIENT_WAIT, QUIET + CLIENT_WAIT),
+                (false, false) => (GRACE, QUIET),
+            };
             // It does not count while the consumers cannot reach the broker group.
-            if !waits && Instant::now() >= not_before && self.rebalance(group, found.ids).await {
+            if Instant::now() >= not_before.max(begun + patience)
+                && self.rebalance(group, found.ids, quiet).await
+            {
                 rebalances += 1;
                 not_before = Instant::now() + REBALANCE_TIME;
                 log_limited!(info, group, "rebalanced consumers whose pulls were lost");
@@ -215,7 +233,7 @@ impl StalledConsumers {
     }
 
     /// Makes these consumers release their queues and take them again. False if none responded.
-    async fn rebalance(&self, group: &str, ids: BTreeSet<String>) -> bool {
+    async fn rebalance(&self, group: &str, ids: BTreeSet<String>, quiet: Duration) -> bool {
         let hiding = Hiding::begin(&self.clients, group, ids);
         let notices = async {
             for _ in 0..NOTICES {
@@ -225,7 +243,7 @@ impl StalledConsumers {
         };
         let mut responded = false;
         let until_quiet = async {
-            while timeout(QUIET, hiding.mask.applied.notified()).await.is_ok() {
+            while timeout(quiet, hiding.mask.applied.notified()).await.is_ok() {
                 responded = true;
             }
         };

@@ -54,7 +54,7 @@ def one_fault(setup: Setup, row: Row, gaps: dict[Application, Gaps]) -> None:
 def measure(work: Path, row: Row, faults: int, clients: list[str]) -> None:
     must("ip", "link", "set", "lo", "up")
     setup = row.setup(work)
-    setup.aim()
+    setup.wait_whole()
     gaps = {start(setup, client, work): Gaps() for client in clients}
     for app in gaps:
         # An orderly consumer that finds a queue locked tries again after 20 s.

@@ -14,6 +14,7 @@ from ..process import Child, Failure, check, run, wait_until
 # The addresses of the shipped HAProxy config. Clients, nameserver and load balancer share a host.
 FRONT = "10.0.0.100"
 HOSTS = {member: f"10.0.0.{10 + number}" for number, member in enumerate(MEMBERS)}
+ROUTE_POLL_SECONDS = 30
 
 
 def must(*command: object) -> str:
@@ -139,8 +140,10 @@ class Supervised(Hosts):
     """A killed member starts again after the `RestartSec` of the shipped systemd unit."""
 
     def aim(self) -> str:
-        # Routes are up to 30 s old, so the same member has to lead nearly all the time.
-        return self.lead(MEMBERS[0])
+        leader = self.wait_whole()
+        # Until then clients may still use the member that led before, and not notice the fault.
+        time.sleep(ROUTE_POLL_SECONDS)
+        return leader
 
     def inject(self, fault: str, member: str) -> None:
         unit = (PROJECT / "deploy/systemd/raftmq-broker@.service").read_text(encoding="utf-8")
@@ -151,7 +154,7 @@ class Supervised(Hosts):
         self.brokers[member] = self._start(member)
 
     def repair(self, fault: str, member: str) -> None:
-        self.lead(member)
+        pass
 
 
 class Balanced(Hosts):
