@@ -209,6 +209,8 @@ impl StalledConsumers {
             };
             // It does not count while the consumers cannot reach the broker group.
             if Instant::now() >= not_before.max(begun + patience)
+                // Without a quorum, consumers could not take their queues again.
+                && self.clients.group.holds_lease()
                 && self.rebalance(group, found.ids, quiet).await
             {
                 rebalances += 1;
