@@ -335,6 +335,11 @@ impl<C: Clone> ConsumerGroup<C> {
         self.members.values()
     }
 
+    /// The member on a connection.
+    pub(crate) fn member(&self, connection_id: u64) -> Option<&Client<C>> {
+        self.members.get(&connection_id)
+    }
+
     /// Whether a connection is a member.
     pub(crate) fn has(&self, connection_id: u64) -> bool {
         self.members.contains_key(&connection_id)

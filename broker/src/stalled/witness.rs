@@ -4,8 +4,10 @@
 //! reports the latest pull of each queue to the others. When it falls silent, they fail these
 //! pulls, and the client pulls again. A pull that was not reported yet stays lost.
 //!
-//! Invariant: the response is an error and carries no offset. Should it reach a request that was not
-//! lost, that request is only repeated.
+//! Invariant: the response goes only to the client that sent the pull. In another client the same
+//! `opaque` may belong to a send-back or an offset query, where an error can lose messages. So a pull
+//! is reported only if its connection has carried a heartbeat. It is failed only over a connection of
+//! the same client ID and consumer group that was open when the report arrived.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -15,7 +17,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::message::name;
+use raftmq_remoting::Connection;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -30,30 +32,36 @@ const REPORT_PAUSE: Duration = Duration::from_millis(5);
 const KEEPALIVE: Duration = Duration::from_millis(100);
 /// By then a load balancer has dropped a frozen member, where the next pull would be lost too.
 const SILENCE: Duration = Duration::from_millis(1400);
-/// Pulls that are kept for one member, about 5 MiB at most. More are not reported.
+/// Pulls that are kept for one member; more are not reported. Each takes about 1.3 KiB at most.
 const PULLS_MAX: usize = 16_384;
-
-/// The consumer group and `opaque` of a pull, by a hash of its client and queue.
-type Pulls = HashMap<u64, (String, i32)>;
 
 #[derive(Serialize, Deserialize)]
 struct Report {
     /// Differs for each start of a member, as a restarted one must not vouch for its old pulls.
     run: u64,
-    pulls: Pulls,
+    /// By a hash of connection and queue.
+    pulls: HashMap<u64, Pull>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Pull {
+    group: String,
+    client_id: String,
+    opaque: i32,
 }
 
 /// What one run of another member has reported.
 struct Reported {
     heard: Instant,
-    pulls: HashMap<u64, (Instant, (String, i32))>,
+    /// When each pull was reported, this member's connection to its client, and its `opaque`.
+    pulls: HashMap<u64, (Instant, Connection, i32)>,
 }
 
 /// Reports this member's pulls, and keeps those of the others.
 pub(crate) struct Witness {
     clients: Arc<Clients>,
     hasher: RandomState,
-    unreported: Mutex<Pulls>,
+    unreported: Mutex<HashMap<u64, Pull>>,
     has_unreported: Notify,
     others: Mutex<HashMap<u64, Reported>>,
 }
@@ -79,12 +87,18 @@ impl Witness {
             return;
         }
         let fields = ["consumerGroup", "topic", "queueId"].map(|it| request.ext_fields.get(it));
+        let pull = fields[0].and_then(|group| {
+            let registry = self.clients.registry();
+            let client = registry.consumer_group(group)?.member(connection)?;
+            Some(Pull {
+                group: group.to_owned(),
+                client_id: client.client_id.clone(),
+                opaque: request.opaque,
+            })
+        });
         let mut unreported = self.unreported.lock();
-        if let Some(group) = fields[0].filter(|group| group.len() <= name::GROUP_MAX)
-            && unreported.len() < PULLS_MAX
-        {
-            let key = self.hasher.hash_one((connection, fields));
-            unreported.insert(key, (group.to_owned(), request.opaque));
+        if let Some(pull) = pull.filter(|_| unreported.len() < PULLS_MAX) {
+            unreported.insert(self.hasher.hash_one((connection, fields)), pull);
             self.has_unreported.notify_one();
         }
     }
@@ -102,11 +116,20 @@ impl Witness {
         });
         known.heard = now;
         for (key, pull) in report.pulls {
-            if known.pulls.len() < PULLS_MAX || known.pulls.contains_key(&key) {
-                known.pulls.insert(key, (now, pull));
+            if (known.pulls.len() < PULLS_MAX || known.pulls.contains_key(&key))
+                && let Some(connection) = self.connection_of(&pull)
+            {
+                known.pulls.insert(key, (now, connection, pull.opaque));
             }
         }
         Some(RemotingCommand::success())
+    }
+
+    fn connection_of(&self, pull: &Pull) -> Option<Connection> {
+        let registry = self.clients.registry();
+        let members = registry.consumer_group(&pull.group)?.members();
+        let newest = members.filter(|it| it.client_id == pull.client_id).last()?;
+        Some(newest.connection.clone())
     }
 
     /// Runs as long as the member does.
@@ -143,32 +166,24 @@ impl Witness {
         loop {
             sleep(KEEPALIVE).await;
             let now = Instant::now();
-            let mut lost = Vec::new();
             self.others.lock().retain(|_, member| {
-                member.pulls.retain(|_, (at, _)| now < *at + PULL_TIMEOUT);
+                member.pulls.retain(|_, (at, ..)| now < *at + PULL_TIMEOUT);
                 let is_alive = now < member.heard + SILENCE;
                 if !is_alive {
-                    lost.extend(member.pulls.drain().map(|(_, (_, pull))| pull));
+                    for (_, connection, opaque) in member.pulls.values() {
+                        fail(connection, *opaque);
+                    }
                 }
                 is_alive
             });
-            for (group, opaque) in lost {
-                self.fail(&group, opaque);
-            }
         }
     }
+}
 
-    /// A pull does not name its client, so all clients of the group get the response.
-    fn fail(&self, group: &str, opaque: i32) {
-        let remark = "the member that held this pull does not respond".to_owned();
-        let mut response = RemotingCommand::failure(response::FLOW_CONTROL, remark);
-        response.opaque = opaque;
-        let registry = self.clients.registry();
-        let members = registry.consumer_group(group).into_iter();
-        let members = members.flat_map(|group| group.members());
-        for client in members.filter(|client| Remedy::of(client.language, client.version).witness) {
-            // The pull of a client that cannot be reached times out.
-            drop(client.connection.send_response(response.clone()));
-        }
-    }
+fn fail(connection: &Connection, opaque: i32) {
+    let remark = "the member that held this pull does not respond".to_owned();
+    let mut response = RemotingCommand::failure(response::FLOW_CONTROL, remark);
+    response.opaque = opaque;
+    // The pull of a client that cannot be reached times out.
+    drop(connection.send_response(response));
 }

@@ -24,7 +24,7 @@ def measure(row: str, faults: int, clients: list[str], ctx: Context) -> None:
         Jars(version).fetch()
     isolated = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
     program = [sys.executable, "-B", "-m", "harness.matrix", ctx.work, row, faults, *clients]
-    done = run([*isolated, *program], seconds=900, env={"PYTHONPATH": str(COMPAT)})
+    done = run([*isolated, *program], seconds=300 + 100 * faults, env={"PYTHONPATH": str(COMPAT)})
     check(done.returncode == 0, done.stdout)
     lines = [f"{row}: longest gap, median/max of {faults} fault(s)", *done.stdout.splitlines()]
     print("".join(f"      {line}\n" for line in lines), end="", flush=True)

@@ -20,6 +20,8 @@ RECOVERY_SECONDS = 45
 MEDIAN_SECONDS = 25
 # Longer than a send's timeout: a request that is lost in the fault must count for this fault.
 OBSERVED_SECONDS = 4
+# Between faults, clients get a new route and send a heartbeat over their new connections.
+CLIENT_PERIOD_SECONDS = 30
 
 
 @dataclass
@@ -60,7 +62,8 @@ def measure(work: Path, row: Row, faults: int, clients: list[str]) -> None:
         # An orderly consumer that finds a queue locked tries again after 20 s.
         wait_until(lambda app=app: app.is_balanced(time.time() - 2), 150, f"{app.client}", 0.5)
     begin = time.time()
-    for _ in range(faults):
+    for nth in range(faults):
+        time.sleep(CLIENT_PERIOD_SECONDS if nth else 0)
         one_fault(setup, row, gaps)
     end = time.time()
     for app, seen in gaps.items():

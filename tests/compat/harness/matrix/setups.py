@@ -14,7 +14,6 @@ from ..process import Child, Failure, check, run, wait_until
 # The addresses of the shipped HAProxy config. Clients, nameserver and load balancer share a host.
 FRONT = "10.0.0.100"
 HOSTS = {member: f"10.0.0.{10 + number}" for number, member in enumerate(MEMBERS)}
-ROUTE_POLL_SECONDS = 30
 
 
 def must(*command: object) -> str:
@@ -138,12 +137,6 @@ class Hosts(Setup):
 
 class Supervised(Hosts):
     """A killed member starts again after the `RestartSec` of the shipped systemd unit."""
-
-    def aim(self) -> str:
-        leader = self.wait_whole()
-        # Until then clients may still use the member that led before, and not notice the fault.
-        time.sleep(ROUTE_POLL_SECONDS)
-        return leader
 
     def inject(self, fault: str, member: str) -> None:
         unit = (PROJECT / "deploy/systemd/raftmq-broker@.service").read_text(encoding="utf-8")
