@@ -44,8 +44,15 @@ pub(crate) struct ConsumerGroup<C> {
     pub(crate) message_model: MessageModel,
     pub(crate) consume_from_where: ConsumeFromWhere,
     members: Members<C>,
+    /// By connection, as `members`.
+    signatures: HashMap<u64, Signatures>,
     subscriptions: Subscriptions,
 }
+
+/// The last distinct signatures of a consumer's heartbeats, newest first. A signature is the sum of
+/// the subscription versions. Clients take these from their clocks, so they tell apart processes
+/// that share a client ID.
+type Signatures = [i64; 4];
 
 /// A consumer group whose members have to rebalance, and their connections.
 #[derive(Debug)]
@@ -154,6 +161,7 @@ impl<C: Clone> Registry<C> {
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
             members: BTreeMap::new(),
+            signatures: HashMap::new(),
             subscriptions: none,
         });
         let mut changed = group.update(client, data);
@@ -287,6 +295,7 @@ impl<C: Clone> Registry<C> {
                     if let Some(group) = self.consumers.get_mut(&name)
                         && group.members.remove(&connection_id).is_some()
                     {
+                        group.signatures.remove(&connection_id);
                         if group.members.is_empty() {
                             self.subscribed -= group.subscriptions.used();
                             self.consumers.remove(&name);
@@ -308,6 +317,15 @@ impl<C: Clone> ConsumerGroup<C> {
         self.consume_type = data.consume_type;
         self.message_model = data.message_model;
         self.consume_from_where = data.consume_from_where;
+        let versions = data.subscription_data_set.iter().map(|it| it.sub_version);
+        if let Some(signature) = versions.reduce(i64::wrapping_add).filter(|it| *it != 0) {
+            let known = self.signatures.entry(client.connection_id);
+            let known = known.or_insert([signature; 4]);
+            if known[0] != signature {
+                known.rotate_right(1);
+                known[0] = signature;
+            }
+        }
         let former = self.members.insert(client.connection_id, client.clone());
         former.is_none_or(|former| former.client_id != client.client_id)
     }
@@ -338,6 +356,17 @@ impl<C: Clone> ConsumerGroup<C> {
     /// The member on a connection.
     pub(crate) fn member(&self, connection_id: u64) -> Option<&Client<C>> {
         self.members.get(&connection_id)
+    }
+
+    /// The member with a client ID, unless several connections use it.
+    pub(crate) fn sole_member(&self, client_id: &str) -> Option<&Client<C>> {
+        let mut named = self.members().filter(|it| it.client_id == client_id);
+        named.next().filter(|_| named.next().is_none())
+    }
+
+    /// The recent signatures of the member on a connection, newest first.
+    pub(crate) fn signatures(&self, connection_id: u64) -> &[i64] {
+        self.signatures.get(&connection_id).map_or(&[], |it| it)
     }
 
     /// Whether a connection is a member.

@@ -5,9 +5,11 @@
 //! pulls, and the client pulls again. A pull that was not reported yet stays lost.
 //!
 //! Invariant: the response goes only to the client that sent the pull. In another client the same
-//! `opaque` may belong to a send-back or an offset query, where an error can lose messages. So a pull
-//! is reported only if its connection has carried a heartbeat. It is failed only over a connection of
-//! the same client ID and consumer group that was open when the report arrived.
+//! `opaque` may belong to a send-back or an offset query, where an error can lose messages. Client IDs
+//! are not unique, so a pull is failed only over a connection that
+//!
+//! - was the only one of its client ID and consumer group when the report arrived, and
+//! - has carried a heartbeat with the same signature as the pull's connection.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -47,14 +49,15 @@ struct Report {
 struct Pull {
     group: String,
     client_id: String,
+    signature: i64,
     opaque: i32,
 }
 
 /// What one run of another member has reported.
 struct Reported {
     heard: Instant,
-    /// When each pull was reported, this member's connection to its client, and its `opaque`.
-    pulls: HashMap<u64, (Instant, Connection, i32)>,
+    /// When each pull was reported, and this member's connection to its client.
+    pulls: HashMap<u64, (Instant, Connection, Pull)>,
 }
 
 /// Reports this member's pulls, and keeps those of the others.
@@ -89,10 +92,11 @@ impl Witness {
         let fields = ["consumerGroup", "topic", "queueId"].map(|it| request.ext_fields.get(it));
         let pull = fields[0].and_then(|group| {
             let registry = self.clients.registry();
-            let client = registry.consumer_group(group)?.member(connection)?;
+            let consumers = registry.consumer_group(group)?;
             Some(Pull {
                 group: group.to_owned(),
-                client_id: client.client_id.clone(),
+                client_id: consumers.member(connection)?.client_id.clone(),
+                signature: *consumers.signatures(connection).first()?,
                 opaque: request.opaque,
             })
         });
@@ -116,10 +120,11 @@ impl Witness {
         });
         known.heard = now;
         for (key, pull) in report.pulls {
-            if (known.pulls.len() < PULLS_MAX || known.pulls.contains_key(&key))
+            known.pulls.remove(&key);
+            if known.pulls.len() < PULLS_MAX
                 && let Some(connection) = self.connection_of(&pull)
             {
-                known.pulls.insert(key, (now, connection, pull.opaque));
+                known.pulls.insert(key, (now, connection, pull));
             }
         }
         Some(RemotingCommand::success())
@@ -127,9 +132,15 @@ impl Witness {
 
     fn connection_of(&self, pull: &Pull) -> Option<Connection> {
         let registry = self.clients.registry();
-        let members = registry.consumer_group(&pull.group)?.members();
-        let newest = members.filter(|it| it.client_id == pull.client_id).last()?;
-        Some(newest.connection.clone())
+        let consumers = registry.consumer_group(&pull.group)?;
+        Some(consumers.sole_member(&pull.client_id)?.connection.clone())
+    }
+
+    /// Checked late, as the heartbeat may reach this member after the report.
+    fn is_sender(&self, connection: &Connection, pull: &Pull) -> bool {
+        let registry = self.clients.registry();
+        let consumers = registry.consumer_group(&pull.group);
+        consumers.is_some_and(|it| it.signatures(connection.id()).contains(&pull.signature))
     }
 
     /// Runs as long as the member does.
@@ -170,8 +181,10 @@ impl Witness {
                 member.pulls.retain(|_, (at, ..)| now < *at + PULL_TIMEOUT);
                 let is_alive = now < member.heard + SILENCE;
                 if !is_alive {
-                    for (_, connection, opaque) in member.pulls.values() {
-                        fail(connection, *opaque);
+                    for (_, connection, pull) in member.pulls.values() {
+                        if self.is_sender(connection, pull) {
+                            fail(connection, pull.opaque);
+                        }
                     }
                 }
                 is_alive

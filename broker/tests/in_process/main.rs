@@ -6,6 +6,7 @@ mod calls;
 mod deferred;
 mod group;
 mod limits;
+mod lost_pulls;
 mod messages;
 #[path = "../../../raft/tests/group/support/ports.rs"]
 mod ports;

@@ -13,7 +13,7 @@ from ..clusters import CLUSTER
 from ..process import Failure, check, wait_until
 from .application import MODES, QUEUES, Application
 from .rows import ROWS, Row
-from .setups import Setup, must
+from .setups import Setup, Supervised, must
 
 # A lost pull times out after 30 s. Single faults may take that long; a median must not come near.
 RECOVERY_SECONDS = 45
@@ -57,6 +57,8 @@ def measure(work: Path, row: Row, faults: int, clients: list[str]) -> None:
     must("ip", "link", "set", "lo", "up")
     setup = row.setup(work)
     setup.wait_whole()
+    is_advised = "clients fail for up to 30 s" in setup.admin("doctor")
+    check(is_advised == isinstance(setup, Supervised), f"doctor advises an endpoint: {is_advised}")
     gaps = {start(setup, client, work): Gaps() for client in clients}
     for app in gaps:
         # An orderly consumer that finds a queue locked tries again after 20 s.
