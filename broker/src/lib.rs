@@ -14,6 +14,7 @@
 
 mod addresses;
 mod admin;
+mod audited;
 mod background;
 mod broker;
 mod clients;

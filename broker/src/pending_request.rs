@@ -211,7 +211,9 @@ impl PendingRequest {
                 stats
                     .requests
                     .answered(self.request.code, answer.code, took);
-                audit(self.client, &self.request, &answer);
+                if crate::audited::is_change(&self.request) {
+                    audit(self.client, &self.request, None, &answer);
+                }
                 if !is_taken_for_success(&self.request, &answer) {
                     return reply(responder, answer);
                 }

@@ -195,6 +195,18 @@ impl Handler for Processor {
 fn reply(responder: Responder, request: &RemotingCommand, answer: Answer) {
     let answer =
         answer.unwrap_or_else(|failure| RemotingCommand::failure(failure.code, failure.remark));
-    audit(responder.connection().peer(), request, &answer);
+    let is_change = matches!(
+        request.code,
+        code::PUT_KV_CONFIG
+            | code::DELETE_KV_CONFIG
+            | code::WIPE_WRITE_PERM_OF_BROKER
+            | code::ADD_WRITE_PERM_OF_BROKER
+            | code::DELETE_TOPIC_IN_NAMESRV
+            | code::REGISTER_TOPIC_IN_NAMESRV
+            | code::UPDATE_NAMESRV_CONFIG
+    );
+    if is_change {
+        audit(responder.connection().peer(), request, None, &answer);
+    }
     responder.reply(answer);
 }

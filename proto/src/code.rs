@@ -205,6 +205,12 @@ codes! {
         RAFT_TRANSFER_LEADER = 41_002,
         /// RaftMQ's own request: changes the members of the group.
         RAFT_CHANGE_MEMBERS = 41_003,
+        /// RaftMQ's own request: renews the invisible time of popped messages.
+        RAFT_POP_RENEW = 41_004,
+        /// RaftMQ's own request: the lag of a group that pops.
+        RAFT_POP_STATS = 41_005,
+        /// RaftMQ's own request: creates a missing topic as its first send would.
+        RAFT_ENSURE_TOPIC = 41_006,
     }
 }
 

@@ -23,4 +23,5 @@ pub mod json;
 pub mod message;
 pub mod properties_file;
 mod read;
+pub mod reason;
 pub mod table;

@@ -36,6 +36,13 @@ tables! {
     /// Transactions that were given up, and that their producer may still end. Key and value are
     /// those of the former row in [`TRANSACTIONS`]. The row does not keep its half message.
     GIVEN_UP = 3 "givenUp";
+    /// The first offset that a consumer group has not popped. Key: as in [`RESETS`].
+    POP_CURSORS = 4 "popCursors";
+    /// Popped messages that are not acknowledged. Key: that of the cursor, then the number of a
+    /// block of offsets. A row without its cursor is void. `raftmq_pop` describes the value.
+    POP_OPEN = 5 "popOpen";
+    /// Request modes. Key: consumer group, a zero byte, topic. Value: the JSON of request 401.
+    POP_MODES = 6 "popModes";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -66,11 +73,14 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 1 | operations 1 to 9 |
 /// | 2 | steps, and with them rows |
 /// | 3 | relocation of pending records; apply maintains [`TIMER_TIME`] |
-pub const FEATURE_LEVEL_NEWEST: u32 = 3;
+/// | 4 | the tables of POP; an older leader would ignore them in resets and deletions |
+pub const FEATURE_LEVEL_NEWEST: u32 = 4;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
 pub const FEATURE_LEVEL_RELOCATION: u32 = 3;
+/// The level from which consumers may pop.
+pub const FEATURE_LEVEL_POP: u32 = 4;
 
 /// The key of a row that belongs to a record: `prefix`, then the record's physical offset.
 pub fn record_key(prefix: &[u8], physical_offset: u64) -> Vec<u8> {

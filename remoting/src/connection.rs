@@ -128,11 +128,8 @@ struct InFlight {
 
 impl Connection {
     pub(crate) fn new(peer: SocketAddr, local: SocketAddr, limits: Limits) -> Self {
-        // One sequence for all servers and clients of the process: a handler may serve several ports, and key one table by connection
-        // id.
-        static IDS: AtomicU64 = AtomicU64::new(1);
         let shared = Shared {
-            id: IDS.fetch_add(1, SeqCst),
+            id: crate::session::next_id(),
             // An IPv4 client of an IPv6 socket shows up as ::ffff:a.b.c.d, which tools and their users do not know it by.
             peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
             local,

@@ -30,9 +30,10 @@ mod log_limit;
 mod pace;
 mod pending;
 mod pool;
-mod preface;
+pub mod preface;
 mod responder;
 mod server;
+mod session;
 mod write_queue;
 
 pub use audit::audit;
@@ -44,6 +45,7 @@ pub use error::ClientError;
 pub use log_limit::LogLimit;
 pub use responder::Responder;
 pub use server::{Server, ServerOptions, StopNotice, listen};
+pub use session::{Push, Pushed, Session};
 pub use write_queue::weight;
 
 use raftmq_proto::frame::RemotingCommand;

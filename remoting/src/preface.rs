@@ -1,4 +1,5 @@
-//! What a client's connection begins with: frames, a PROXY protocol header before them, or TLS.
+//! What a client's connection begins with: frames, a PROXY protocol header before them, TLS
+//! or HTTP/2.
 //!
 //! A load balancer may put one HAProxy header (version 1 text or version 2 binary) in front of the client's bytes. No
 //! frame can begin like one: read as a frame length, its first bytes are far above the frame limit.
@@ -12,20 +13,25 @@ const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const V2_FIXED: usize = 16;
 /// First byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;
+const HTTP2_START: &[u8] = b"PRI * HTTP/2.0";
 
 /// What the first bytes of a connection are.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Preface {
+pub enum Preface {
     /// Too few bytes to tell.
     NeedMore,
     /// Frames, from the first byte on.
     Plain,
     /// A TLS handshake.
     Tls,
+    /// HTTP/2 without TLS: a gRPC client.
+    Http2,
     /// A PROXY header of `length` bytes. `source` is the client's address; a header without one comes from the proxy
     /// itself, as for a health check, or from a client that the proxy does not know.
     Proxied {
+        /// The client's address.
         source: Option<SocketAddr>,
+        /// Bytes of the header.
         length: usize,
     },
     /// Bytes that begin like a PROXY header but are not a valid one.
@@ -33,10 +39,12 @@ pub(crate) enum Preface {
 }
 
 /// Looks at the first bytes of a connection.
-pub(crate) fn detect(bytes: &[u8]) -> Preface {
+pub fn detect(bytes: &[u8]) -> Preface {
     match bytes.first() {
         None => Preface::NeedMore,
         Some(&TLS_HANDSHAKE) => Preface::Tls,
+        Some(_) if bytes.starts_with(HTTP2_START) => Preface::Http2,
+        Some(_) if begins(bytes, HTTP2_START) => Preface::NeedMore,
         Some(_) if begins(bytes, V1_START) => version_1(bytes),
         Some(_) if begins(bytes, V2_START) => version_2(bytes),
         Some(_) => Preface::Plain,

@@ -390,6 +390,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
     };
     let (source, buffer) = match greeted {
         Ok(greeted) => greeted,
+        Err(WRONG_PORT) => return log_limited!(warn, %peer, %local, "{WRONG_PORT}"),
         Err(reason) => return debug!(%peer, reason, "closing a connection before its first frame"),
     };
     let connection = Connection::new(source.unwrap_or(peer), local, shared.options.limits());
@@ -426,6 +427,9 @@ fn limit_unsent(stream: &TcpStream) {
     }
 }
 
+const WRONG_PORT: &str = "a client speaks gRPC or TLS on a remoting port, which has neither: \
+     gRPC clients connect to a broker's grpcServerPort (default 8081)";
+
 /// Reads what may stand before the first frame. Returns the address a proxy gave, and the first bytes of the frames.
 async fn greet<R: AsyncRead + Unpin>(
     read: &mut R,
@@ -436,7 +440,7 @@ async fn greet<R: AsyncRead + Unpin>(
     loop {
         match preface::detect(&buffer) {
             Preface::Plain => return Ok((source, buffer)),
-            Preface::Tls => return Err("it speaks TLS, which this port does not"),
+            Preface::Tls | Preface::Http2 => return Err(WRONG_PORT),
             Preface::Bad(reason) => return Err(reason),
             Preface::Proxied { .. } if proxied => return Err("a second PROXY header"),
             Preface::Proxied {

@@ -9,6 +9,7 @@
 mod client;
 mod connection;
 mod group;
+mod pop;
 mod raft;
 mod register;
 mod route;
@@ -22,6 +23,7 @@ use serde::de::DeserializeOwned;
 pub use client::*;
 pub use connection::*;
 pub use group::*;
+pub use pop::*;
 pub use raft::*;
 pub use register::*;
 pub use route::*;

@@ -6,6 +6,7 @@ pub mod id;
 pub mod name;
 pub mod properties;
 pub mod pull_sys_flag;
+pub mod receipt;
 pub mod record;
 pub mod sys_flag;
 

@@ -54,6 +54,14 @@ pub const PUSH_REPLY_TIME: &str = "PUSH_REPLY_TIME";
 pub const CLUSTER: &str = "CLUSTER";
 /// Receipt handle of a message taken by POP.
 pub const POP_CK: &str = "POP_CK";
+/// The message group: an orderly consumer group pops its messages in order.
+pub const SHARDING_KEY: &str = "__SHARDINGKEY";
+/// In a topic of type PRIORITY, the queue that the message goes to. Higher is popped first.
+pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
+/// The topic that a dead letter came from.
+pub const DLQ_ORIGIN_TOPIC: &str = "DLQ_ORIGIN_TOPIC";
+/// The ID that a dead letter had there.
+pub const DLQ_ORIGIN_MESSAGE_ID: &str = "DLQ_ORIGIN_MESSAGE_ID";
 /// Deliver after so many seconds.
 pub const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
 /// Deliver at this time, in ms.

@@ -1,0 +1,1 @@
+//! RocketMQ's gRPC API, translated to the broker's requests.
