@@ -48,6 +48,7 @@ class Ports:
     def __init__(self, base: int):
         self.base = base
         self.namesrv = base
+        self.grpc = base + 7
         self.broker = {member: base + 11 + 10 * number for number, member in enumerate(MEMBERS)}
         self.peer = {member: base + 41 + number for number, member in enumerate(MEMBERS)}
 
@@ -64,6 +65,8 @@ class Cluster:
         self.folder = folder
         self.ports = Ports(free_port_base(PORTS) if base is None else base)
         self.namesrv = f"127.0.0.1:{self.ports.namesrv}"
+        # The endpoint for 5.x SDKs. RocketMQ has it only while a proxy runs.
+        self.grpc = f"127.0.0.1:{self.ports.grpc}"
         Cluster.created.append(self)
 
     def __enter__(self):
