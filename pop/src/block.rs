@@ -1,0 +1,197 @@
+//! The open messages among 32 consecutive offsets: one row.
+//!
+//! Messages with the same state form a run. The row's value is a byte that says whether keys follow,
+//! the 32 key hashes if so, and the runs. All integers are big-endian.
+//!
+//! | bytes | field of a run |
+//! |---|---|
+//! | 4 | bit `i`: offset `i` of the block belongs to the run |
+//! | 4 | attempts |
+//! | 8, 8, 8 | time of delivery, of the newest handle, and deadline; ms since 1970 |
+//! | 4 | invisible time in ms |
+//! | 8 | hash of the attempt ID |
+//! | 1 | flags: 1 renewable, 2 the next delivery is no attempt |
+
+use bytes::{Buf, BufMut};
+
+use crate::Now;
+
+/// Offsets in a block.
+pub(crate) const SPAN: u64 = 32;
+/// A new leader leaves this much time for acks that are being repeated.
+const GRACE_MS: i64 = 3000;
+/// No ack is being repeated this long after its deadline.
+const GRACE_WITHIN_MS: i64 = 10_000;
+
+/// The state of an open message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct State {
+    /// 0 for a message that waits behind others of its key.
+    pub(crate) attempts: u32,
+    /// Invariant: exactly the handles of the last delivery have a time in
+    /// `delivered_ms..=issued_ms`.
+    pub(crate) delivered_ms: i64,
+    pub(crate) issued_ms: i64,
+    /// On the steady clock.
+    pub(crate) deadline: i64,
+    pub(crate) invisible_ms: u32,
+    /// 0 for none.
+    pub(crate) attempt_id: u64,
+    pub(crate) is_renewable: bool,
+    pub(crate) is_suspended: bool,
+}
+
+impl State {
+    pub(crate) const WAITING: State = State {
+        attempts: 0,
+        delivered_ms: 0,
+        issued_ms: 0,
+        deadline: i64::MIN,
+        invisible_ms: 0,
+        attempt_id: 0,
+        is_renewable: false,
+        is_suspended: false,
+    };
+
+    /// The deadline under a new leader, whose clock may differ from that of the row's writer.
+    fn restored_deadline(&self, wall_deadline: i64, now: Now) -> i64 {
+        let (left, full) = (
+            wall_deadline.saturating_sub(now.wall_ms),
+            i64::from(self.invisible_ms),
+        );
+        let wait = match left {
+            _ if self.attempts == 0 => return i64::MIN,
+            // Renewals are not written.
+            _ if self.is_renewable => full.max(GRACE_MS),
+            _ if left < -GRACE_WITHIN_MS || full == 0 => 0,
+            _ => left.min(full).max(GRACE_MS),
+        };
+        now.steady_ms + wait
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Block {
+    /// Invariant: the masks are disjoint and not empty.
+    runs: Vec<(u32, State)>,
+    /// `None` if all keys are 0.
+    keys: Option<Box<[u32; SPAN as usize]>>,
+}
+
+fn bit(offset: u64) -> u32 {
+    1 << (offset % SPAN)
+}
+
+impl Block {
+    pub(crate) fn get(&self, offset: u64) -> Option<State> {
+        let run = self.runs.iter().find(|(mask, _)| mask & bit(offset) != 0);
+        run.map(|(_, state)| *state)
+    }
+
+    /// Sets or removes a message's state, and returns the former one.
+    pub(crate) fn set(&mut self, offset: u64, new: Option<State>) -> Option<State> {
+        let old = self.get(offset);
+        self.runs.retain_mut(|(mask, _)| {
+            *mask &= !bit(offset);
+            *mask != 0
+        });
+        if let Some(new) = new {
+            match self.runs.iter_mut().find(|(_, state)| *state == new) {
+                Some((mask, _)) => *mask |= bit(offset),
+                None => {
+                    // Most blocks have one run, and there may be many blocks.
+                    self.runs.reserve_exact(1);
+                    self.runs.push((bit(offset), new));
+                }
+            }
+        }
+        old
+    }
+
+    pub(crate) fn key(&self, offset: u64) -> u32 {
+        let keys = self.keys.as_ref();
+        keys.map_or(0, |keys| keys[(offset % SPAN) as usize])
+    }
+
+    pub(crate) fn set_key(&mut self, offset: u64, key: u32) {
+        if key != self.key(offset) {
+            self.keys.get_or_insert_default()[(offset % SPAN) as usize] = key;
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Each distinct state, with its number of messages.
+    pub(crate) fn states(&self) -> impl Iterator<Item = (usize, &State)> {
+        let runs = self.runs.iter();
+        runs.map(|(mask, state)| (mask.count_ones() as usize, state))
+    }
+
+    pub(crate) fn earliest_deadline(&self) -> Option<i64> {
+        self.states().map(|(_, state)| state.deadline).min()
+    }
+
+    /// The offsets of block `number` whose state is wanted, in ascending order.
+    pub(crate) fn offsets<F: Fn(&State) -> bool>(
+        &self,
+        number: u64,
+        wanted: F,
+    ) -> impl DoubleEndedIterator<Item = u64> + use<F> {
+        let runs = self.runs.iter().filter(|(_, state)| wanted(state));
+        let mask = runs.fold(0, |all, (mask, _)| all | mask);
+        (number * SPAN..(number + 1) * SPAN).filter(move |offset| mask & bit(*offset) != 0)
+    }
+
+    pub(crate) fn encode(&self, now: Now) -> Vec<u8> {
+        let mut out = vec![u8::from(self.keys.is_some())];
+        for key in self.keys.iter().flat_map(|keys| keys.iter()) {
+            out.put_u32(*key);
+        }
+        for (mask, state) in &self.runs {
+            out.put_u32(*mask);
+            out.put_u32(state.attempts);
+            out.put_i64(state.delivered_ms);
+            out.put_i64(state.issued_ms);
+            out.put_i64(state.deadline.saturating_add(now.wall_ms - now.steady_ms));
+            out.put_u32(state.invisible_ms);
+            out.put_u64(state.attempt_id);
+            out.put_u8(u8::from(state.is_renewable) | u8::from(state.is_suspended) << 1);
+        }
+        out
+    }
+
+    /// `None` for a value that [`encode`](Self::encode) cannot have written.
+    pub(crate) fn decode(mut value: &[u8], now: Now) -> Option<Block> {
+        let mut block = Block::default();
+        if value.try_get_u8().ok()? != 0 {
+            for key in block.keys.get_or_insert_default().iter_mut() {
+                *key = value.try_get_u32().ok()?;
+            }
+        }
+        let mut seen = 0;
+        while !value.is_empty() {
+            let mask = value.try_get_u32().ok()?;
+            let mut state = State {
+                attempts: value.try_get_u32().ok()?,
+                delivered_ms: value.try_get_i64().ok()?,
+                issued_ms: value.try_get_i64().ok()?,
+                deadline: value.try_get_i64().ok()?,
+                invisible_ms: value.try_get_u32().ok()?,
+                attempt_id: value.try_get_u64().ok()?,
+                ..State::WAITING
+            };
+            let flags = value.try_get_u8().ok()?;
+            (state.is_renewable, state.is_suspended) = (flags & 1 != 0, flags & 2 != 0);
+            state.deadline = state.restored_deadline(state.deadline, now);
+            if mask == 0 || mask & seen != 0 {
+                return None;
+            }
+            seen |= mask;
+            block.runs.push((mask, state));
+        }
+        block.runs.shrink_to_fit();
+        (seen != 0).then_some(block)
+    }
+}
