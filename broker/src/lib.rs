@@ -1,58 +1,28 @@
 //! One member of a broker group, as RocketMQ's clients and tools see it.
 //!
-//! The crate knows what requests mean. It does not know how bytes reach the disk or the other members: that is
-//! `raftmq-store`'s and `raftmq-raft`'s business.
+//! The crate knows what requests mean. How bytes reach the disk or the other members is left to
+//! `raftmq-store` and `raftmq-raft`. Each directory imports only those below it:
 //!
-//! ```text
-//!   connection ─▶ dispatch ─▶ send / pull / clients / offsets / … ─▶ Group (proposals, applied state)
-//!                    │  by the table in `requests`
-//!                    └ another member leads ─▶ forward ─▶ the leader's dispatch
-//! ```
+//! | directory | job |
+//! |---|---|
+//! | `member` | starts, wires and stops the parts; the process and its metrics |
+//! | `listeners` | remoting ports, gRPC and other members; each calls `Dispatch::handle` |
+//! | `dispatch` | the request table: authorization, audit, and forwarding to the leader |
+//! | `features` | send, pull, pop, offsets and the rest, without import cycles |
+//! | `config` | config files and settings |
+//! | `base` | a request and its rejection, limits, tasks |
 //!
-//! Rules that hold throughout: checks are pure and come first; whatever must survive a change of leader is proposed to
-//! the group; a request is answered once, and a refusal names the limit or the key that made it.
+//! Throughout: checks are pure and come first; whatever must survive a change of leader is proposed
+//! to the group; a request gets one response, and a rejection names the limit or key behind it.
 
-mod addresses;
-mod admin;
-mod audited;
-mod background;
-mod broker;
-mod clients;
+mod base;
 pub mod config;
 mod dispatch;
-mod endpoint;
-pub mod filter;
-mod forward;
-mod leader;
-mod limits;
-mod locks;
-mod lookup;
-mod metadata_writer;
-pub mod metrics;
-mod offsets;
-pub mod options;
-mod pending_request;
-mod permission;
-mod ports;
-pub mod process;
-mod processors;
-mod pull;
-mod register;
-mod requests;
-mod retention;
-mod runtime;
-mod send;
-mod spread;
-mod stalled;
-mod start_error;
-mod stats;
-mod stored;
-mod system;
-mod time;
-pub mod timers;
-pub mod transactions;
-mod unique_key;
-mod unsupported;
+mod features;
+mod listeners;
+mod member;
 
-pub use broker::Broker;
-pub use start_error::StartError;
+pub use features::{filter, timers, transactions};
+pub use listeners::start_error::StartError;
+pub use member::broker::Broker;
+pub use member::{metrics, options, process};

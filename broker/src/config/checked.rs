@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftmq_proto::body::MessageRequestMode;
 use raftmq_proto::{address, properties_file, table};
 use raftmq_store::inspect::Marks;
 
@@ -155,7 +156,7 @@ pub(super) fn changeable(values: &mut Values) -> Result<Changeable, ConfigError>
         advertised: advertised(values)?,
         send,
         topics: topics(values),
-        pull: pull(values),
+        pull: pull(values)?,
         query: QuerySettings {
             max: count(values, "maxMsgsNumBatch", 1, 1000),
             unique_max: count(values, "defaultQueryMaxNum", 1, 1000),
@@ -494,8 +495,15 @@ fn region(values: &mut Values) -> String {
     values.text("regionId").to_owned()
 }
 
-fn pull(values: &mut Values) -> PullSettings {
-    PullSettings {
+fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
+    let mode = values.text("defaultMessageRequestMode");
+    let request_mode = MessageRequestMode::from_name(&mode.to_ascii_uppercase());
+    let request_mode =
+        request_mode.ok_or_else(|| refused("defaultMessageRequestMode", mode, "PULL or POP"))?;
+    let pop_share = values.number("defaultPopShareQueueNum", -1, i32::MAX.into());
+    Ok(PullSettings {
+        request_mode,
+        pop_share: i32::try_from(pop_share).unwrap_or(-1),
         messages_max: count(values, "maxTransferCountOnMessageInMemory", 1, 10_000),
         bytes_max: count(values, "maxTransferBytesOnMessageInMemory", 1, 8 * MIB),
         examine_max: count(values, "maxFilterMessageSize", 20, 20 * 100_000) / 20,
@@ -510,7 +518,7 @@ fn pull(values: &mut Values) -> PullSettings {
         recent_percent: values
             .number("accessMessageInMemoryMaxRatio", 0, 100)
             .unsigned_abs(),
-    }
+    })
 }
 
 /// Where the process exposes its metrics.

@@ -38,7 +38,7 @@ impl Environment {
                 .map(|name| name.trim().to_owned())
                 .filter(|name| !name.is_empty()),
             address: routed_address(),
-            time_zone: crate::time::unknown_zone(),
+            time_zone: crate::base::time::unknown_zone(),
         }
     }
 }

@@ -28,6 +28,7 @@ use advertised::Advertised;
 use later::{DelayConfig, TransactionSettings};
 use parking_lot::Mutex;
 use peers::PeerAddress;
+use raftmq_proto::body::MessageRequestMode;
 use retention::RetentionSettings;
 use running::Live;
 use values::Values;
@@ -287,6 +288,10 @@ pub struct PullSettings {
     pub lite_pull: bool,
     /// `slaveReadEnable`: a follower answers pulls from what it has applied.
     pub follower_reads: bool,
+    /// `defaultMessageRequestMode`.
+    pub request_mode: MessageRequestMode,
+    /// `defaultPopShareQueueNum`.
+    pub pop_share: i32,
     /// `rejectPullConsumerEnable`.
     pub reject_pull_consumers: bool,
     /// `enablePropertyFilter`: whether consumers may choose messages by SQL92 expressions.

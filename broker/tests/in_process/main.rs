@@ -8,6 +8,7 @@ mod group;
 mod limits;
 mod lost_pulls;
 mod messages;
+mod pop;
 #[path = "../../../raft/tests/group/support/ports.rs"]
 mod ports;
 mod rewind;

@@ -274,7 +274,7 @@ fn a_store_without_a_configured_name_opens_under_another_host_name() {
         let root = dir.path().display();
         let text = format!("storePathRootDir={root}\nmappedFileSizeCommitLog=16777216\n{more}");
         let config = read(text.as_bytes(), &[], &environment).unwrap();
-        let options = crate::options::store_options(&config.group, &config.node);
+        let options = crate::member::options::store_options(&config.group, &config.node);
         raftmq_store::Store::open(options).map(|_| config.group.broker_name)
     };
     assert_eq!(open("first", "").unwrap(), "first");

@@ -1,0 +1,108 @@
+//! What a request does, to which resources, and on whose behalf.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use raftmq_proto::frame::{LanguageCode, RemotingCommand};
+use raftmq_proto::header::IS_PROGRESS_FIELD;
+
+/// Who sends a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Principal {
+    /// A client or a tool.
+    Anonymous,
+    /// Another member of the group, for itself or for a client that it has authorized.
+    Member,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Produces messages.
+    Pub,
+    /// Gets messages for a consumer group.
+    Receive,
+    /// Any other part of consuming.
+    Sub,
+    /// Commits an offset: consuming if a consumer does it, an update if a tool does.
+    Commit,
+    /// Registers or unregisters the client itself.
+    Register,
+    Get,
+    Create,
+    Update,
+    Delete,
+    /// Only members may send it.
+    Internal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Resource<'a> {
+    Topic(Cow<'a, str>),
+    Group(Cow<'a, str>),
+    Cluster,
+}
+
+impl fmt::Display for Resource<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Resource::Topic(name) => write!(f, "Topic:{name}"),
+            Resource::Group(name) => write!(f, "Group:{name}"),
+            Resource::Cluster => f.write_str("Cluster"),
+        }
+    }
+}
+
+/// Finds the resources that a request names. Called only when they are needed.
+pub(crate) type Resources = fn(&RemotingCommand) -> Vec<Resource<'_>>;
+
+/// What a row of the request table declares.
+#[derive(Clone, Copy)]
+pub(crate) struct Access {
+    pub(crate) action: Action,
+    pub(crate) resources: Resources,
+}
+
+impl Access {
+    /// The resources that an operator changes by this request, for the audit log.
+    pub(crate) fn changed(self, request: &RemotingCommand) -> Option<String> {
+        let is_change = match self.action {
+            Action::Create | Action::Update | Action::Delete => true,
+            // Tools are Java clients that wait for the response and do not consume in the group.
+            Action::Commit => {
+                request.language == LanguageCode::JAVA
+                    && !request.is_oneway()
+                    && request.ext_fields.get(IS_PROGRESS_FIELD).is_none()
+            }
+            _ => false,
+        };
+        is_change.then(|| {
+            let resources = (self.resources)(request);
+            let names: Vec<_> = resources.iter().map(Resource::to_string).collect();
+            names.join(" ")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_commit_is_a_change_only_for_a_tool() {
+        let commit = Access {
+            action: Action::Commit,
+            resources: |_| vec![Resource::Group("g".into()), Resource::Topic("T".into())],
+        };
+        let tool = RemotingCommand::request(15);
+        assert_eq!(commit.changed(&tool).unwrap(), "Group:g Topic:T");
+        let mut oneway = tool.clone();
+        oneway.mark_oneway();
+        let go = RemotingCommand {
+            language: LanguageCode::GO,
+            ..tool.clone()
+        };
+        for progress in [oneway, go, tool.with_field(IS_PROGRESS_FIELD, "true")] {
+            assert_eq!(commit.changed(&progress), None, "{progress:?}");
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! What every layer uses.
+
+pub(crate) mod access;
+pub(crate) mod counters;
+pub(crate) mod limits;
+pub(crate) mod names;
+pub(crate) mod request;
+pub(crate) mod runtime;
+pub(crate) mod time;

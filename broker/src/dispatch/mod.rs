@@ -1,0 +1,338 @@
+//! The one entry point of all listeners. Authorizes a request, and takes it to
+//! the handler and the member that [`requests`] names for its code.
+//!
+//! ```text
+//! request ─▶ requests::find ─▶ this member leads, or need not ─▶ handler ─▶ answer
+//!                 │                        ▲                        │ another member leads by now
+//!                 └─ another one leads ─▶ Forwarder ◀───────────────┘
+//!                                          └─▶ the leader's answer, or a refusal that says why there is none
+//! ```
+
+pub(crate) mod forward;
+mod reply;
+pub(crate) mod requests;
+mod resources;
+mod unsupported;
+
+use std::sync::Arc;
+
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
+use raftmq_proto::message::properties;
+use raftmq_raft::Group;
+use raftmq_remoting::Session;
+
+use crate::base::access::{Access, Action, Principal, Resource};
+use crate::base::counters::Requests;
+use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal};
+use crate::base::runtime::Runtime;
+use crate::features::admin::Admin;
+use crate::features::clients::Clients;
+use crate::features::offsets::{Offsets, REWINDS_FIELD};
+use crate::features::pop::{Pops, add_attempt_id};
+use crate::features::pull::{PullProcessor, Role};
+use crate::features::send::SendProcessor;
+use crate::features::stalled::StalledConsumers;
+use crate::features::timers::Timers;
+use crate::features::transactions::Transactions;
+use forward::{Forwarder, Found, Unanswered};
+use requests::{AnsweredBy, Handler, Hold, Row};
+
+/// All processors, and the way to the leader.
+pub(crate) struct Dispatch {
+    pub(crate) group: Group,
+    pub(crate) counters: Arc<Requests>,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) sends: Arc<SendProcessor>,
+    pub(crate) pulls: Arc<PullProcessor>,
+    pub(crate) pops: Arc<Pops>,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) offsets: Arc<Offsets>,
+    pub(crate) stalled: Arc<StalledConsumers>,
+    pub(crate) admin: Arc<Admin>,
+    pub(crate) timers: Arc<Timers>,
+    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) runtime: Runtime,
+}
+
+impl Dispatch {
+    /// Takes a request to the member and the handler that answer it. On the leader this starts no task for a send or a pull.
+    pub(crate) fn handle(self: &Arc<Self>, mut pending: PendingRequest) {
+        let Some(row) = requests::row_of(&pending.request) else {
+            return not_supported(pending);
+        };
+        pending.access = Some(row.access);
+        let Some(pending) = self.authorize(pending, row.access) else {
+            return;
+        };
+        if row.answered_by == AnsweredBy::Here || self.forwarder.leads_here() {
+            return self.answer(pending, row, Role::Leader);
+        }
+        let unanswered = match row.follower_first {
+            Some(answer) => answer(self, pending),
+            None => Some(pending),
+        };
+        if let Some(pending) = unanswered {
+            self.ask_leader(pending, row, false);
+        }
+    }
+
+    /// Returns the request if it is allowed, and rejects it otherwise. The leader checks a
+    /// forwarded request again, as its state may be newer.
+    fn authorize(&self, pending: PendingRequest, access: Access) -> Option<PendingRequest> {
+        match access.action {
+            Action::Internal if pending.principal() != Principal::Member => {
+                not_supported(pending);
+                return None;
+            }
+            Action::Receive => {
+                let ban = match &(access.resources)(&pending.request)[..] {
+                    [Resource::Topic(topic), Resource::Group(group)] => {
+                        self.admin.read_ban(group, topic)
+                    }
+                    _ => Some(Refusal::error("the request names no subscription").into_response()),
+                };
+                if let Some(rejection) = ban {
+                    pending.answer(rejection);
+                    return None;
+                }
+            }
+            _ => {}
+        }
+        Some(pending)
+    }
+
+    /// A session has ended.
+    pub(crate) fn closed(&self, session: u64) {
+        self.clients.closed(session);
+        self.pulls.closed(session);
+    }
+
+    /// The member that forwarded a held request has died or given it up.
+    pub(crate) fn abandoned(&self, request: &RemotingCommand) {
+        match requests::find(request.code).map(|row| row.hold) {
+            Some(Hold::AtLeader) => self.pops.cancel(request),
+            _ => self.stalled.pull_lost(request),
+        }
+    }
+
+    /// Has the leader answer. By the time that the leader is found, it may be this member.
+    fn ask_leader(self: &Arc<Self>, mut pending: PendingRequest, row: Row, again: bool) {
+        let search = match self.forwarder.begin(&mut pending, row, again) {
+            Ok(search) => search,
+            Err(why) => return self.answer_without_leader(pending, row, why),
+        };
+        let dispatch = Arc::clone(self);
+        self.runtime.spawn(async move {
+            // A pop that outlived its client would hide the next messages from the others.
+            let session = pending
+                .session()
+                .filter(|_| row.hold == Hold::AtLeader)
+                .cloned();
+            let found = dispatch.forwarder.find(&mut pending, &search);
+            let Some(found) = unless_closed(session, found).await else {
+                return;
+            };
+            match found {
+                Ok(Found::Here) => dispatch.answer(pending, row, Role::Leader),
+                Ok(Found::Answer(answer)) => pending.pass_on(answer),
+                Err(why) => dispatch.answer_without_leader(pending, row, why),
+            }
+        });
+    }
+
+    fn answer_without_leader(self: &Arc<Self>, pending: PendingRequest, row: Row, why: Unanswered) {
+        match why {
+            Unanswered::NoLeader(_) if row.answered_by == AnsweredBy::LeaderElseHere => {
+                self.answer(pending, row, Role::Follower);
+            }
+            Unanswered::NoLeader(refusal) => match row.without_leader {
+                Some(answer) if !pending.is_forwarded() => {
+                    let outcome = answer(self, &pending.request, refusal);
+                    pending.finish(outcome);
+                }
+                _ => pending.refuse(refusal),
+            },
+            Unanswered::Refused(refusal) => pending.refuse(refusal),
+        }
+    }
+
+    /// Answers on this member, at once if it need not wait for anything.
+    fn answer(self: &Arc<Self>, pending: PendingRequest, row: Row, role: Role) {
+        let is_confirmed = matches!(row.answered_by, AnsweredBy::ConfirmedLeader(_));
+        match row.handler {
+            Handler::Take(take) if !is_confirmed => take(self, pending, role),
+            Handler::Now(answer) if !is_confirmed => {
+                let outcome = answer(self, &pending);
+                pending.finish(outcome);
+            }
+            handler => self.answer_later(pending, handler, role, is_confirmed),
+        }
+    }
+
+    /// Answers on a task of its own. With `is_confirmed` a quorum first has to confirm that no other member has been elected.
+    fn answer_later(
+        self: &Arc<Self>,
+        mut pending: PendingRequest,
+        handler: Handler,
+        role: Role,
+        is_confirmed: bool,
+    ) {
+        let dispatch = Arc::clone(self);
+        self.runtime.spawn(async move {
+            if is_confirmed && dispatch.group.confirm_leadership().await.is_err() {
+                return dispatch.again(pending);
+            }
+            let outcome = match handler {
+                Handler::Take(take) => return take(&dispatch, pending, role),
+                Handler::Now(answer) => answer(&dispatch, &pending),
+                Handler::Later(answer) => answer(&dispatch, &pending.request).await,
+            };
+            match outcome {
+                Err(refusal) if refusal.ask_leader => {
+                    if refusal.code == response::SYSTEM_ERROR {
+                        pending.note_unknown_outcome(refusal.remark);
+                    }
+                    dispatch.again(pending);
+                }
+                outcome => pending.finish(outcome),
+            }
+        });
+    }
+
+    /// Holds a pop or a notification on the leader.
+    pub(crate) fn poll(self: &Arc<Self>, mut pending: PendingRequest) {
+        add_attempt_id(&mut pending.request);
+        pending.hold(|_| None);
+        let dispatch = Arc::clone(self);
+        self.runtime.spawn(async move {
+            let polled = dispatch.pops.poll(&pending.request, pending.arrived());
+            match unless_closed(pending.session().cloned(), polled).await {
+                Some(Err(refusal)) if refusal.ask_leader => dispatch.again(pending),
+                Some(outcome) => pending.finish(outcome),
+                None => {}
+            }
+        });
+    }
+
+    /// Handles `RECALL_MESSAGE` (370). Clients trace a recall with the region in its response.
+    pub(crate) async fn recall(&self, request: &RemotingCommand) -> Outcome {
+        let response = match self.timers.recall(request).await {
+            Err(refusal) if refusal.ask_leader => return Err(refusal),
+            outcome => outcome.unwrap_or_else(Refusal::into_response),
+        };
+        Ok(response.with_field(properties::MSG_REGION, &self.sends.rules.send.get().region))
+    }
+
+    /// Answers `UPDATE_CONSUMER_OFFSET` (15). Most saves are one-way: they are noted at once, and cost no task.
+    pub(crate) fn save_offset(self: &Arc<Self>, pending: PendingRequest) {
+        let pending = self.mark_rewind(pending);
+        if pending.request.is_oneway()
+            && let Ok(answer) = self.offsets.update(&pending.request)
+        {
+            return pending.answer(answer);
+        }
+        let pending = self.mark_progress(pending);
+        let save = Handler::Later(|d, request| {
+            Box::pin(async move {
+                match request.is_oneway() {
+                    // The first attempt was refused: a consumer that read from another member may have been ahead of what this one
+                    // had applied.
+                    true => d.offsets.update(request),
+                    false => d.offsets.update_for_sure(request).await,
+                }
+            })
+        });
+        self.answer_later(pending, save, Role::Leader, true);
+    }
+
+    fn mark_rewind(&self, mut pending: PendingRequest) -> PendingRequest {
+        let Ok(commit) = pending.header::<UpdateConsumerOffsetRequestHeader>() else {
+            return pending;
+        };
+        let is_only_consumer = || {
+            let registry = self.clients.registry();
+            let group = registry.consumer_group(&commit.consumer_group);
+            let member = group.zip(pending.session());
+            member.is_some_and(|(group, own)| group.has(own.id()) && group.members().count() == 1)
+        };
+        if self
+            .offsets
+            .is_rewind(&commit, pending.client(), is_only_consumer)
+        {
+            pending.request = pending.request.with_field(REWINDS_FIELD, "true");
+        }
+        pending
+    }
+
+    /// Marks a save as a consumer's progress if the client consumes in that group. Only the member that the client is connected to
+    /// can tell.
+    pub(crate) fn mark_progress(&self, mut pending: PendingRequest) -> PendingRequest {
+        if pending.request.is_oneway() {
+            return pending;
+        }
+        let consumes = pending.session().is_some_and(|connection| {
+            let registry = self.clients.registry();
+            let group = pending.request.ext_fields.get("consumerGroup");
+            let group = group.and_then(|group| registry.consumer_group(group));
+            group.is_some_and(|group| group.has(connection.id()))
+        });
+        if consumes {
+            pending.request = pending.request.with_field(IS_PROGRESS_FIELD, "true");
+        }
+        pending
+    }
+
+    /// Answers `PULL_MESSAGE` (11) and `LITE_PULL_MESSAGE` (361) on a follower, if clients are told to read from followers
+    /// (`slaveReadEnable`), or if it hears no leader. Returns the pull if the leader has to answer it, for example because this
+    /// follower lags and lacks the messages.
+    pub(crate) fn pull_on_follower(
+        self: &Arc<Self>,
+        pending: PendingRequest,
+    ) -> Option<PendingRequest> {
+        let hears_leader = self.forwarder.hears_leader();
+        let answers = !hears_leader || self.pulls.config.get().follower_reads;
+        let mut unanswered = if answers && !pending.is_forwarded() {
+            self.pulls.process(pending, Role::Follower, hears_leader)?
+        } else {
+            pending
+        };
+        if let Err(refusal) = self.pulls.check_rejected(&unanswered) {
+            unanswered.refuse(refusal);
+            return None;
+        }
+        self.pulls.add_subscription(&mut unanswered);
+        Some(unanswered)
+    }
+}
+
+impl Redirect for Dispatch {
+    fn again(self: Arc<Self>, pending: PendingRequest) {
+        match requests::find(pending.request.code) {
+            Some(row) => self.ask_leader(pending, row, true),
+            None => not_supported(pending),
+        }
+    }
+}
+
+/// The result of `work`, or `None` if the session ends first.
+async fn unless_closed<T>(session: Option<Session>, work: impl Future<Output = T>) -> Option<T> {
+    let Some(session) = session else {
+        return Some(work.await);
+    };
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = session.closed() => None,
+    }
+}
+
+/// Clients probe for features this way, so the text is RocketMQ's.
+pub(crate) fn not_supported(pending: PendingRequest) {
+    let remark = format!(" request type {} not supported", pending.request.code);
+    pending.answer(RemotingCommand::failure(
+        response::REQUEST_CODE_NOT_SUPPORTED,
+        remark,
+    ));
+}

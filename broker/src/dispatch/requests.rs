@@ -1,0 +1,570 @@
+//! Every request that a broker answers, one row for each code: its action and resources,
+//! which member answers, and its handler.
+//!
+//! A new request code is a new row of [`find`]; the dispatch and the forwarder know no codes. RocketMQ: what
+//! `BrokerController.registerProcessor` registers, and the switch in `AdminBrokerProcessor`.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+
+use super::resources::{
+    acks, assignment, both, cluster, group, group_config, group_list, heartbeat, locks, received,
+    topic, topic_list,
+};
+use super::{reply, unsupported};
+use crate::base::access::Action::{
+    self, Commit, Create, Delete, Get, Internal, Pub, Receive, Register, Sub, Update,
+};
+use crate::base::access::{Access, Resources};
+use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::dispatch::Dispatch;
+use crate::features::admin::settings;
+use crate::features::pop::add_attempt_id;
+use crate::features::pull::Role;
+use crate::features::stats::share;
+use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
+use Handler::{Later, Now, Take};
+use Repeated::{Idempotent, Never, Reads};
+
+/// What a broker does with the requests of one code.
+#[derive(Clone, Copy)]
+pub(crate) struct Row {
+    pub(crate) access: Access,
+    pub(crate) answered_by: AnsweredBy,
+    pub(crate) handler: Handler,
+    pub(crate) hold: Hold,
+    /// If there is one, a follower calls it before it forwards the request: it answers the request if the
+    /// follower has what is asked for, or adds something to it.
+    pub(crate) follower_first: Option<FollowerFirst>,
+    /// If there is one, the member that was asked answers with it while there is no leader, as well as it can.
+    pub(crate) without_leader: Option<WithoutLeader>,
+}
+
+/// Whether a request may wait for messages as long as its client asks (long polling).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hold {
+    No,
+    /// Any member can hold it, so it does not wait for an election.
+    Anywhere,
+    /// Only the leader can. It waits for an election for as long as it may be held.
+    AtLeader,
+}
+
+/// Answers without a leader; gets the refusal that says why there is none.
+pub(crate) type WithoutLeader = fn(&Dispatch, &RemotingCommand, Refusal) -> Outcome;
+
+/// Answers on a follower, or returns the request if the leader has to be asked.
+pub(crate) type FollowerFirst = fn(&Arc<Dispatch>, PendingRequest) -> Option<PendingRequest>;
+
+/// Which member answers. Any member takes the request, and forwards it if need be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AnsweredBy {
+    /// The member that takes itself for the leader: whether it still leads shows when it proposes.
+    Leader(Repeated),
+    /// The leader, once a quorum has confirmed that no other member has been elected. For answers that must be fresh, and for changes that
+    /// may turn out to change nothing: they are not proposed then, so no proposal shows whether the member still leads.
+    ConfirmedLeader(Repeated),
+    /// The leader, or without one the member that was asked.
+    LeaderElseHere,
+    /// The member that was asked.
+    Here,
+}
+
+impl AnsweredBy {
+    /// Whether the request may be sent to a leader again.
+    pub(crate) fn repeated(self) -> Repeated {
+        match self {
+            Leader(repeated) | ConfirmedLeader(repeated) => repeated,
+            // The member that was asked answers the request itself instead.
+            LeaderElseHere | Here => Never,
+        }
+    }
+}
+
+/// Whether a request may be sent to a leader again although an earlier attempt may have carried it out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Repeated {
+    /// It may: the request only reads.
+    Reads,
+    /// It may: carried out twice, the request has the same result as carried out once.
+    Idempotent,
+    /// It may not: the request would be done twice, or would overwrite what another client has changed since.
+    Never,
+}
+
+/// How a member answers a request itself.
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    /// At once, as the handler waits for nothing: on the connection's task, unless leadership has to be confirmed.
+    Now(fn(&Dispatch, &PendingRequest) -> Outcome),
+    /// On a task of its own, as the handler waits for the group, the disk or a client. If it refuses because another member leads
+    /// (`Refusal::ask_leader`), the request goes to that member.
+    Later(for<'a> fn(&'a Dispatch, &'a RemotingCommand) -> Answering<'a>),
+    /// The handler takes the request over, and answers it at any time. For requests that must not cost a
+    /// task: sends, pulls and saved offsets.
+    Take(fn(&Arc<Dispatch>, PendingRequest, Role)),
+}
+
+/// An answer under way.
+pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
+
+/// The row of a request; `None` if the broker does not support it.
+pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
+    // Members exchange their statistics under a code that tools use too.
+    if share::is_asked(request) {
+        let tell = Now(|d, r| Ok(d.admin.stats.tell(&d.group, &r.request)));
+        return Some(row(Internal, cluster, Here, tell));
+    }
+    find(request.code)
+}
+
+/// The row of a code; `None` if the broker does not support it.
+#[rustfmt::skip]
+#[deny(unreachable_patterns, reason = "a code has one row")]
+pub(crate) fn find(code: i32) -> Option<Row> {
+    // A misspelt name would be a pattern that matches every code. The rows below it would be unreachable, which does not compile either.
+    use request::*;
+    Some(match code {
+        // Messages
+        SEND_MESSAGE                        => SEND,
+        SEND_MESSAGE_V2                     => SEND,
+        SEND_BATCH_MESSAGE                  => row(Pub, topic, Leader(Never),
+            Take(|d, r, _| d.sends.process(r))),
+        SEND_REPLY_MESSAGE                  => row(Pub, topic, Here,
+            Take(|d, r, _| reply::reply(d, r))),
+        SEND_REPLY_MESSAGE_V2               => row(Pub, topic, Here,
+            Take(|d, r, _| reply::reply(d, r))),
+        PUSH_REPLY_MESSAGE_TO_CLIENT        => row(Internal, cluster, Here,
+            Take(|d, r, _| reply::pass_on(d, r))),
+        CONSUMER_SEND_MSG_BACK              => row(Sub, group, Leader(Never),
+            Later(|d, r| Box::pin(d.sends.give_back(r)))),
+        END_TRANSACTION                     => row(Pub, topic, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.transactions.end(r)))),
+        CHECK_TRANSACTION_STATE             => row(Internal, cluster, Here,
+            Now(|d, r| d.transactions.pass_on(r))),
+        RESUME_CHECK_HALF_MESSAGE           => row(Update, topic, Leader(Never),
+            Later(|d, r| Box::pin(d.transactions.resume(r)))),
+        RECALL_MESSAGE                      => row(Pub, topic, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.recall(r)))),
+        GET_ALL_DELAY_OFFSET                => row(Get, cluster, LeaderElseHere,
+            Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.config)))),
+        GET_TIMER_METRICS                   => row(Get, cluster, LeaderElseHere,
+            Later(|d, _| Box::pin(d.admin.timer_metrics()))),
+        PULL_MESSAGE                        => PULL,
+        LITE_PULL_MESSAGE                   => PULL,
+        QUERY_MESSAGE                       => row(Get, topic, LeaderElseHere,
+            Later(|d, r| Box::pin(d.admin.query_messages(r)))),
+        VIEW_MESSAGE_BY_ID                  => VIEW,
+
+        RAFT_ENSURE_TOPIC                   => row(Pub, topic, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.sends.ensure_topic(r)))),
+
+        // POP
+        POP_MESSAGE                         => POLL,
+        NOTIFICATION                        => POLL,
+        PEEK_MESSAGE                        => row(Receive, received, Leader(Reads),
+            Later(|d, r| Box::pin(d.pops.peek(r)))),
+        POLLING_INFO                        => row(Sub, both, Leader(Reads),
+            Later(|d, r| Box::pin(d.pops.polling_info(r)))),
+        ACK_MESSAGE                         => row(Sub, both, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.pops.ack(r)))),
+        BATCH_ACK_MESSAGE                   => row(Sub, acks, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.pops.batch_ack(r)))),
+        CHANGE_MESSAGE_INVISIBLETIME        => row(Sub, both, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.pops.change(r)))),
+        RAFT_POP_RENEW                      => row(Sub, acks, Leader(Idempotent),
+            Now(|d, r| d.pops.renew(&r.request))),
+        RAFT_POP_STATS                      => row(Get, group, Leader(Reads),
+            Later(|d, r| Box::pin(d.pops.stats(r)))),
+        QUERY_ASSIGNMENT                    => row(Sub, assignment, LeaderElseHere,
+            Later(|d, r| Box::pin(d.pops.assign(r, &d.sends.spread)))),
+        SET_MESSAGE_REQUEST_MODE            => row(Update, assignment, Leader(Never),
+            Later(|d, r| Box::pin(d.pops.set_mode(r)))),
+        GET_ALL_MESSAGE_REQUEST_MODE        => row(Get, cluster, LeaderElseHere,
+            Now(|d, _| d.pops.all_modes())),
+
+        // Clients
+        HEART_BEAT                          => row(Register, heartbeat, Here,
+            Take(|d, r, _| d.clients.heartbeat(r))),
+        UNREGISTER_CLIENT                   => row(Register, group, Here,
+            Now(|d, r| d.clients.unregister(r))),
+        NOTIFY_CONSUMER_IDS_CHANGED         => row(Internal, cluster, Here,
+            Now(|d, r| d.stalled.respond(&r.request))),
+        CHECK_CLIENT_CONFIG                 => row(Register, cluster, Here,
+            Now(|d, r| d.pulls.check_config(r))),
+        GET_CONSUMER_LIST_BY_GROUP          => row(Sub, group, LeaderElseHere,
+            Later(|d, r| Box::pin(d.clients.consumer_ids(r)))),
+        GET_CONSUMER_CONNECTION_LIST        => row(Get, group, Here,
+            Now(|d, r| d.admin.consumer_connections(r))),
+        GET_PRODUCER_CONNECTION_LIST        => row(Get, cluster, Here,
+            Now(|d, r| d.admin.producer_connections(r))),
+        GET_ALL_PRODUCER_INFO               => row(Get, cluster, Here,
+            Now(|d, _| d.admin.all_producers())),
+        GET_CONSUMER_RUNNING_INFO           => row(Get, group, Here,
+            Later(|d, r| Box::pin(d.admin.ask_consumer(r)))),
+        CONSUME_MESSAGE_DIRECTLY            => row(Update, both, Here,
+            Later(|d, r| Box::pin(d.admin.consume_directly(r)))),
+        INVOKE_BROKER_TO_GET_CONSUMER_STATUS => row(Get, both, Here,
+            Later(|d, r| Box::pin(d.admin.consumer_status(r)))),
+
+        // Queues and consumer offsets
+        QUERY_CONSUMER_OFFSET               => QUERY_OFFSET,
+        UPDATE_CONSUMER_OFFSET              => SAVE_OFFSET,
+        INVOKE_BROKER_TO_RESET_OFFSET       => row(Update, both, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.offsets.reset(r, &d.clients)))),
+        CLONE_GROUP_OFFSET                  => row(Update, both, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.offsets.clone_group(r)))),
+        GET_MAX_OFFSET                      => row(Get, topic, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.max_offset(r))),
+        GET_MIN_OFFSET                      => row(Get, topic, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.min_offset(r))),
+        SEARCH_OFFSET_BY_TIMESTAMP          => row(Get, topic, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.search_offset(r))),
+        GET_EARLIEST_MSG_STORETIME          => row(Get, topic, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.earliest_store_time(r))),
+        QUERY_CONSUME_QUEUE                 => row(Get, both, LeaderElseHere,
+            Now(|d, r| d.admin.queue_units(r))),
+        QUERY_CORRECTION_OFFSET             => row(Get, topic, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.correction_offsets(r))),
+        GET_ALL_CONSUMER_OFFSET             => row(Get, cluster, LeaderElseHere,
+            Now(|d, r| d.admin.all_consumer_offsets(r))),
+        LOCK_BATCH_MQ                       => row(Sub, locks, ConfirmedLeader(Idempotent),
+            Later(|d, r| Box::pin(d.admin.lock(r)))),
+        UNLOCK_BATCH_MQ                     => row(Sub, locks, Leader(Never),
+            Later(|d, r| Box::pin(d.admin.unlock(r)))),
+
+        // Topics
+        UPDATE_AND_CREATE_TOPIC             => row(Create, topic, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.update_topic(r)))),
+        UPDATE_AND_CREATE_TOPIC_LIST        => row(Create, topic_list, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.update_topics(r)))),
+        DELETE_TOPIC_IN_BROKER              => row(Delete, topic, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.delete_topic(r)))),
+        GET_ALL_TOPIC_CONFIG                => row(Get, cluster, Here,
+            Now(|d, _| d.admin.all_topics())),
+        GET_TOPIC_CONFIG                    => row(Get, topic, Here,
+            Now(|d, r| d.admin.topic(r))),
+        GET_TOPIC_STATS_INFO                => row(Get, topic, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.topic_stats(r))),
+        GET_SYSTEM_TOPIC_LIST_FROM_BROKER   => row(Get, cluster, Here,
+            Now(|d, _| d.admin.system_topics())),
+
+        // Consumer groups
+        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => row(Create, group_config, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.update_group(r)))),
+        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => row(Create, group_list, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.update_groups(r)))),
+        DELETE_SUBSCRIPTIONGROUP            => row(Delete, group, Leader(Never),
+            Later(|d, r| Box::pin(d.admin.delete_group(r)))),
+        GET_ALL_SUBSCRIPTIONGROUP_CONFIG    => row(Get, cluster, Here,
+            Now(|d, _| d.admin.all_groups())),
+        GET_SUBSCRIPTIONGROUP_CONFIG        => row(Get, group, Here,
+            Now(|d, r| d.admin.one_group(r))),
+        QUERY_TOPIC_CONSUME_BY_WHO          => row(Get, topic, Here,
+            Now(|d, r| d.admin.groups_of_topic(r))),
+        QUERY_TOPICS_BY_CONSUMER            => row(Get, group, LeaderElseHere,
+            Now(|d, r| d.admin.topics_of_group(r))),
+        QUERY_SUBSCRIPTION_BY_CONSUMER      => row(Get, both, Here,
+            Now(|d, r| d.admin.subscription(r))),
+        UPDATE_AND_GET_GROUP_FORBIDDEN      => row(Update, both, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.forbid(r)))),
+        GET_CONSUME_STATS                   => row(Get, both, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.consume_stats(r))),
+        GET_BROKER_CONSUME_STATS            => row(Get, cluster, ConfirmedLeader(Reads),
+            Later(|d, r| Box::pin(d.admin.all_consume_stats(r)))),
+        QUERY_CONSUME_TIME_SPAN             => row(Get, both, ConfirmedLeader(Reads),
+            Now(|d, r| d.admin.consume_time_span(r))),
+
+        // The broker and its group
+        GET_BROKER_CONFIG                   => row(Get, cluster, Here,
+            Now(|d, _| d.admin.configuration())),
+        UPDATE_BROKER_CONFIG                => row(Update, cluster, Here,
+            Take(|d, r, _| settings::update(&d.admin, &d.runtime, r))),
+        VIEW_BROKER_STATS_DATA              => row(Get, cluster, LeaderElseHere,
+            Now(|d, r| d.admin.stats_item(r))),
+        GET_BROKER_RUNTIME_INFO             => row(Get, cluster, Here,
+            Now(|d, r| d.admin.runtime_info(r))),
+        CLEAN_EXPIRED_CONSUMEQUEUE          => row(Update, cluster, Here,
+            Later(|d, _| Box::pin(d.admin.clean_expired_queues()))),
+        CLEAN_UNUSED_TOPIC                  => row(Update, cluster, Leader(Never),
+            Later(|d, _| Box::pin(d.admin.clean_unused_topics()))),
+        DELETE_EXPIRED_COMMITLOG            => row(Update, cluster, Leader(Never),
+            Now(|d, _| d.admin.delete_expired_log())),
+        RAFT_MEMBER_STATUS                  => row(Get, cluster, LeaderElseHere,
+            Later(|d, _| Box::pin(d.admin.member_status()))),
+        RAFT_CHANGE_MEMBERS                 => row(Update, cluster, Leader(Never),
+            Later(|d, r| Box::pin(d.admin.change_members(r)))),
+        RAFT_TRANSFER_LEADER                => row(Update, cluster, Leader(Never),
+            Later(|d, r| Box::pin(d.admin.transfer_leader(r)))),
+
+        code if unsupported::why(code).is_some() => NOT_HERE,
+        _ => return None,
+    })
+}
+
+/// For requests of tools that have no meaning here: the refusal says why, and what there is instead.
+const NOT_HERE: Row = row(
+    Get,
+    cluster,
+    Here,
+    Now(|_, r| Err(unsupported::refusal(r.request.code))),
+);
+
+/// For sends: if the message asks for a reply, the member that has the client's connection notes that the reply goes there.
+const SEND: Row = Row {
+    follower_first: Some(|d, r| {
+        d.clients.note_asker(&r);
+        Some(r)
+    }),
+    ..row(
+        Pub,
+        topic,
+        Leader(Never),
+        Take(|d, r, _| {
+            d.clients.note_asker(&r);
+            d.sends.process(r);
+        }),
+    )
+};
+
+const PULL: Row = Row {
+    hold: Hold::Anywhere,
+    follower_first: Some(|d, r| d.pull_on_follower(r)),
+    ..row(
+        Receive,
+        received,
+        LeaderElseHere,
+        Take(|d, r, role| drop(d.pulls.process(r, role, false))),
+    )
+};
+
+/// The attempt ID makes it safe to repeat.
+const POLL: Row = Row {
+    hold: Hold::AtLeader,
+    follower_first: Some(|_, mut r| {
+        add_attempt_id(&mut r.request);
+        Some(r)
+    }),
+    ..row(
+        Receive,
+        received,
+        Leader(Idempotent),
+        Take(|d, r, _| d.poll(r)),
+    )
+};
+
+const VIEW: Row = Row {
+    follower_first: Some(|d, r| d.admin.view_on_follower(r)),
+    ..row(
+        Get,
+        topic,
+        LeaderElseHere,
+        Now(|d, r| d.admin.view_message(r)),
+    )
+};
+
+const QUERY_OFFSET: Row = Row {
+    without_leader: Some(|d, r, why| d.offsets.query_applied(r, why)),
+    ..row(
+        Sub,
+        both,
+        ConfirmedLeader(Reads),
+        Later(|d, r| Box::pin(d.offsets.query(r))),
+    )
+};
+
+const SAVE_OFFSET: Row = Row {
+    follower_first: Some(|d, r| Some(d.mark_progress(r))),
+    ..row(
+        Commit,
+        both,
+        Leader(Idempotent),
+        Take(|d, r, _| d.save_offset(r)),
+    )
+};
+
+const fn row(
+    action: Action,
+    resources: Resources,
+    answered_by: AnsweredBy,
+    handler: Handler,
+) -> Row {
+    Row {
+        access: Access { action, resources },
+        answered_by,
+        handler,
+        hold: Hold::No,
+        follower_first: None,
+        without_leader: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_proto::code::request::*;
+
+    use super::*;
+
+    /// The codes with a wanted row, except those that are always refused with a reason.
+    fn codes(wanted: impl Fn(Row) -> bool) -> Vec<i32> {
+        (-1..1 << 18)
+            .filter(|code| unsupported::why(*code).is_none())
+            .filter(|code| find(*code).is_some_and(&wanted))
+            .collect()
+    }
+
+    /// A wrong policy costs clients something that no other test may notice: a message stored twice, an old offset, an answer
+    /// that there is no leader where none is needed.
+    #[test]
+    fn each_code_has_its_policy() {
+        let by_policy = [
+            (
+                Leader(Never),
+                vec![
+                    SEND_MESSAGE,
+                    CONSUMER_SEND_MSG_BACK,
+                    UNLOCK_BATCH_MQ,
+                    DELETE_SUBSCRIPTIONGROUP,
+                    SEND_MESSAGE_V2,
+                    CLEAN_UNUSED_TOPIC,
+                    SEND_BATCH_MESSAGE,
+                    RESUME_CHECK_HALF_MESSAGE,
+                    DELETE_EXPIRED_COMMITLOG,
+                    SET_MESSAGE_REQUEST_MODE,
+                    RAFT_TRANSFER_LEADER,
+                    RAFT_CHANGE_MEMBERS,
+                ],
+            ),
+            (
+                Leader(Idempotent),
+                vec![
+                    UPDATE_CONSUMER_OFFSET,
+                    END_TRANSACTION,
+                    RECALL_MESSAGE,
+                    RAFT_POP_RENEW,
+                    RAFT_ENSURE_TOPIC,
+                    POP_MESSAGE,
+                    ACK_MESSAGE,
+                    CHANGE_MESSAGE_INVISIBLETIME,
+                    NOTIFICATION,
+                    BATCH_ACK_MESSAGE,
+                ],
+            ),
+            (
+                Leader(Reads),
+                vec![RAFT_POP_STATS, PEEK_MESSAGE, POLLING_INFO],
+            ),
+            (
+                ConfirmedLeader(Reads),
+                vec![
+                    QUERY_CONSUMER_OFFSET,
+                    SEARCH_OFFSET_BY_TIMESTAMP,
+                    GET_MAX_OFFSET,
+                    GET_MIN_OFFSET,
+                    GET_EARLIEST_MSG_STORETIME,
+                    GET_TOPIC_STATS_INFO,
+                    GET_CONSUME_STATS,
+                    QUERY_CONSUME_TIME_SPAN,
+                    QUERY_CORRECTION_OFFSET,
+                    GET_BROKER_CONSUME_STATS,
+                ],
+            ),
+            (ConfirmedLeader(Idempotent), vec![LOCK_BATCH_MQ]),
+            (
+                ConfirmedLeader(Never),
+                vec![
+                    UPDATE_AND_CREATE_TOPIC,
+                    UPDATE_AND_CREATE_TOPIC_LIST,
+                    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+                    DELETE_TOPIC_IN_BROKER,
+                    INVOKE_BROKER_TO_RESET_OFFSET,
+                    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST,
+                    CLONE_GROUP_OFFSET,
+                    UPDATE_AND_GET_GROUP_FORBIDDEN,
+                ],
+            ),
+            (
+                LeaderElseHere,
+                vec![
+                    PULL_MESSAGE,
+                    QUERY_MESSAGE,
+                    VIEW_MESSAGE_BY_ID,
+                    GET_CONSUMER_LIST_BY_GROUP,
+                    GET_ALL_CONSUMER_OFFSET,
+                    GET_ALL_DELAY_OFFSET,
+                    GET_TIMER_METRICS,
+                    VIEW_BROKER_STATS_DATA,
+                    QUERY_CONSUME_QUEUE,
+                    QUERY_TOPICS_BY_CONSUMER,
+                    LITE_PULL_MESSAGE,
+                    QUERY_ASSIGNMENT,
+                    GET_ALL_MESSAGE_REQUEST_MODE,
+                    RAFT_MEMBER_STATUS,
+                ],
+            ),
+            (
+                Here,
+                vec![
+                    GET_ALL_TOPIC_CONFIG,
+                    UPDATE_BROKER_CONFIG,
+                    GET_BROKER_CONFIG,
+                    GET_BROKER_RUNTIME_INFO,
+                    HEART_BEAT,
+                    UNREGISTER_CLIENT,
+                    CHECK_TRANSACTION_STATE,
+                    NOTIFY_CONSUMER_IDS_CHANGED,
+                    CHECK_CLIENT_CONFIG,
+                    GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
+                    GET_CONSUMER_CONNECTION_LIST,
+                    GET_PRODUCER_CONNECTION_LIST,
+                    INVOKE_BROKER_TO_GET_CONSUMER_STATUS,
+                    QUERY_TOPIC_CONSUME_BY_WHO,
+                    GET_SYSTEM_TOPIC_LIST_FROM_BROKER,
+                    CLEAN_EXPIRED_CONSUMEQUEUE,
+                    GET_CONSUMER_RUNNING_INFO,
+                    CONSUME_MESSAGE_DIRECTLY,
+                    SEND_REPLY_MESSAGE,
+                    SEND_REPLY_MESSAGE_V2,
+                    PUSH_REPLY_MESSAGE_TO_CLIENT,
+                    GET_ALL_PRODUCER_INFO,
+                    QUERY_SUBSCRIPTION_BY_CONSUMER,
+                    GET_TOPIC_CONFIG,
+                    GET_SUBSCRIPTIONGROUP_CONFIG,
+                ],
+            ),
+        ];
+        for (policy, expected) in &by_policy {
+            assert_eq!(
+                codes(|row| row.answered_by == *policy),
+                *expected,
+                "{policy:?}"
+            );
+        }
+        let expected = by_policy
+            .iter()
+            .map(|(_, codes)| codes.len())
+            .sum::<usize>();
+        assert_eq!(codes(|_| true).len(), expected);
+
+        let pulls = [PULL_MESSAGE, LITE_PULL_MESSAGE];
+        assert_eq!(codes(|row| row.hold == Hold::Anywhere), pulls);
+        assert_eq!(
+            codes(|row| row.follower_first.is_some()),
+            [
+                SEND_MESSAGE,
+                PULL_MESSAGE,
+                UPDATE_CONSUMER_OFFSET,
+                VIEW_MESSAGE_BY_ID,
+                SEND_MESSAGE_V2,
+                LITE_PULL_MESSAGE,
+                POP_MESSAGE,
+                NOTIFICATION,
+            ]
+        );
+        let without_leader = codes(|row| row.without_leader.is_some());
+        assert_eq!(without_leader, [QUERY_CONSUMER_OFFSET]);
+    }
+}

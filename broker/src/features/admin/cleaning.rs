@@ -1,0 +1,50 @@
+//! Clean-ups that operators start by hand (requests 306, 316, 329).
+
+use raftmq_proto::frame::RemotingCommand;
+
+use super::Admin;
+use crate::base::request::{Outcome, Refusal};
+use crate::features::metadata_writer::Change;
+
+/// How many queues one call of `sweep` looks up. The sweep in the background waits for it to
+/// return.
+const SWEEP_QUEUES: usize = 1000;
+
+impl Admin {
+    /// Answers `CLEAN_EXPIRED_CONSUMEQUEUE` (306): removes what consume queues still have below the
+    /// beginning of the log. A sweep in the background does so soon anyway.
+    pub(crate) async fn clean_expired_queues(&self) -> Outcome {
+        let store = self.group.store().clone();
+        let cleaned = crate::base::runtime::spawn_blocking(move || -> raftmq_store::Result<()> {
+            while !store.state.sweep(SWEEP_QUEUES)? {}
+            Ok(())
+        });
+        match cleaned.await {
+            Ok(Ok(())) => Ok(RemotingCommand::success()),
+            Ok(Err(error)) => Err(Refusal::error(error.to_string())),
+            Err(error) => Err(Refusal::error(error.to_string())),
+        }
+    }
+
+    /// Answers `CLEAN_UNUSED_TOPIC` (316): deletes the queues of topics that do not exist.
+    pub(crate) async fn clean_unused_topics(&self) -> Outcome {
+        let unused = self.group.store().state.unused_topics();
+        let delete = |topic: &std::sync::Arc<str>| {
+            tracing::info!(topic = &**topic, "queues of a deleted topic cleaned");
+            Change::UnusedTopic(topic.to_string())
+        };
+        let changes: Vec<Change> = unused.iter().map(delete).collect();
+        if !changes.is_empty() {
+            self.metadata.apply(changes).await?;
+        }
+        Ok(RemotingCommand::success())
+    }
+
+    /// Answers `DELETE_EXPIRED_COMMITLOG` (329): the next rounds of retention remove expired
+    /// segments at any hour of the day.
+    pub(crate) fn delete_expired_log(&self) -> Outcome {
+        tracing::info!("an operator asks for expired segments to go");
+        self.retention.start_manually();
+        Ok(RemotingCommand::success())
+    }
+}

@@ -1,0 +1,99 @@
+//! Changes `brokerPermission` on behalf of `updateBrokerConfig`, and follows the replicated value.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::properties_file;
+use tokio::time::timeout;
+
+use super::Admin;
+use crate::base::request::Refusal;
+use crate::base::runtime::spawn_blocking;
+use crate::base::time::now_ms;
+use crate::config::running::Live;
+use crate::features::permission::{self, KEY};
+
+/// Marks the request that a follower sends to the leader, so that it is not passed on again.
+const FOR_LEADER_FIELD: &str = "raftmqForLeader";
+const REPLICATED_WITHIN: Duration = Duration::from_millis(2500);
+/// Shorter than an election, so a new leader enforces the permission from the start.
+const FOLLOW_PERIOD: Duration = Duration::from_millis(200);
+
+impl Admin {
+    /// Sets the permission of the whole group. `value` has been validated.
+    pub(super) async fn set_permission(
+        &self,
+        value: &str,
+        request: &RemotingCommand,
+    ) -> Result<(), Refusal> {
+        let may_forward = request.ext_fields.get(FOR_LEADER_FIELD).is_none();
+        if !self.group.serves() && may_forward {
+            return self.set_permission_at_leader(value).await;
+        }
+        let bits = properties_file::integer(value);
+        let bits =
+            bits.ok_or_else(|| Refusal::invalid(format!("{KEY} = '{value}' is not 0 to 7")))?;
+        let replicated = permission::replicate(&self.group, bits, self.configured_permission);
+        let outcome = timeout(REPLICATED_WITHIN, replicated)
+            .await
+            .map_err(|_elapsed| {
+                Refusal::error(format!(
+                    "outcome unknown: no quorum has acknowledged the new {KEY}"
+                ))
+            })?;
+        match outcome {
+            Err(deposed) if deposed.ask_leader && may_forward => {
+                return self.set_permission_at_leader(value).await;
+            }
+            outcome => outcome?,
+        }
+        self.adopt_permission().await;
+        let version = self.group.store().state.topic_version();
+        self.registered.wait_until_known(version.counter).await;
+        Ok(())
+    }
+
+    async fn set_permission_at_leader(&self, value: &str) -> Result<(), Refusal> {
+        let change = RemotingCommand::request(request::UPDATE_BROKER_CONFIG)
+            .with_field(FOR_LEADER_FIELD, "true")
+            .with_body(properties_file::format(KEY, value).into_bytes());
+        let forwarded = self
+            .group
+            .forward(change, self.addresses.own(), REPLICATED_WITHIN * 2);
+        let response = forwarded.await.map_err(|error| {
+            Refusal::error(format!(
+                "outcome unknown: only the leader can change {KEY}: {error}"
+            ))
+        })?;
+        match response.code {
+            response::SUCCESS => Ok(()),
+            code => Err(Refusal::new(code, response.remark.unwrap_or_default())),
+        }
+    }
+
+    /// Keeps the settings in step with the replicated permission, until the member has stopped.
+    pub(crate) async fn follow_permission(admin: Weak<Admin>) {
+        while let Some(admin) = admin.upgrade() {
+            admin.adopt_permission().await;
+            drop(admin);
+            tokio::time::sleep(FOLLOW_PERIOD).await;
+        }
+    }
+
+    async fn adopt_permission(&self) {
+        // One at a time, or a value that was read earlier could be stored later.
+        let _adopting = self.adopting_permission.lock().await;
+        let wanted = permission::effective(&self.group, self.configured_permission);
+        let settings = Arc::clone(self.topics.owner());
+        if Live::new(&settings, |all| &all.send).get().permission == wanted {
+            return;
+        }
+        tracing::info!(
+            configured = self.configured_permission,
+            "{KEY} is {wanted}, as set for the whole group by updateBrokerConfig"
+        );
+        drop(spawn_blocking(move || settings.set_permission(wanted, now_ms())).await);
+    }
+}

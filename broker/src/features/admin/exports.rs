@@ -1,0 +1,137 @@
+//! Exports of progress: consumer offsets (request 43), offsets of the delay levels (45), and how many timer messages wait (61).
+//! RocketMQ's slaves copy these from their master.
+
+use std::collections::BTreeMap;
+
+use raftmq_proto::body::{
+    ConsumerOffsetSerializeWrapper, DataVersion, DelayOffsetSerializeWrapper, TimerMetric,
+    TimerMetricsSerializeWrapper,
+};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::record::RecordRef;
+use raftmq_proto::message::{name, properties};
+use raftmq_proto::table;
+use raftmq_store::State;
+use raftmq_store::state::Boundary;
+
+use super::{Admin, wire};
+use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::runtime::spawn_blocking;
+use crate::base::time::now_ms;
+use crate::config::later::DelayConfig;
+use crate::features::timers::due::due_of;
+
+/// How many rows of the timer table are read at a time.
+const CHUNK: usize = 1024;
+/// Maximum number of rows that are counted: for each one a record is read.
+const TIMERS_MAX: usize = 200_000;
+
+impl Admin {
+    /// Answers `GET_ALL_CONSUMER_OFFSET` (43).
+    pub(crate) fn all_consumer_offsets(&self, _: &PendingRequest) -> Outcome {
+        let state = &self.group.store().state;
+        let mut body = ConsumerOffsetSerializeWrapper {
+            data_version: version(state),
+            ..ConsumerOffsetSerializeWrapper::default()
+        };
+        for group in state.groups() {
+            let group = &group.group_name;
+            for (topic, queue_id, applied) in state.offsets_of_group(group) {
+                let queues = body.offset_table.entry(format!("{topic}@{group}"));
+                let known = self.offsets.known(group, &topic, queue_id);
+                queues
+                    .or_default()
+                    .insert(queue_id, known.unwrap_or(applied));
+            }
+        }
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+
+    /// Answers `GET_TIMER_METRICS` (61).
+    pub(crate) async fn timer_metrics(&self) -> Outcome {
+        let state = self.group.store().state.clone();
+        let counted = spawn_blocking(move || timers_by_topic(&state)).await;
+        let body = counted.map_err(|error| Refusal::error(error.to_string()))??;
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+
+    /// Answers `GET_ALL_DELAY_OFFSET` (45).
+    pub(crate) async fn all_delay_offsets(&self, delays: &DelayConfig) -> Outcome {
+        let (state, delays) = (self.group.store().state.clone(), delays.clone());
+        let found = spawn_blocking(move || delay_offsets(&state, &delays)).await;
+        let found = found.map_err(|error| Refusal::error(error.to_string()))?;
+        let body = found.map_err(|error| Refusal::error(error.to_string()))?;
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+}
+
+/// A data version that changes whenever an entry is applied.
+fn version(state: &State) -> DataVersion {
+    let applied = state.applied().map_or(0, |applied| applied.index);
+    DataVersion {
+        counter: wire(applied),
+        timestamp: now_ms(),
+        ..DataVersion::default()
+    }
+}
+
+/// For each delay level the queue offset of the first message that may still wait to be delivered.
+fn delay_offsets(
+    state: &State,
+    delays: &DelayConfig,
+) -> raftmq_store::Result<DelayOffsetSerializeWrapper> {
+    // Messages are delivered in the order of their due times: whatever was due before the first waiting message has been
+    // delivered.
+    let first = state.rows(table::TIMERS, &[], 1)?;
+    let first_due = first.first().and_then(|(key, _)| due_of(key));
+    let done_until = first_due.unwrap_or(i64::MAX).min(now_ms());
+    let mut body = DelayOffsetSerializeWrapper {
+        data_version: version(state),
+        ..DelayOffsetSerializeWrapper::default()
+    };
+    for (queue_id, delay) in (0..).zip(&delays.levels) {
+        let delay = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
+        let sent = done_until.saturating_sub(delay);
+        let offset = state.offset_by_time(name::SCHEDULE_TOPIC, queue_id, sent, Boundary::Lower)?;
+        body.offset_table.insert(queue_id + 1, wire(offset));
+    }
+    Ok(body)
+}
+
+/// Counts the waiting messages that have a delivery time instead of a delay level, by the topic that they go to.
+fn timers_by_topic(state: &State) -> Result<TimerMetricsSerializeWrapper, Refusal> {
+    let mut counts = BTreeMap::<String, TimerMetric>::new();
+    let (mut from, mut seen) = (Vec::new(), 0);
+    let now = now_ms();
+    loop {
+        let rows = state.rows(table::TIMERS, &from, CHUNK);
+        let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
+        seen += rows.len();
+        if seen > TIMERS_MAX {
+            return Err(Refusal::busy(format!(
+                "more than {TIMERS_MAX} messages wait for their time: they are not counted by topic"
+            )));
+        }
+        for (key, _) in &rows {
+            // The record may be gone: the message may have been delivered since its row was read.
+            let record = table::record_of(key).and_then(|at| state.record_at(at).ok());
+            let record = record.as_deref().map(RecordRef::parse);
+            if let Some(Ok(record)) = record
+                && record.topic() == name::TIMER_TOPIC
+                && let Some(topic) = record.property(properties::REAL_TOPIC)
+            {
+                let metric = counts.entry(topic.to_owned()).or_default();
+                metric.count += 1;
+                metric.time_stamp = now;
+            }
+        }
+        match rows.last().filter(|_| rows.len() == CHUNK) {
+            Some((last, _)) => from = [last, &[0][..]].concat(),
+            None => break,
+        }
+    }
+    Ok(TimerMetricsSerializeWrapper {
+        data_version: version(state),
+        timing_count: counts,
+    })
+}

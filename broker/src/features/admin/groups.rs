@@ -1,0 +1,162 @@
+//! Subscription groups: create, change, delete, list (requests 200, 201, 207, 225, 352), and the groups that consume a topic
+//! (300).
+
+use raftmq_proto::body::{
+    GroupList, SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupWrapper,
+};
+use raftmq_proto::code::response;
+use raftmq_proto::command::{DeleteGroup, Op};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    DeleteSubscriptionGroupRequestHeader, GetAllSubscriptionGroupResponseHeader,
+    GetSubscriptionGroupConfigRequestHeader, QueryTopicConsumeByWhoRequestHeader,
+};
+use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
+
+use super::Admin;
+use super::subscriptions::{allow_all, forbidden_table};
+use super::topics::QUEUES_MAX;
+use crate::base::limits::check_length;
+use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::features::metadata_writer::{self, Change};
+
+/// Maximum size of one group's settings in JSON.
+const CONFIG_BYTES_MAX: usize = 64 * 1024;
+/// Longest name in a deletion. Imported groups may have longer names than new ones.
+const DELETED_NAME_MAX: usize = 1024;
+
+impl Admin {
+    /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP` (200).
+    pub(crate) async fn update_group(&self, request: &RemotingCommand) -> Outcome {
+        let config = SubscriptionGroupConfig::from_json(&request.body.to_bytes())
+            .map_err(|error| Refusal::error(format!("subscription group: {error}")))?;
+        self.put_groups(&[config]).await
+    }
+
+    /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST` (225). If one of the groups is refused, none is changed.
+    pub(crate) async fn update_groups(&self, request: &RemotingCommand) -> Outcome {
+        let list = SubscriptionGroupList::from_json(&request.body.to_bytes())
+            .map_err(|error| Refusal::error(format!("subscription groups: {error}")))?;
+        self.put_groups(&list.group_config_list).await
+    }
+
+    async fn put_groups(&self, configs: &[SubscriptionGroupConfig]) -> Outcome {
+        for config in configs {
+            name::check_group(&config.group_name)
+                .map_err(|error| Refusal::invalid(error.to_string()))?;
+            check_length(
+                "the group's configuration",
+                config.to_json().len(),
+                CONFIG_BYTES_MAX,
+            )?;
+            // Zero and less mean what they mean in RocketMQ: no retries for retryQueueNums, and the dead-letter topic at once for
+            // retryMaxTimes. But the retry topic gets as many queues as are asked for here, and each consumer lists them all.
+            let queues = config.retry_queue_nums;
+            if queues > QUEUES_MAX {
+                return Err(Refusal::invalid(format!(
+                    "retryQueueNums = {queues} is not allowed: at most {QUEUES_MAX}"
+                )));
+            }
+        }
+        let state = &self.group.store().state;
+        for config in configs {
+            let known = state.group(&config.group_name);
+            for (name, value) in &config.attributes {
+                // Earlier versions kept any attribute. Tools send the settings that they have read.
+                let is_kept =
+                    |known: &SubscriptionGroupConfig| known.attributes.get(name) == Some(value);
+                if !known.as_deref().is_some_and(is_kept) {
+                    let name = name.trim_start_matches(['+', '-']);
+                    return Err(Refusal::error(format!("unsupported key: {name}")));
+                }
+            }
+        }
+        let is_new = |config: &&SubscriptionGroupConfig| {
+            let known = state.group(&config.group_name);
+            known.is_none_or(|known| *known != **config)
+        };
+        let changed: Vec<_> = configs.iter().filter(is_new).collect();
+        if !changed.is_empty() {
+            let ops = changed.iter().copied().map(metadata_writer::put_group);
+            let changes = ops.map(Change::Do).collect();
+            self.metadata.apply(changes).await?;
+        }
+        for config in changed {
+            log_limited!(info, group = config.group_name, "group created or changed");
+        }
+        Ok(RemotingCommand::success())
+    }
+
+    /// Answers `DELETE_SUBSCRIPTIONGROUP` (207).
+    pub(crate) async fn delete_group(&self, request: &RemotingCommand) -> Outcome {
+        let header: DeleteSubscriptionGroupRequestHeader = header(request)?;
+        let group = header.group_name;
+        check_length("groupName", group.len(), DELETED_NAME_MAX)?;
+        let op = Op::DeleteGroup(DeleteGroup {
+            group: group.clone(),
+            clean_offset: header.clean_offset,
+        });
+        let mut changes = allow_all(&self.group.store().state, &group);
+        changes.push(Change::Do(op));
+        if header.clean_offset {
+            let (metadata, group) = (self.metadata.clone(), group.clone());
+            self.offsets.delete_group(metadata, group, changes).await?;
+        } else {
+            self.metadata.apply(changes).await?;
+        }
+        tracing::info!(group, "group deleted");
+        Ok(RemotingCommand::success())
+    }
+
+    /// Answers `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201).
+    pub(crate) fn all_groups(&self) -> Outcome {
+        let state = &self.group.store().state;
+        let groups = state.groups();
+        let total = i32::try_from(groups.len()).unwrap_or(i32::MAX);
+        let one = |group: &std::sync::Arc<SubscriptionGroupConfig>| {
+            (
+                group.group_name.clone(),
+                SubscriptionGroupConfig::clone(group),
+            )
+        };
+        let body = SubscriptionGroupWrapper {
+            data_version: state.group_version(),
+            subscription_group_table: groups.iter().map(one).collect(),
+            forbidden_table: forbidden_table(state),
+        };
+        let header = GetAllSubscriptionGroupResponseHeader {
+            total_group_num: total,
+        };
+        Ok(RemotingCommand::success()
+            .with_header(&header)
+            .with_body(body.to_json()))
+    }
+
+    /// Answers `GET_SUBSCRIPTIONGROUP_CONFIG` (352).
+    pub(crate) fn one_group(&self, pending: &PendingRequest) -> Outcome {
+        let header: GetSubscriptionGroupConfigRequestHeader = pending.header()?;
+        match self.group.store().state.group(&header.group) {
+            Some(group) => Ok(RemotingCommand::success().with_body(group.to_json())),
+            None => {
+                let text = format!("No group in this broker. group: {}", header.group);
+                Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text))
+            }
+        }
+    }
+
+    /// Answers `QUERY_TOPIC_CONSUME_BY_WHO` (300).
+    pub(crate) fn groups_of_topic(&self, pending: &PendingRequest) -> Outcome {
+        let header: QueryTopicConsumeByWhoRequestHeader = pending.header()?;
+        let mut group_list = self.clients.registry().groups_of_topic(&header.topic);
+        group_list.extend(
+            self.group
+                .store()
+                .state
+                .groups_of_topic(&header.topic)
+                .iter()
+                .map(ToString::to_string),
+        );
+        Ok(RemotingCommand::success().with_body(GroupList { group_list }.to_json()))
+    }
+}

@@ -1,0 +1,157 @@
+//! The broker group as a Raft group: its members and its leader (requests 41001 to 41003).
+
+use raftmq_proto::address::is_loopback;
+use raftmq_proto::body::{GroupMember, GroupMembers, LeaderTransferred};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{RaftChangeMembersRequestHeader, RaftTransferLeaderRequestHeader};
+use raftmq_raft::{MemberChange, MemberError, MemberRole, MemberStatus, Peer};
+
+use super::Admin;
+use crate::base::request::{Outcome, Refusal, header};
+
+impl Admin {
+    /// Answers `RAFT_MEMBER_STATUS` (41001).
+    pub(crate) async fn member_status(&self) -> Outcome {
+        let members = self.group.member_status().await;
+        let body = GroupMembers {
+            broker_name: self.names.broker.clone(),
+            told_by: self.group.self_id(),
+            members: members.into_iter().map(body_of).collect(),
+        };
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+
+    /// Answers `RAFT_CHANGE_MEMBERS` (41003).
+    pub(crate) async fn change_members(&self, request: &RemotingCommand) -> Outcome {
+        let change = change_of(request)?;
+        tracing::info!(?change, "an operator changes the group's members");
+        if let MemberChange::Add { id, address } = &change {
+            check_reachable(&self.names.broker, &self.group.peers(), *id, address)?;
+        }
+        if let MemberChange::Promote { .. } | MemberChange::Replace { .. } = change {
+            self.require_protected_configs().await?;
+        }
+        match self.group.change_members(change).await {
+            Ok(()) => self.member_status().await,
+            Err(error @ MemberError::NotLeader(_)) => Err(Refusal::not_leader(error.to_string())),
+            Err(error) => Err(Refusal::error(error.to_string())),
+        }
+    }
+
+    /// Answers `RAFT_TRANSFER_LEADER` (41002).
+    pub(crate) async fn transfer_leader(&self, request: &RemotingCommand) -> Outcome {
+        let header: RaftTransferLeaderRequestHeader = header(request)?;
+        let to = header.member_id.map(member_id).transpose()?;
+        let from = self.group.self_id();
+        // Consumer offsets that are only in this member's memory are saved first: the next leader
+        // does not know them.
+        drop(
+            tokio::time::timeout(
+                crate::features::offsets::SAVE_WITHIN,
+                self.offsets.save_all(),
+            )
+            .await,
+        );
+        let to = self
+            .group
+            .transfer_leader(to)
+            .await
+            .map_err(|error| Refusal::error(error.to_string()))?;
+        tracing::info!(to, "leadership handed over as an operator asked");
+        let done = LeaderTransferred {
+            broker_name: self.names.broker.clone(),
+            from,
+            to,
+        };
+        Ok(RemotingCommand::success().with_body(done.to_json()))
+    }
+}
+
+fn change_of(request: &RemotingCommand) -> Result<MemberChange, Refusal> {
+    let header: RaftChangeMembersRequestHeader = header(request)?;
+    let id = member_id(header.member_id)?;
+    let missing = |what| Refusal::invalid(format!("{} needs {what}", header.change));
+    let address = || header.address.clone().ok_or_else(|| missing("address"));
+    Ok(match header.change.as_str() {
+        "add" => {
+            let address = address()?;
+            MemberChange::Add { id, address }
+        }
+        "promote" => MemberChange::Promote { id },
+        "remove" => MemberChange::Remove { id },
+        "replace" => {
+            let by = header.replacement.ok_or_else(|| missing("replacement"))?;
+            let by = member_id(by)?;
+            MemberChange::Replace { id, by }
+        }
+        "move" => {
+            let address = address()?;
+            MemberChange::Move { id, address }
+        }
+        other => {
+            return Err(Refusal::invalid(format!(
+                "change '{other}' is not allowed: add, promote, remove, replace or move"
+            )));
+        }
+    })
+}
+
+/// Refuses a new member if it or a member of the group has a loopback address and the other one has not. They are on two machines then,
+/// and on each of them a loopback address leads back to that machine. A group that was started without `dLegerPeers` has such an address.
+fn check_reachable(broker: &str, members: &[Peer], id: u64, address: &str) -> Result<(), Refusal> {
+    let Some((host, port)) = address.rsplit_once(':') else {
+        // The group says what an address looks like.
+        return Ok(());
+    };
+    let is_new = members.iter().all(|member| member.id != id);
+    let is_local = is_loopback(host);
+    let mut members = members.iter();
+    let Some(member) = members.find(|member| is_new && is_loopback(&member.host) != is_local)
+    else {
+        return Ok(());
+    };
+    let (known, at) = (member.id, member.address());
+    Err(Refusal::error(if is_local {
+        format!(
+            "{address} is a loopback address, which leads each machine to itself, so n{known} at {at} would not find n{id} there: \
+             give the address at which other machines reach n{id}, as in mqadmin addMember -g {broker} -i n{id} -a HOST:{port}"
+        )
+    } else {
+        format!(
+            "the group knows n{known} by the loopback address {at}, which leads each machine to itself, so n{id} at {address} would \
+             not find n{known} there: first tell the group the address at which other machines reach n{known}, by \
+             mqadmin updateMember -g {broker} -i n{known} -a HOST:{}",
+            member.port
+        )
+    }))
+}
+
+fn body_of(member: MemberStatus) -> GroupMember {
+    let role = match member.role {
+        MemberRole::Leader => "leader",
+        MemberRole::Voter => "voter",
+        MemberRole::Learner => "learner",
+    };
+    let ms = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    GroupMember {
+        id: member.id,
+        address: member.address,
+        role: role.to_owned(),
+        answers: member.answers,
+        recovering: member.recovering,
+        term: member.term,
+        last_index: member.last.map(|id| id.index),
+        committed_index: member.committed.map(|id| id.index),
+        applied_index: member.applied.map(|id| id.index),
+        flushed_position: member.flushed_position,
+        lag_entries: member.lag_entries,
+        lag_bytes: member.lag_bytes,
+        last_contact_ms: member.silent.map(ms),
+        feature_level: member.feature_level,
+    }
+}
+
+/// A member's id as it came over the wire.
+fn member_id(id: i64) -> Result<u64, Refusal> {
+    u64::try_from(id).map_err(|_negative| Refusal::invalid(format!("{id} is no member id")))
+}

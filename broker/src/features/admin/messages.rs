@@ -1,0 +1,122 @@
+//! Messages found by key (request 12) and by physical offset (33). RocketMQ: `QueryMessageProcessor`.
+
+use bytes::Bytes;
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    QueryMessageRequestHeader, QueryMessageResponseHeader, ViewMessageRequestHeader,
+};
+use raftmq_proto::message::record::RecordRef;
+use raftmq_store::State;
+
+use super::{Admin, wire};
+use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::features::addresses::with_store_host;
+
+/// Field that marks a query for a unique key. Such a query finds as many messages as the broker's settings allow, whatever it
+/// asks for.
+const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
+/// Maximum size of the records in one answer, far below the 16 MiB of a frame. The first record is sent whatever its size.
+const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+impl Admin {
+    /// Answers `QUERY_MESSAGE` (12). The index is read from the disk, so this does not run on the connection's task.
+    pub(crate) async fn query_messages(&self, request: &RemotingCommand) -> Outcome {
+        let header: QueryMessageRequestHeader = header(request)?;
+        let unique = request.ext_fields.get(UNIQUE_KEY_QUERY) == Some("true");
+        let max = match (unique, usize::try_from(header.max_num)) {
+            (true, _) => self.query.get().unique_max,
+            (false, Ok(max)) => max.min(self.query.get().max),
+            (false, Err(_)) => 0,
+        };
+        let store = self.group.store().clone();
+        let find = move || find(&store.state, &header, max);
+        let found = crate::base::runtime::spawn_blocking(find).await;
+        let (records, found) = found
+            .map_err(|error| Refusal::error(error.to_string()))?
+            .map_err(|error| Refusal::error(error.to_string()))?;
+        let records: Vec<Bytes> = records
+            .into_iter()
+            .map(|record| self.stored_here(record))
+            .collect();
+        if records.is_empty() {
+            let mut answer = RemotingCommand::failure(
+                response::QUERY_NOT_FOUND,
+                "can not find message, maybe time range not correct",
+            );
+            answer = answer.with_header(&QueryMessageResponseHeader::default());
+            return Ok(answer);
+        }
+        Ok(RemotingCommand::success()
+            .with_header(&found)
+            .with_body(records))
+    }
+
+    /// A record whose store host is the address that nameservers give for the leader. Tools take a message with another store
+    /// host for one that has not been consumed yet.
+    pub(super) fn stored_here(&self, record: Bytes) -> Bytes {
+        with_store_host(record, self.addresses.leader())
+    }
+
+    /// Answers `VIEW_MESSAGE_BY_ID` (33). An ID is an address and a position. The client has
+    /// connected to that address, so with it as the store host the message has the ID asked for.
+    pub(crate) fn view_message(&self, pending: &PendingRequest) -> Outcome {
+        let record = self.record(pending)?.map_err(|offset| {
+            Refusal::error(format!("can not find message by the offset, {offset}"))
+        })?;
+        let record = match (pending.is_forwarded(), pending.via_endpoint) {
+            (true, _) => record,
+            (false, true) => with_store_host(record, self.addresses.leader()),
+            (false, false) => with_store_host(record, self.addresses.own()),
+        };
+        Ok(RemotingCommand::success().with_body(record))
+    }
+
+    /// Answers on a follower that has the message, or returns the request.
+    pub(crate) fn view_on_follower(&self, pending: PendingRequest) -> Option<PendingRequest> {
+        let Ok(response) = self.view_message(&pending) else {
+            return Some(pending);
+        };
+        pending.answer(response);
+        None
+    }
+
+    /// The record asked for, or its physical offset when there is none.
+    fn record(&self, pending: &PendingRequest) -> Result<Result<Bytes, i64>, Refusal> {
+        let header: ViewMessageRequestHeader = pending.header()?;
+        let offset = u64::try_from(header.offset).ok();
+        let record = offset.and_then(|offset| self.group.store().state.record_at(offset).ok());
+        let whole = record.filter(|record| RecordRef::parse(record).is_ok());
+        Ok(whole.ok_or(header.offset))
+    }
+}
+
+/// Finds the records, oldest first as in RocketMQ, and when and where the index was last extended.
+fn find(
+    state: &State,
+    header: &QueryMessageRequestHeader,
+    max: usize,
+) -> raftmq_store::Result<(Vec<Bytes>, QueryMessageResponseHeader)> {
+    let (begin, end) = (header.begin_timestamp, header.end_timestamp);
+    let found = state.query(&header.topic, &header.key, max, begin, end)?;
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    // The index gives the newest record first, so the oldest ones are left out if there are too many.
+    for offset in &found.offsets {
+        // The record may have been trimmed since the index was read.
+        let Ok(record) = state.record_at(*offset) else {
+            continue;
+        };
+        bytes += record.len();
+        if bytes > ANSWER_BYTES_MAX && !records.is_empty() {
+            break;
+        }
+        records.push(record);
+    }
+    records.reverse();
+    let header = QueryMessageResponseHeader {
+        index_last_update_timestamp: found.last_update_ms,
+        index_last_update_phyoffset: wire(found.last_update_offset),
+    };
+    Ok((records, header))
+}

@@ -1,0 +1,226 @@
+//! The member's configuration (requests 25, 26), and whether the group's members agree on it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use raftmq_proto::body::{DataVersion, TopicConfig};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::GetBrokerConfigResponseHeader;
+use raftmq_proto::message::name;
+use raftmq_proto::properties_file;
+
+use super::{Admin, outgrown};
+use crate::base::names::follower_id;
+use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::runtime::{Runtime, spawn_blocking};
+use crate::base::time::now_ms;
+use crate::config::advertised::{HOST, PORT};
+use crate::config::agreement::{self, MemberSettings};
+use crate::config::running::ChangeError;
+use crate::features::metadata_writer::{Change, put_topic};
+use crate::features::permission;
+use crate::features::system;
+
+/// How often a leader compares the members' settings.
+const COMPARE_PERIOD: Duration = Duration::from_secs(10);
+/// How long the other members may take to report their settings.
+const TOLD_WITHIN: Duration = Duration::from_secs(1);
+/// Begins those lines of a leader's answer to `GET_BROKER_CONFIG` (26) that are no settings, but name one in which the members
+/// differ.
+const DIFFERS: &str = "differs.";
+/// Settings that decide which topics exist.
+const OF_TOPICS: [&str; 3] = [
+    "autoCreateTopicEnable",
+    "defaultTopicQueueNums",
+    "traceTopicEnable",
+];
+
+/// Handles `UPDATE_BROKER_CONFIG` (25). It is never forwarded as a whole, as all settings except
+/// the permission belong to the member that was addressed.
+pub(crate) fn update(admin: &Arc<Admin>, runtime: &Runtime, pending: PendingRequest) {
+    let admin = Arc::clone(admin);
+    runtime.spawn(async move {
+        let change = admin.change_settings(&pending.request, pending.via_endpoint);
+        let outcome = change.await;
+        pending.finish(outcome);
+    });
+}
+
+impl Admin {
+    async fn change_settings(&self, request: &RemotingCommand, via_endpoint: bool) -> Outcome {
+        let running = Arc::clone(self.topics.owner());
+        let mut body = request.body.to_bytes().to_vec();
+        let mut settings = running.check(&body).map_err(rejection)?;
+        let host = settings.get(HOST).cloned();
+        let mut address_change = None;
+        if host.is_some() || settings.contains_key(PORT) {
+            if via_endpoint {
+                let text = format!(
+                    "{HOST} and the advertised port belong to one member, but the leaderEndpoint \
+                     leads to any: send the request to that member's own address"
+                );
+                return Err(Refusal::new(response::NO_PERMISSION, text));
+            }
+            let prepared = self.addresses.prepare(host.as_deref()).await;
+            address_change = Some(prepared.map_err(Refusal::invalid)?);
+        }
+        if let Some(value) = settings.remove(permission::KEY) {
+            self.set_permission(&value, request).await?;
+            let lines = settings
+                .iter()
+                .map(|(key, value)| properties_file::format(key, value));
+            body = lines.collect::<String>().into_bytes();
+        }
+        let file = self.config_file();
+        let change = move || running.change(&body, file.as_deref(), now_ms());
+        let changed = spawn_blocking(change).await;
+        let changed = changed.map_err(|error| Refusal::error(error.to_string()))?;
+        let changed = changed.map_err(rejection)?;
+        if let Some(change) = address_change {
+            change.commit();
+        }
+        for (key, value) in &changed.settings {
+            tracing::info!(key, value, "setting changed");
+        }
+        if OF_TOPICS
+            .iter()
+            .any(|key| changed.settings.contains_key(key))
+        {
+            self.make_topics().await;
+        }
+        let mut answer = RemotingCommand::success();
+        if let Some(why) = changed.lost_at_restart {
+            let text = format!("in force until this member is started again: {why}");
+            tracing::warn!("settings that were changed are {text}");
+            answer.remark = Some(text);
+        }
+        Ok(answer)
+    }
+
+    /// The config file that this member was started with.
+    pub(super) fn config_file(&self) -> Option<PathBuf> {
+        let file = self.settings.get("brokerConfigPath");
+        file.filter(|path| !path.is_empty()).map(PathBuf::from)
+    }
+
+    /// Creates the topics that the settings call for, if this member leads. Those that cannot be created now are created by the
+    /// next leader.
+    async fn make_topics(&self) {
+        if !self.group.role().borrow().serving {
+            return;
+        }
+        let mut changes = system::wanted(&self.names, &self.topics.get());
+        let default = self.group.store().state.topic(name::AUTO_CREATE_TOPIC);
+        let queues = i32::try_from(self.topics.get().default_queues).unwrap_or(i32::MAX);
+        let default = default.filter(|topic| topic.write_queue_nums != queues);
+        if let Some(default) = default {
+            changes.push(Change::Do(put_topic(&TopicConfig {
+                read_queue_nums: queues,
+                write_queue_nums: queues,
+                ..TopicConfig::clone(&default)
+            })));
+        }
+        if let Err(refusal) = self.metadata.apply(changes).await {
+            tracing::warn!(
+                remark = refusal.remark,
+                "topics not made that the changed settings want"
+            );
+        }
+    }
+
+    /// Answers `GET_BROKER_CONFIG` (26). A leader adds the settings in which the members differ.
+    pub(crate) fn configuration(&self) -> Outcome {
+        let mut text: String = self
+            .all_settings()
+            .iter()
+            .map(|(key, value)| properties_file::format(key, value))
+            .collect();
+        for (key, values) in &*self.topics.owner().differences() {
+            text.push_str(&properties_file::format(&format!("{DIFFERS}{key}"), values));
+        }
+        let (changes, changed_ms) = self.topics.owner().changes();
+        let version = DataVersion {
+            counter: changes,
+            state_version: 0,
+            timestamp: changed_ms.unwrap_or(self.started_ms),
+        };
+        let version = String::from_utf8_lossy(&version.to_json()).into_owned();
+        let header = GetBrokerConfigResponseHeader { version };
+        Ok(RemotingCommand::success()
+            .with_header(&header)
+            .with_body(text.into_bytes()))
+    }
+
+    /// Every key with its value now.
+    fn all_settings(&self) -> MemberSettings {
+        let mut settings = self.settings.clone();
+        let changed = self.topics.owner().texts().into_iter();
+        settings.extend(changed.map(|(key, value)| (key.to_owned(), value)));
+        let (id, role) = match self.group.serves() {
+            true => (0, "SYNC_MASTER"),
+            false => (follower_id(self.group.self_id()), "SLAVE"),
+        };
+        settings.insert("brokerId".to_owned(), id.to_string());
+        settings.insert("brokerRole".to_owned(), role.to_owned());
+        if self.join_saved.load(Relaxed) {
+            settings.insert(outgrown::JOIN.to_owned(), "true".to_owned());
+        }
+        settings
+    }
+
+    /// Compares the members' settings every [`COMPARE_PERIOD`] while this member leads. Returns once the member has ended.
+    pub(crate) async fn compare_settings(admin: Weak<Admin>) {
+        let mut led = false;
+        loop {
+            // No strong reference is held during the pause, so that the member can end.
+            tokio::time::sleep(COMPARE_PERIOD).await;
+            let Some(admin) = admin.upgrade() else {
+                return;
+            };
+            let leads = admin.group.role().borrow().serving;
+            if leads && !led && admin.topics.owner().changes().0 > 0 {
+                admin.make_topics().await;
+            }
+            led = leads;
+            let found = match leads {
+                true => agreement::differences(&admin.settings_of_members().await),
+                false => BTreeMap::new(),
+            };
+            let mut known = admin.topics.owner().differences();
+            for (key, values) in &found {
+                if known.get(key) != Some(values) {
+                    tracing::warn!(
+                        "the members of the group differ in {key}: {values}. The leader's value applies"
+                    );
+                }
+            }
+            *known = found;
+        }
+    }
+
+    /// The settings of this member, and of the others that respond.
+    pub(super) async fn settings_of_members(&self) -> Vec<MemberSettings> {
+        let question = RemotingCommand::request(request::GET_BROKER_CONFIG);
+        let answers = self.group.ask_others(&question, TOLD_WITHIN).await;
+        let told = answers.iter().map(|answer| {
+            let parsed = properties_file::parse(&answer.body.to_bytes());
+            parsed
+                .entries
+                .into_iter()
+                .map(|e| (e.key, e.value))
+                .collect()
+        });
+        std::iter::once(self.all_settings()).chain(told).collect()
+    }
+}
+
+fn rejection(error: ChangeError) -> Refusal {
+    match error {
+        ChangeError::Forbidden { .. } => Refusal::new(response::NO_PERMISSION, error.to_string()),
+        ChangeError::Invalid(text) => Refusal::invalid(text),
+    }
+}

@@ -1,0 +1,130 @@
+//! What consumer groups read: topics (request 343), subscriptions (345), and topics that a group must not read (353).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftmq_proto::body::{GroupForbidden, QuerySubscriptionResponseBody, TopicList};
+use raftmq_proto::code::response;
+use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    PullMessageResponseHeader, QuerySubscriptionByConsumerRequestHeader,
+    QueryTopicsByConsumerRequestHeader, UpdateGroupForbiddenRequestHeader,
+};
+use raftmq_proto::message::name;
+use raftmq_store::State;
+
+use super::Admin;
+use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::features::metadata_writer::{Change, FORBIDDEN};
+
+/// The bit that marks a forbidden topic in the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201). RocketMQ:
+/// `PermName.INDEX_PERM_READ`.
+const READ_BIT: i32 = 1 << 2;
+/// Tells the consumer why its pull is refused: its group must not read the topic. RocketMQ: `ForbiddenType`.
+const SUBSCRIPTION_FORBIDDEN: i32 = 5;
+
+impl Admin {
+    /// Answers `QUERY_TOPICS_BY_CONSUMER` (343).
+    pub(crate) fn topics_of_group(&self, pending: &PendingRequest) -> Outcome {
+        let header: QueryTopicsByConsumerRequestHeader = pending.header()?;
+        let topics = self.offsets.topics_of(&header.group);
+        let body = TopicList {
+            topic_list: topics.into_iter().collect(),
+            broker_addr: Some(self.addresses.leader().to_string()),
+        };
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+
+    /// Answers `QUERY_SUBSCRIPTION_BY_CONSUMER` (345).
+    pub(crate) fn subscription(&self, pending: &PendingRequest) -> Outcome {
+        let header: QuerySubscriptionByConsumerRequestHeader = pending.header()?;
+        let topic = header.topic.unwrap_or_default();
+        let registry = self.clients.registry();
+        let group = registry.consumer_group(&header.group);
+        let body = QuerySubscriptionResponseBody {
+            subscription_data: group.and_then(|group| group.subscription(&topic).cloned()),
+            group: Some(header.group),
+            topic: Some(topic),
+        };
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+
+    /// The rejection for a consumer group that an operator has banned from a topic.
+    pub(crate) fn read_ban(&self, group: &str, topic: &str) -> Option<RemotingCommand> {
+        if !is_forbidden(&self.group.store().state, group, topic) {
+            return None;
+        }
+        let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
+        let header = PullMessageResponseHeader {
+            forbidden_type: Some(SUBSCRIPTION_FORBIDDEN),
+            ..PullMessageResponseHeader::default()
+        };
+        let refusal = Refusal::new(response::NO_PERMISSION, text);
+        Some(refusal.into_response().with_header(&header))
+    }
+
+    /// Answers `UPDATE_AND_GET_GROUP_FORBIDDEN` (353).
+    pub(crate) async fn forbid(&self, request: &RemotingCommand) -> Outcome {
+        let header: UpdateGroupForbiddenRequestHeader = header(request)?;
+        let (group, topic) = (header.group, header.topic);
+        if let Some(readable) = header.readable
+            && readable == is_forbidden(&self.group.store().state, &group, &topic)
+        {
+            name::check_group(&group).map_err(|error| Refusal::invalid(error.to_string()))?;
+            name::check_topic(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
+            let (namespace, key) = (FORBIDDEN.to_owned(), key(&group, &topic));
+            let op = match readable {
+                true => Op::DeleteKv(DeleteKv { namespace, key }),
+                false => Op::PutKv(PutKv {
+                    namespace,
+                    key,
+                    value: Vec::new(),
+                }),
+            };
+            self.metadata.apply(vec![Change::Do(op)]).await?;
+            tracing::info!(group, topic, readable, "what a group may read is changed");
+        }
+        let readable = !is_forbidden(&self.group.store().state, &group, &topic);
+        let body = GroupForbidden {
+            group,
+            topic,
+            readable: Some(readable),
+        };
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+}
+
+fn key(group: &str, topic: &str) -> String {
+    format!("{topic}@{group}")
+}
+
+/// Whether a group must not read a topic.
+fn is_forbidden(state: &State, group: &str, topic: &str) -> bool {
+    state.kv(FORBIDDEN, &key(group, topic)).is_some()
+}
+
+/// The changes by which a group that is deleted may read all topics again, should it be created anew.
+pub(super) fn allow_all(state: &State, group: &str) -> Vec<Change> {
+    let keys = state.kv_of(FORBIDDEN).into_iter().map(|(key, _)| key);
+    let of_group = keys.filter(|key| key.split_once('@').is_some_and(|(_, of)| of == group));
+    let allow = |key: Arc<str>| {
+        Change::Do(Op::DeleteKv(DeleteKv {
+            namespace: FORBIDDEN.to_owned(),
+            key: key.to_string(),
+        }))
+    };
+    of_group.map(allow).collect()
+}
+
+/// All topics that groups must not read, by group and topic.
+pub(super) fn forbidden_table(state: &State) -> BTreeMap<String, BTreeMap<String, i32>> {
+    let mut table = BTreeMap::<String, BTreeMap<String, i32>>::new();
+    for (key, _) in state.kv_of(FORBIDDEN) {
+        if let Some((topic, group)) = key.split_once('@') {
+            let topics = table.entry(group.to_owned()).or_default();
+            topics.insert(topic.to_owned(), READ_BIT);
+        }
+    }
+    table
+}

@@ -1,0 +1,356 @@
+//! Topics: create, change, delete, list, bounds (requests 17, 18, 21, 202, 215, 305, 351).
+
+use std::collections::BTreeMap;
+
+use raftmq_proto::body::{
+    CreateTopicListRequestBody, MessageQueue, TopicConfig, TopicConfigAndQueueMapping,
+    TopicConfigSerializeWrapper, TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
+};
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    CreateTopicRequestHeader, DeleteTopicRequestHeader, GetAllTopicConfigResponseHeader,
+    GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
+};
+use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
+
+use super::{Admin, wire};
+use crate::base::limits::check_length;
+use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::features::metadata_writer::{self, Change};
+use crate::features::system;
+
+/// Maximum number of queues of a topic: route answers and tools walk them one by one.
+pub(super) const QUEUES_MAX: i32 = 65_536;
+
+/// Maximum length of an attribute value, in bytes.
+const ATTRIBUTE_MAX: usize = 255;
+
+/// Attributes a topic may have, with the values allowed (none listed: any).
+const ATTRIBUTES: &[(&str, &[&str])] = &[
+    ("queue.type", &["SimpleCQ", "BatchCQ"]),
+    ("cleanup.policy", &["DELETE", "COMPACTION"]),
+    (
+        "message.type",
+        &[
+            "UNSPECIFIED",
+            "NORMAL",
+            "FIFO",
+            "DELAY",
+            "TRANSACTION",
+            "MIXED",
+            "PRIORITY",
+            "LITE",
+        ],
+    ),
+    ("reserve.time", &[]),
+];
+
+/// Attribute values that RocketMQ has and this broker does not support.
+const UNSUPPORTED: &[(&str, &str)] = &[
+    ("queue.type", "BatchCQ"),
+    ("cleanup.policy", "COMPACTION"),
+    ("message.type", "LITE"),
+];
+
+impl Admin {
+    /// Answers `UPDATE_AND_CREATE_TOPIC` (17).
+    pub(crate) async fn update_topic(&self, request: &RemotingCommand) -> Outcome {
+        let header: CreateTopicRequestHeader = header(request)?;
+        let changes = header.attributes.as_deref().unwrap_or_default();
+        let config = TopicConfig {
+            attributes: changed_attributes(self.attributes(&header.topic), changes.split(','))?,
+            order: header.order,
+            perm: header.perm,
+            read_queue_nums: header.read_queue_nums,
+            topic_filter_type: TopicFilterType::from_name(&header.topic_filter_type)
+                .unwrap_or_default(),
+            topic_name: header.topic,
+            topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
+            write_queue_nums: header.write_queue_nums,
+        };
+        self.put_topics(vec![config]).await
+    }
+
+    /// Answers `UPDATE_AND_CREATE_TOPIC_LIST` (18).
+    pub(crate) async fn update_topics(&self, request: &RemotingCommand) -> Outcome {
+        let body = CreateTopicListRequestBody::from_json(&request.body.to_bytes())
+            .map_err(|error| Refusal::error(format!("topics: {error}")))?;
+        let mut configs = body.topic_config_list;
+        for config in &mut configs {
+            let known = self.attributes(&config.topic_name);
+            config.attributes = changed_attributes(known, listed_changes(&config.attributes))?;
+        }
+        self.put_topics(configs).await
+    }
+
+    /// The attributes that a topic has; none if it does not exist.
+    fn attributes(&self, topic: &str) -> BTreeMap<String, String> {
+        let known = self.group.store().state.topic(topic);
+        known.map_or_else(BTreeMap::new, |known| known.attributes.clone())
+    }
+
+    async fn put_topics(&self, configs: Vec<TopicConfig>) -> Outcome {
+        let (mut changes, mut names) = (Vec::new(), Vec::new());
+        for config in &configs {
+            self.check_topic(config)?;
+            let known = self.group.store().state.topic(&config.topic_name);
+            if known.is_none_or(|known| *known != *config) {
+                names.push(&config.topic_name);
+                changes.push(Change::Do(metadata_writer::put_topic(config)));
+            }
+        }
+        if !changes.is_empty() {
+            self.metadata.apply(changes).await?;
+            for topic in names {
+                log_limited!(info, topic, "topic created or changed");
+            }
+            // A client that gets this answer may ask a nameserver next, and expects to find the
+            // change there.
+            let changed = self.group.store().state.topic_version().counter;
+            self.registered.wait_until_known(changed).await;
+        }
+        Ok(RemotingCommand::success())
+    }
+
+    fn check_topic(&self, config: &TopicConfig) -> Result<(), Refusal> {
+        let topic = &config.topic_name;
+        self.check_topic_name(topic)?;
+        for (what, queues) in [
+            ("readQueueNums", config.read_queue_nums),
+            ("writeQueueNums", config.write_queue_nums),
+        ] {
+            if !(0..=QUEUES_MAX).contains(&queues) {
+                return Err(Refusal::invalid(format!(
+                    "{what} = {queues} is not allowed: 0 to {QUEUES_MAX}"
+                )));
+            }
+        }
+        if !(0..=7).contains(&config.perm) {
+            return Err(Refusal::invalid(format!(
+                "perm = {} is not allowed: 2, 4 or 6",
+                config.perm
+            )));
+        }
+        let mixed = config
+            .attributes
+            .get("message.type")
+            .is_some_and(|kind| kind == "MIXED");
+        if mixed && !self.topics.get().mixed_message_type {
+            return Err(Refusal::invalid(
+                "MIXED message type is not supported: enableMixedMessageType = false",
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_topic_name(&self, topic: &str) -> Result<(), Refusal> {
+        name::check_topic(topic).map_err(|error| Refusal::invalid(error.to_string()))?;
+        if self.topics.get().protect_system_topics && system::is_system_topic(&self.names, topic) {
+            return Err(Refusal::invalid(format!(
+                "The topic[{topic}] is conflict with system topic."
+            )));
+        }
+        Ok(())
+    }
+
+    /// Answers `DELETE_TOPIC_IN_BROKER` (215). The messages stay in the log until it is trimmed.
+    pub(crate) async fn delete_topic(&self, request: &RemotingCommand) -> Outcome {
+        let header: DeleteTopicRequestHeader = header(request)?;
+        let topic = header.topic;
+        if topic.trim().is_empty() {
+            return Err(Refusal::invalid("The specified topic is blank."));
+        }
+        if self.topics.get().protect_system_topics && system::is_system_topic(&self.names, &topic) {
+            return Err(Refusal::invalid(format!(
+                "The topic[{topic}] is conflict with system topic."
+            )));
+        }
+        self.offsets
+            .delete_topic(self.metadata.clone(), topic)
+            .await?;
+        Ok(RemotingCommand::success())
+    }
+
+    /// Answers `GET_ALL_TOPIC_CONFIG` (21).
+    pub(crate) fn all_topics(&self) -> Outcome {
+        let state = &self.group.store().state;
+        let topics = state.topics();
+        let total = i32::try_from(topics.len()).unwrap_or(i32::MAX);
+        let table = topics
+            .iter()
+            .map(|topic| (topic.topic_name.clone(), TopicConfig::clone(topic)))
+            .collect();
+        let body = TopicConfigSerializeWrapper {
+            data_version: state.topic_version(),
+            topic_config_table: table,
+            ..TopicConfigSerializeWrapper::default()
+        };
+        let header = GetAllTopicConfigResponseHeader {
+            total_topic_num: total,
+        };
+        Ok(RemotingCommand::success()
+            .with_header(&header)
+            .with_body(body.to_json()))
+    }
+
+    /// Answers `GET_TOPIC_CONFIG` (351).
+    pub(crate) fn topic(&self, pending: &PendingRequest) -> Outcome {
+        let header: GetTopicConfigRequestHeader = pending.header()?;
+        let Some(topic) = self.group.store().state.topic(&header.topic) else {
+            let text = format!("No topic in this broker. topic: {}", header.topic);
+            return Err(Refusal::new(response::TOPIC_NOT_EXIST, text));
+        };
+        let body = TopicConfigAndQueueMapping {
+            topic_config: TopicConfig::clone(&topic),
+            mapping_detail: None,
+        };
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+
+    /// Answers `GET_TOPIC_STATS_INFO` (202).
+    pub(crate) fn topic_stats(&self, pending: &PendingRequest) -> Outcome {
+        let header: GetTopicStatsInfoRequestHeader = pending.header()?;
+        let state = &self.group.store().state;
+        let Some(topic) = state.topic(&header.topic) else {
+            let text = format!("topic[{}] not exist", header.topic);
+            return Err(Refusal::new(response::TOPIC_NOT_EXIST, text));
+        };
+        let queues = topic.read_queue_nums.max(topic.write_queue_nums);
+        let row = |queue_id| {
+            let bounds = state.queue_bounds(&header.topic, queue_id);
+            let last = bounds.max.checked_sub(1);
+            let stored = last.and_then(|last| {
+                state
+                    .store_time_at(&header.topic, queue_id, last)
+                    .ok()
+                    .flatten()
+            });
+            let queue = MessageQueue::new(&header.topic, &self.names.broker, queue_id);
+            let offset = TopicOffset {
+                last_update_timestamp: stored.unwrap_or(0),
+                max_offset: wire(bounds.max),
+                min_offset: wire(bounds.min),
+            };
+            (queue, offset)
+        };
+        let body = TopicStatsTable {
+            offset_table: (0..queues).map(row).collect(),
+            topic_put_tps: self.stats.topic_put_tps(&header.topic),
+        };
+        Ok(RemotingCommand::success().with_body(body.to_json()))
+    }
+
+    /// Answers `GET_SYSTEM_TOPIC_LIST_FROM_BROKER` (305).
+    pub(crate) fn system_topics(&self) -> Outcome {
+        let topic_list = system::topic_names(&self.names);
+        Ok(RemotingCommand::success().with_body(
+            TopicList {
+                broker_addr: None,
+                topic_list,
+            }
+            .to_json(),
+        ))
+    }
+}
+
+/// The changes that a topic of a list asks for. RocketMQ's tools write `+key` or `-key` as the names of attributes; a name without a
+/// sign, as in a topic's configuration that a tool has read, sets the attribute too.
+fn listed_changes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    attributes.iter().map(|(name, value)| {
+        if name.starts_with('-') {
+            name.clone()
+        } else {
+            format!("+{}={value}", name.strip_prefix('+').unwrap_or(name))
+        }
+    })
+}
+
+/// Applies changes like `+key=value` and `-key` to a topic's attributes.
+fn changed_attributes(
+    mut attributes: BTreeMap<String, String>,
+    changes: impl Iterator<Item = impl AsRef<str>>,
+) -> Result<BTreeMap<String, String>, Refusal> {
+    for change in changes {
+        let change = change.as_ref().trim();
+        if change.is_empty() {
+            continue;
+        }
+        if let Some(key) = change.strip_prefix('-') {
+            attributes.remove(key);
+            continue;
+        }
+        let pair = change
+            .strip_prefix('+')
+            .and_then(|change| change.split_once('='));
+        let Some((key, value)) = pair else {
+            return Err(Refusal::error(format!(
+                "attribute '{change}' is not allowed: write +key=value or -key"
+            )));
+        };
+        let Some((_, values)) = ATTRIBUTES.iter().find(|(known, _)| *known == key) else {
+            return Err(Refusal::error(format!("unsupported key: {key}")));
+        };
+        check_length(key, value.len(), ATTRIBUTE_MAX)?;
+        if !values.is_empty() && !values.contains(&value) {
+            let allowed = values.join(", ");
+            return Err(Refusal::error(format!(
+                "attribute {key} = '{value}' is not allowed: {allowed}"
+            )));
+        }
+        if UNSUPPORTED.contains(&(key, value)) {
+            return Err(Refusal::invalid(format!(
+                "attribute {key} = {value} is not supported by this broker"
+            )));
+        }
+        attributes.insert(key.to_owned(), value.to_owned());
+    }
+    Ok(attributes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn attributes(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        pairs.iter().map(owned).collect()
+    }
+
+    #[test]
+    fn attributes_are_added_changed_removed_and_checked() {
+        let changed = |start, changes: &str| changed_attributes(start, changes.split(','));
+        let start = attributes(&[("reserve.time", "1")]);
+        let fifo = attributes(&[("message.type", "FIFO")]);
+        assert_eq!(
+            changed(start, "+message.type=FIFO, -reserve.time").unwrap(),
+            fifo
+        );
+        for bad in [
+            "message.type=FIFO",
+            "+color=red",
+            "+message.type=LOUD",
+            "+queue.type=BatchCQ",
+            "+x",
+        ] {
+            assert!(changed(BTreeMap::new(), bad).is_err(), "{bad}");
+        }
+        assert_eq!(changed(BTreeMap::new(), "").unwrap(), BTreeMap::new());
+    }
+
+    #[test]
+    fn a_list_of_topics_changes_only_the_attributes_that_it_names() {
+        let fifo = attributes(&[("message.type", "FIFO")]);
+        let changed = |pairs: &[(&str, &str)]| {
+            changed_attributes(fifo.clone(), listed_changes(&attributes(pairs)))
+        };
+        assert_eq!(changed(&[]).unwrap(), fifo);
+        let both = attributes(&[("message.type", "FIFO"), ("reserve.time", "1")]);
+        assert_eq!(changed(&[("+reserve.time", "1")]).unwrap(), both);
+        assert_eq!(changed(&[("reserve.time", "1")]).unwrap(), both);
+        assert_eq!(changed(&[("-message.type", "")]).unwrap(), BTreeMap::new());
+        assert!(changed(&[("+queue.type", "BatchCQ")]).is_err());
+        assert!(changed(&[("color", "red")]).is_err());
+    }
+}

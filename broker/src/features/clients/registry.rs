@@ -1,0 +1,584 @@
+//! The clients that are connected: producers and consumers by group (RocketMQ: `ProducerManager`, `ConsumerManager`).
+//!
+//! Pure: a connection is any `C` with a number, the clock is an argument, and the clients to be told of a change are
+//! returned. Entries leave with their connection, by unregistering, or when heartbeats stop.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::{Duration, Instant};
+
+use raftmq_proto::body::{
+    ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel, SubscriptionData,
+};
+use raftmq_proto::frame::LanguageCode;
+
+use super::ids::{ClientIds, Source};
+use super::registrations::{Kind, Registrations};
+use super::subscriptions::Subscriptions;
+use crate::base::limits::{Usage, check_length};
+use crate::base::request::Refusal;
+
+/// Longest client id, in bytes. Some frameworks put the nameserver list into it.
+pub(super) const CLIENT_ID_MAX: usize = 1024;
+/// Longest producer group name, in bytes.
+const PRODUCER_GROUP_MAX: usize = 255;
+
+/// A client on a connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Client<C> {
+    pub(crate) connection: C,
+    pub(crate) connection_id: u64,
+    pub(crate) client_id: String,
+    pub(crate) language: LanguageCode,
+    pub(crate) version: i32,
+    pub(crate) seen: Instant,
+}
+
+/// The clients of a group by the number of their connection.
+type Members<C> = BTreeMap<u64, Client<C>>;
+
+/// A group of consumers.
+#[derive(Debug)]
+pub(crate) struct ConsumerGroup<C> {
+    pub(crate) consume_type: ConsumeType,
+    pub(crate) message_model: MessageModel,
+    pub(crate) consume_from_where: ConsumeFromWhere,
+    members: Members<C>,
+    /// By connection, as `members`.
+    signatures: HashMap<u64, Signatures>,
+    subscriptions: Subscriptions,
+}
+
+/// The last distinct signatures of a consumer's heartbeats, newest first. A signature is the sum of
+/// the subscription versions. Clients take these from their clocks, so they tell apart processes
+/// that share a client ID.
+type Signatures = [i64; 4];
+
+/// A consumer group whose members have to rebalance, and their connections.
+#[derive(Debug)]
+pub(crate) struct Change<C> {
+    pub(crate) group: String,
+    pub(crate) members: Vec<C>,
+}
+
+/// All clients of this member.
+#[derive(Debug)]
+pub(crate) struct Registry<C> {
+    consumers: HashMap<String, ConsumerGroup<C>>,
+    producers: HashMap<String, Members<C>>,
+    /// Has one entry for each member of `consumers` and `producers`.
+    registrations: Registrations,
+    /// The size of the subscriptions of all `consumers`.
+    subscribed: Usage,
+    /// Consumer groups by topic, for tools that ask about every topic. Built on demand, and
+    /// dropped when subscriptions change.
+    subscribers: OnceCell<HashMap<String, Vec<String>>>,
+    /// Connections by client id, whatever groups the clients are in.
+    pub(crate) ids: ClientIds<C>,
+}
+
+impl<C> Default for Registry<C> {
+    fn default() -> Self {
+        Registry {
+            consumers: HashMap::new(),
+            producers: HashMap::new(),
+            registrations: Registrations::default(),
+            subscribed: Usage::default(),
+            subscribers: OnceCell::new(),
+            ids: ClientIds::default(),
+        }
+    }
+}
+
+impl<C: Clone> Registry<C> {
+    /// Takes a heartbeat in; only the consumers that `accept` picks are registered.
+    ///
+    /// A group that exceeds a limit does not affect the client's other groups. The first such
+    /// rejection is returned with the changes.
+    pub(crate) fn heartbeat(
+        &mut self,
+        client: &Client<C>,
+        data: &HeartbeatData,
+        accept: impl Fn(&ConsumerData) -> bool,
+    ) -> (Vec<Change<C>>, Result<(), Refusal>) {
+        let mut outcome = check_length("clientID", client.client_id.len(), CLIENT_ID_MAX);
+        if outcome.is_err() {
+            return (Vec::new(), outcome);
+        }
+        self.ids.note(
+            client.connection_id,
+            &client.connection,
+            &client.client_id,
+            Source::Heartbeat,
+        );
+        let mut changes = Vec::new();
+        for consumer in data.consumer_data_set.iter().filter(|data| accept(data)) {
+            match self.add_consumer(client, consumer, data.without_sub) {
+                Ok(change) => changes.extend(change),
+                Err(refusal) => outcome = outcome.and(Err(refusal)),
+            }
+        }
+        for producer in &data.producer_data_set {
+            let added = self.add_producer(client, &producer.group_name);
+            outcome = outcome.and(added);
+        }
+        (changes, outcome)
+    }
+
+    fn add_producer(&mut self, client: &Client<C>, group: &str) -> Result<(), Refusal> {
+        check_length("a producer group's name", group.len(), PRODUCER_GROUP_MAX)?;
+        self.registrations.add(client, Kind::Producer, group)?;
+        let members = self.producers.entry(group.to_owned()).or_default();
+        members.insert(client.connection_id, client.clone());
+        Ok(())
+    }
+
+    fn add_consumer(
+        &mut self,
+        client: &Client<C>,
+        data: &ConsumerData,
+        without_subscriptions: bool,
+    ) -> Result<Option<Change<C>>, Refusal> {
+        let name = &data.group_name;
+        // A member whose new subscriptions are rejected is still alive.
+        let known = self.consumers.get_mut(name);
+        if let Some(member) = known.and_then(|group| group.members.get_mut(&client.connection_id)) {
+            member.seen = client.seen;
+        }
+        let none = Subscriptions::default();
+        let old = self
+            .consumers
+            .get(name)
+            .map_or(&none, |group| &group.subscriptions);
+        let new = match without_subscriptions {
+            true => None,
+            false => old.updated(&data.subscription_data_set, self.subscribed)?,
+        };
+        self.registrations.add(client, Kind::Consumer, name)?;
+        let group = self.consumers.entry(name.clone());
+        let group = group.or_insert_with(|| ConsumerGroup {
+            consume_type: data.consume_type,
+            message_model: data.message_model,
+            consume_from_where: data.consume_from_where,
+            members: BTreeMap::new(),
+            signatures: HashMap::new(),
+            subscriptions: none,
+        });
+        let mut changed = group.update(client, data);
+        if let Some(new) = new {
+            changed |= !new.has_same_topics(&group.subscriptions);
+            self.subscribed = self.subscribed - group.subscriptions.used() + new.used();
+            group.subscriptions = new;
+            self.subscribers.take();
+        }
+        Ok(changed.then(|| group.change(name)).flatten())
+    }
+
+    /// A client leaves a group of either kind.
+    pub(crate) fn unregister(
+        &mut self,
+        connection_id: u64,
+        producer_group: Option<&str>,
+        consumer_group: Option<&str>,
+    ) -> Vec<Change<C>> {
+        let groups = [
+            (Kind::Producer, producer_group),
+            (Kind::Consumer, consumer_group),
+        ];
+        let named =
+            |(kind, group): (Kind, Option<&str>)| Some((connection_id, kind, group?.to_owned()));
+        self.remove(groups.into_iter().filter_map(named).collect())
+    }
+
+    /// Removes the client of a closed connection.
+    pub(crate) fn closed(&mut self, connection_id: u64) -> Vec<Change<C>> {
+        self.ids.closed(connection_id);
+        // By key: after a mass disconnect this runs for each client, and must not look at all others each time.
+        self.remove(self.registrations.of(connection_id))
+    }
+
+    /// Drops clients not heard of for `expiry`; gives back their connections, to be closed.
+    pub(crate) fn expire(&mut self, now: Instant, expiry: Duration) -> (Vec<Change<C>>, Vec<C>) {
+        let stale = |client: &Client<C>| now.saturating_duration_since(client.seen) >= expiry;
+        let consumers = self.consumers.iter();
+        let consumers = consumers.map(|(name, group)| (Kind::Consumer, name, &group.members));
+        let producers = self.producers.iter();
+        let producers = producers.map(|(name, members)| (Kind::Producer, name, members));
+        let (mut leaving, mut closing) = (Vec::new(), BTreeMap::new());
+        for (kind, name, members) in consumers.chain(producers) {
+            for client in members.values().filter(|client| stale(client)) {
+                leaving.push((client.connection_id, kind, name.clone()));
+                closing.insert(client.connection_id, client.connection.clone());
+            }
+        }
+        (self.remove(leaving), closing.into_values().collect())
+    }
+
+    /// Client ids of a consumer group.
+    pub(crate) fn consumer_ids(&self, group: &str) -> Vec<String> {
+        let members = self.consumers.get(group).map(|group| &group.members);
+        let ids: BTreeSet<&str> = members
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .map(|client| client.client_id.as_str())
+            .collect();
+        ids.into_iter().map(str::to_owned).collect()
+    }
+
+    /// A consumer group with at least one member.
+    pub(crate) fn consumer_group(&self, group: &str) -> Option<&ConsumerGroup<C>> {
+        self.consumers.get(group)
+    }
+
+    /// Members of a producer group.
+    pub(crate) fn producers(&self, group: &str) -> Vec<Client<C>> {
+        self.producers
+            .get(group)
+            .map(|members| members.values().cloned().collect())
+            .unwrap_or_default()
+    }
+
+    /// Producer groups with their members.
+    pub(crate) fn producer_groups(
+        &self,
+    ) -> impl Iterator<Item = (&str, impl Iterator<Item = &Client<C>>)> {
+        let groups = self.producers.iter();
+        groups.map(|(group, members)| (group.as_str(), members.values()))
+    }
+
+    /// Producers and consumers, each counted in every group that it is in.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let consumers = self.consumers.values().map(|group| group.members.len());
+        let producers = self.producers.values().map(BTreeMap::len);
+        (producers.sum(), consumers.sum())
+    }
+
+    /// Names of the consumer groups that have members.
+    pub(crate) fn consumer_groups(&self) -> Vec<String> {
+        self.consumers.keys().cloned().collect()
+    }
+
+    /// Groups with a member that subscribes the topic.
+    pub(crate) fn groups_of_topic(&self, topic: &str) -> BTreeSet<String> {
+        let subscribers = self.subscribers.get_or_init(|| {
+            let mut index = HashMap::<_, Vec<_>>::new();
+            for (name, group) in &self.consumers {
+                for topic in group.subscriptions().keys() {
+                    index.entry(topic.clone()).or_default().push(name.clone());
+                }
+            }
+            index
+        });
+        subscribers
+            .get(topic)
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect()
+    }
+
+    /// Removes connections from groups, and the groups that become empty.
+    fn remove(&mut self, leaving: Vec<(u64, Kind, String)>) -> Vec<Change<C>> {
+        let mut changed = BTreeSet::new();
+        for (connection_id, kind, name) in leaving {
+            self.registrations.remove(connection_id, kind, &name);
+            match kind {
+                Kind::Producer => {
+                    if let Some(members) = self.producers.get_mut(&name)
+                        && members.remove(&connection_id).is_some()
+                        && members.is_empty()
+                    {
+                        self.producers.remove(&name);
+                    }
+                }
+                Kind::Consumer => {
+                    if let Some(group) = self.consumers.get_mut(&name)
+                        && group.members.remove(&connection_id).is_some()
+                    {
+                        group.signatures.remove(&connection_id);
+                        if group.members.is_empty() {
+                            self.subscribed -= group.subscriptions.used();
+                            self.consumers.remove(&name);
+                            self.subscribers.take();
+                        }
+                        changed.insert(name);
+                    }
+                }
+            }
+        }
+        let change = |name: &String| self.consumers.get(name)?.change(name);
+        changed.iter().filter_map(change).collect()
+    }
+}
+
+impl<C: Clone> ConsumerGroup<C> {
+    /// Records a heartbeat; `true` if the client is new to the group.
+    fn update(&mut self, client: &Client<C>, data: &ConsumerData) -> bool {
+        self.consume_type = data.consume_type;
+        self.message_model = data.message_model;
+        self.consume_from_where = data.consume_from_where;
+        let versions = data.subscription_data_set.iter().map(|it| it.sub_version);
+        if let Some(signature) = versions.reduce(i64::wrapping_add).filter(|it| *it != 0) {
+            let known = self.signatures.entry(client.connection_id);
+            let known = known.or_insert([signature; 4]);
+            if known[0] != signature {
+                known.rotate_right(1);
+                known[0] = signature;
+            }
+        }
+        let former = self.members.insert(client.connection_id, client.clone());
+        former.is_none_or(|former| former.client_id != client.client_id)
+    }
+
+    /// The members to notify of a change. Broadcasting consumers do not rebalance.
+    fn change(&self, group: &str) -> Option<Change<C>> {
+        let members = self.members().map(|client| client.connection.clone());
+        (self.message_model != MessageModel::Broadcasting).then(|| Change {
+            group: group.to_owned(),
+            members: members.collect(),
+        })
+    }
+
+    /// The group's subscription to a topic.
+    pub(crate) fn subscription(&self, topic: &str) -> Option<&SubscriptionData> {
+        self.subscriptions().get(topic)
+    }
+
+    /// The group's subscriptions by topic.
+    pub(crate) fn subscriptions(&self) -> &HashMap<String, SubscriptionData> {
+        self.subscriptions.by_topic()
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Client<C>> {
+        self.members.values()
+    }
+
+    /// The member on a connection.
+    pub(crate) fn member(&self, connection_id: u64) -> Option<&Client<C>> {
+        self.members.get(&connection_id)
+    }
+
+    /// The member with a client ID, unless several connections use it.
+    pub(crate) fn sole_member(&self, client_id: &str) -> Option<&Client<C>> {
+        let mut named = self.members().filter(|it| it.client_id == client_id);
+        named.next().filter(|_| named.next().is_none())
+    }
+
+    /// The recent signatures of the member on a connection, newest first.
+    pub(crate) fn signatures(&self, connection_id: u64) -> &[i64] {
+        self.signatures.get(&connection_id).map_or(&[], |it| it)
+    }
+
+    /// Whether a connection is a member.
+    pub(crate) fn has(&self, connection_id: u64) -> bool {
+        self.members.contains_key(&connection_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_proto::body::ProducerData;
+
+    use super::*;
+
+    fn client(id: u64, seen: Instant) -> Client<u64> {
+        Client {
+            connection: id,
+            connection_id: id,
+            client_id: format!("c{id}"),
+            language: LanguageCode::JAVA,
+            version: 479,
+            seen,
+        }
+    }
+
+    fn consumer(group: &str, topics: &[(&str, i64)]) -> ConsumerData {
+        let of = |(topic, version): &(&str, i64)| {
+            SubscriptionData::of_tags(topic, "*", *version).unwrap()
+        };
+        ConsumerData {
+            group_name: group.to_owned(),
+            subscription_data_set: topics.iter().map(of).collect(),
+            ..ConsumerData::default()
+        }
+    }
+
+    fn heartbeat(consumers: Vec<ConsumerData>) -> HeartbeatData {
+        let producer_data_set = vec![ProducerData {
+            group_name: "p".to_owned(),
+        }];
+        HeartbeatData {
+            consumer_data_set: consumers,
+            producer_data_set,
+            ..HeartbeatData::default()
+        }
+    }
+
+    fn accepted(
+        registry: &mut Registry<u64>,
+        client: &Client<u64>,
+        data: &HeartbeatData,
+        accept: impl Fn(&ConsumerData) -> bool,
+    ) -> Vec<Change<u64>> {
+        let (changes, outcome) = registry.heartbeat(client, data, accept);
+        outcome.unwrap();
+        changes
+    }
+
+    fn told(changes: Vec<Change<u64>>) -> Vec<(String, Vec<u64>)> {
+        changes
+            .into_iter()
+            .map(|change| (change.group, change.members))
+            .collect()
+    }
+
+    #[test]
+    fn members_are_told_when_someone_joins_leaves_or_subscribes() {
+        let now = Instant::now();
+        let mut registry = Registry::default();
+        let mut beat = |id, topics: &[(&str, i64)]| {
+            told(accepted(
+                &mut registry,
+                &client(id, now),
+                &heartbeat(vec![consumer("g", topics)]),
+                |_| true,
+            ))
+        };
+        assert_eq!(beat(1, &[("T", 1)]), [("g".to_owned(), vec![1])]);
+        assert_eq!(beat(1, &[("T", 1)]), []);
+        assert_eq!(beat(2, &[("T", 1)]), [("g".to_owned(), vec![1, 2])]);
+        assert_eq!(
+            beat(2, &[("T", 1), ("U", 1)]),
+            [("g".to_owned(), vec![1, 2])]
+        );
+        assert_eq!(beat(2, &[("T", 1)]), [("g".to_owned(), vec![1, 2])]);
+        assert_eq!(registry.consumer_ids("g"), ["c1", "c2"]);
+        assert_eq!(registry.producers("p").len(), 2);
+        assert_eq!(told(registry.closed(1)), [("g".to_owned(), vec![2])]);
+        assert_eq!(told(registry.unregister(2, Some("p"), Some("g"))), []);
+        assert!(registry.consumer_group("g").is_none() && registry.producers("p").is_empty());
+    }
+
+    #[test]
+    fn the_newest_subscription_counts_and_broadcast_groups_are_left_in_peace() {
+        let now = Instant::now();
+        let mut registry = Registry::default();
+        let mut newer = consumer("g", &[("T", 5)]);
+        newer.subscription_data_set[0].sub_string = "a".to_owned();
+        accepted(
+            &mut registry,
+            &client(1, now),
+            &heartbeat(vec![newer]),
+            |_| true,
+        );
+        accepted(
+            &mut registry,
+            &client(2, now),
+            &heartbeat(vec![consumer("g", &[("T", 3)])]),
+            |_| true,
+        );
+        let group = registry.consumer_group("g").unwrap();
+        assert_eq!(group.subscription("T").unwrap().sub_string, "a");
+        assert!(group.has(1) && !group.has(3));
+        assert_eq!(
+            registry
+                .groups_of_topic("T")
+                .into_iter()
+                .collect::<Vec<_>>(),
+            ["g"]
+        );
+
+        let mut broadcast = consumer("b", &[("T", 1)]);
+        broadcast.message_model = MessageModel::Broadcasting;
+        for id in [1, 2] {
+            let heartbeat = heartbeat(vec![broadcast.clone()]);
+            let changes = accepted(&mut registry, &client(id, now), &heartbeat, |_| true);
+            assert_eq!(told(changes), []);
+        }
+        assert_eq!(told(registry.unregister(2, None, Some("b"))), []);
+        assert_eq!(registry.groups_of_topic("T").len(), 2);
+        registry.unregister(1, None, Some("b"));
+        assert_eq!(registry.groups_of_topic("T").len(), 1);
+        let without = HeartbeatData {
+            without_sub: true,
+            ..heartbeat(vec![consumer("g", &[])])
+        };
+        accepted(&mut registry, &client(1, now), &without, |_| true);
+        assert!(
+            registry
+                .consumer_group("g")
+                .unwrap()
+                .subscription("T")
+                .is_some()
+        );
+        let refused = accepted(
+            &mut registry,
+            &client(1, now),
+            &heartbeat(vec![consumer("x", &[])]),
+            |_| false,
+        );
+        assert!(refused.is_empty() && registry.consumer_group("x").is_none());
+    }
+
+    #[test]
+    fn the_limit_of_a_connection_spans_its_heartbeats() {
+        let (mut registry, now) = (Registry::default(), Instant::now());
+        let mut join = |id, group: usize| {
+            let data = heartbeat(vec![consumer(&group.to_string(), &[("T", 1)])]);
+            registry.heartbeat(&client(id, now), &data, |_| true).1
+        };
+        // The producer group is one registration too.
+        for group in 1..crate::base::limits::REGISTRATIONS_PER_CONNECTION.max.count {
+            join(1, group).unwrap();
+        }
+        assert!(join(1, 0).unwrap_err().remark.contains("one connection"));
+        join(1, 1).unwrap();
+        join(2, 0).unwrap();
+        registry.closed(1);
+        registry.expire(now, Duration::ZERO);
+        assert_eq!(registry.registrations, Registrations::default());
+        assert_eq!((registry.subscribed, registry.counts()), Default::default());
+    }
+
+    #[test]
+    fn rejected_subscriptions_leave_the_member_and_its_other_groups_intact() {
+        let (mut registry, now) = (Registry::default(), Instant::now());
+        let data = heartbeat(vec![consumer("g", &[("T", 1)])]);
+        accepted(&mut registry, &client(1, now), &data, |_| true);
+        registry.subscribed = crate::base::limits::SUBSCRIPTIONS.max;
+        let expiry = Duration::from_secs(120);
+        let data = heartbeat(vec![
+            consumer("g", &[("T", 1), ("U", 1)]),
+            consumer("h", &[]),
+        ]);
+        let (changes, outcome) = registry.heartbeat(&client(1, now + expiry), &data, |_| true);
+        assert!(outcome.unwrap_err().remark.contains("subscriptions"));
+        assert_eq!(told(changes), [("h".to_owned(), vec![1])]);
+        assert!(registry.expire(now + expiry, expiry).1.is_empty());
+        assert_eq!(registry.consumers["g"].subscriptions().len(), 1);
+    }
+
+    #[test]
+    fn silence_ends_membership() {
+        let now = Instant::now();
+        let expiry = Duration::from_secs(120);
+        let mut registry = Registry::default();
+        accepted(
+            &mut registry,
+            &client(1, now),
+            &heartbeat(vec![consumer("g", &[])]),
+            |_| true,
+        );
+        accepted(
+            &mut registry,
+            &client(2, now + expiry / 2),
+            &heartbeat(vec![consumer("g", &[])]),
+            |_| true,
+        );
+        let (changes, closing) = registry.expire(now + expiry, expiry);
+        assert_eq!(told(changes), [("g".to_owned(), vec![2])]);
+        assert_eq!(closing, [1]);
+        assert_eq!(registry.consumer_ids("g"), ["c2"]);
+        assert_eq!(registry.producers("p").len(), 1);
+    }
+}

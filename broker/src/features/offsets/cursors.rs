@@ -1,0 +1,83 @@
+//! What resets and deletions do to the rows of POP.
+//!
+//! Invariant: the entry that resets an offset or deletes a topic also deletes the queue's cursor,
+//! which voids its open messages. No step of POP is in flight meanwhile, and each looks for deleted
+//! cursors first. So no leader can pop on from before the change.
+
+use std::sync::Arc;
+
+use raftmq_pop::rows::{self, Row};
+use raftmq_proto::command::{Op, Step, Write};
+use raftmq_store::State;
+use tokio::sync::{RwLockReadGuard, watch};
+
+use super::Offsets;
+use super::pending_offsets::OffsetKey;
+use crate::base::request::Refusal;
+
+/// Rows that are read at a time.
+const CHUNK: usize = 1024;
+
+/// The wanted rows of a table whose keys have a prefix.
+pub(crate) fn rows_with_prefix(
+    state: &State,
+    table: u16,
+    prefix: &[u8],
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Result<Vec<Row>, Refusal> {
+    let (mut found, mut from) = (Vec::new(), prefix.to_vec());
+    // Most prefixes have few rows.
+    let mut max = 16;
+    loop {
+        let rows = state.rows(table, &from, max);
+        let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
+        let last = rows.get(max - 1).filter(|(key, _)| key.starts_with(prefix));
+        let next = last.map(|(key, _)| [key, &[0][..]].concat());
+        let rows = rows.into_iter();
+        found.extend(rows.filter(|(key, _)| key.starts_with(prefix) && is_wanted(key)));
+        match next {
+            Some(next) => (from, max) = (next, CHUNK),
+            None => return Ok(found),
+        }
+    }
+}
+
+impl Offsets {
+    /// Keeps resets and deletions out while a step of POP is decided and applied.
+    pub(crate) async fn keep_cursors(&self) -> RwLockReadGuard<'_, ()> {
+        self.cursors.read().await
+    }
+
+    /// Changes before [`keep_cursors`](Self::keep_cursors) returns, if cursors may be gone.
+    pub(crate) fn cursor_deletions(&self) -> watch::Receiver<()> {
+        self.cursor_deletions.subscribe()
+    }
+
+    /// Ends an open reset: its cursor was deleted, so pops continue at the new offset.
+    pub(crate) fn follow_reset(self: &Arc<Self>, group: &Arc<str>, topic: &Arc<str>, queue: i32) {
+        if let Some(offset) = self.reset_of(&OffsetKey::new(group, topic, queue)) {
+            self.note_next(group, topic, queue, offset);
+            self.redirected_offset(group, topic, queue, offset);
+        }
+    }
+
+    /// Deletes the rows under `prefix` for which `is_hit` holds. It gets their group, their
+    /// subscribed topic, and the topic and queue that store their messages.
+    pub(super) fn delete_pop_rows(
+        &self,
+        table: u16,
+        prefix: &[u8],
+        is_hit: impl Fn(&str, &str, (String, i32)) -> bool,
+    ) -> Result<Option<Op>, Refusal> {
+        let is_wanted = |key: &[u8]| {
+            let parsed = rows::parse(key);
+            parsed.is_some_and(|(group, topic, id)| {
+                is_hit(group, topic, rows::source(group, topic, id))
+            })
+        };
+        let rows = rows_with_prefix(&self.group.store().state, table, prefix, is_wanted)?;
+        let delete = |(key, _): Row| Write::delete(table, key);
+        let writes: Vec<_> = rows.into_iter().map(delete).collect();
+        Ok((!writes.is_empty()).then_some(Op::Step(Step { records: 0, writes })))
+    }
+}

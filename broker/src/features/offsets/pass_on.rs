@@ -1,0 +1,83 @@
+//! Passes a deposed leader's pending offsets on to the next leader, as clients do not repeat one-way saves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::Instrument as _;
+
+use super::Offsets;
+use super::pending_offsets::OffsetKey;
+use crate::base::request::NOT_LEADER_FIELD;
+
+/// Older offsets are not passed on: an operator may have reset the group's offset since they were saved.
+pub(super) const AGE_MAX: Duration = Duration::from_secs(1);
+/// How long a deposed leader waits for the next one.
+const PASSED_WITHIN: Duration = Duration::from_secs(2);
+/// How long the next leader may take to save one offset.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+/// Pause before another attempt to reach the next leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// How many offsets are on their way to the next leader at a time.
+const AT_A_TIME: usize = 64;
+
+impl Offsets {
+    /// Saves the pending offsets `left` at the next leader.
+    pub(super) async fn pass_on(self: Arc<Self>, left: Vec<(OffsetKey, i64)>) {
+        let deadline = Instant::now() + PASSED_WITHIN;
+        let count = left.len();
+        let mut passed = 0;
+        for some in left.chunks(AT_A_TIME) {
+            let mut under_way = JoinSet::new();
+            for (key, offset) in some.iter().cloned() {
+                let this = Arc::clone(&self);
+                let pass = async move { this.pass_one(&key, offset, deadline).await };
+                under_way.spawn(pass.in_current_span());
+            }
+            passed += under_way
+                .join_all()
+                .await
+                .into_iter()
+                .filter(|done| *done)
+                .count();
+        }
+        tracing::debug!(
+            count,
+            passed,
+            "consumer offsets not saved yet go to the next leader"
+        );
+    }
+
+    /// Saves one offset at the next leader, which may be this member again. Returns whether it was saved. Like any save it never
+    /// moves a group back.
+    async fn pass_one(&self, key: &OffsetKey, offset: i64, deadline: Instant) -> bool {
+        let header = UpdateConsumerOffsetRequestHeader {
+            consumer_group: key.group.to_string(),
+            topic: key.topic.to_string(),
+            queue_id: key.queue_id,
+            commit_offset: offset,
+        };
+        let request = RemotingCommand::request(request::UPDATE_CONSUMER_OFFSET)
+            .with_header(&header)
+            .with_field(IS_PROGRESS_FIELD, "true");
+        let own = self.group.local_addr();
+        while Instant::now() < deadline {
+            if self.group.role().borrow().serving {
+                let (group, topic) = (&key.group, &key.topic);
+                return self.save(group, topic, key.queue_id, offset).is_ok();
+            }
+            let answer = self.group.forward(request.clone(), own, ANSWERED_WITHIN);
+            match answer.await {
+                Ok(answer) if answer.ext_fields.get(NOT_LEADER_FIELD).is_some() => {}
+                Ok(answer) => return answer.code == raftmq_proto::code::response::SUCCESS,
+                Err(_) => {}
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        false
+    }
+}

@@ -1,0 +1,151 @@
+//! The applied queues of a subscription, through one consumer's filter.
+
+use bytes::Bytes;
+use raftmq_pop::rows::{self, RETRY_QUEUES};
+use raftmq_pop::{Message, Scan, Source};
+use raftmq_proto::message::properties;
+use raftmq_proto::message::record::RecordRef;
+use raftmq_remoting::log_limited;
+use raftmq_store::State;
+use raftmq_store::state::Unit;
+
+use super::job::Filter;
+
+/// Units that one scan examines.
+const EXAMINED_MAX: usize = 1024;
+/// Bytes of properties that an SQL92 expression reads in one scan.
+const WORK_MAX: usize = 4 * 1024 * 1024;
+
+pub(super) struct Stored<'a> {
+    pub(super) state: &'a State,
+    pub(super) group: &'a str,
+    pub(super) topic: &'a str,
+    /// `None` passes every message.
+    pub(super) filter: Option<&'a Filter>,
+    /// Whether message groups count. Otherwise all messages have the same key.
+    pub(super) has_keys: bool,
+    /// The topic's `readQueueNums`. Queues beyond it only deliver their open messages again.
+    pub(super) readable: i32,
+}
+
+impl Stored<'_> {
+    /// Calls `read` with the topic and queue that store a queue's messages.
+    pub(super) fn with<T>(&self, queue: i32, read: impl FnOnce(&str, i32) -> T) -> T {
+        if queue < RETRY_QUEUES {
+            return read(self.topic, queue);
+        }
+        let (topic, queue_id) = rows::source(self.group, self.topic, queue);
+        read(&topic, queue_id)
+    }
+
+    /// The offset of a queue's first message, and the one after its last.
+    pub(super) fn bounds(&self, queue: i32) -> (u64, u64) {
+        let bounds = self.with(queue, |topic, id| self.state.queue_bounds(topic, id));
+        (bounds.min, bounds.max)
+    }
+
+    fn units(&self, queue: i32, from: u64, max: usize) -> Result<Vec<Unit>, String> {
+        let units = self.with(queue, |topic, id| self.state.units(topic, id, from, max));
+        units.map_err(|error| error.to_string())
+    }
+
+    /// The key and record of a message, if it is wanted.
+    fn select(&self, queue: i32, unit: &Unit, work: &mut usize) -> Result<Selected, String> {
+        let filter = self.filter.filter(|_| queue < RETRY_QUEUES);
+        if filter.is_some_and(|filter| !filter.tags.matches_code(unit.tags_code)) {
+            return Ok(None);
+        }
+        let bytes = self.state.record(unit).map_err(|error| error.to_string())?;
+        let record = RecordRef::parse(&bytes).map_err(|error| error.to_string())?;
+        let is_wanted = match filter {
+            Some(Filter {
+                expression: Some(expression),
+                ..
+            }) => {
+                *work += expression.work(record.properties().len());
+                expression.matches(record.properties())
+            }
+            // gRPC clients do not compare tags again, and hashes collide.
+            Some(Filter { tags, .. }) => {
+                *tags == raftmq_proto::filter::TagFilter::All
+                    || tags.matches_tag(record.property(properties::TAGS).unwrap_or_default())
+            }
+            None if queue < RETRY_QUEUES => true,
+            None => record.property(properties::RETRY_TOPIC) == Some(self.topic),
+        };
+        let key = self
+            .has_keys
+            .then(|| record.property(properties::SHARDING_KEY));
+        let key = key
+            .flatten()
+            .map_or(0, |key| crc32fast::hash(key.as_bytes()));
+        Ok(is_wanted.then_some((key, bytes)))
+    }
+
+    fn scan_into(&self, scan: &mut Scan, queue: i32, max: usize) -> Result<(), String> {
+        let (mut examined, mut work) = (0, 0);
+        while examined < EXAMINED_MAX {
+            // Most messages match, so the first read takes no more than needed.
+            let units = self.units(queue, scan.next, if examined == 0 { max } else { 256 })?;
+            if units.is_empty() {
+                break;
+            }
+            examined += units.len();
+            for unit in &units {
+                if let Some((key, record)) = self.select(queue, unit, &mut work)? {
+                    let offset = scan.next;
+                    scan.messages.push(Message {
+                        offset,
+                        key,
+                        record,
+                    });
+                }
+                scan.next += 1;
+                if scan.messages.len() >= max || work >= WORK_MAX {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The record at an offset. It may have been trimmed, or wait for its repair.
+    pub(super) fn read(&self, queue: i32, offset: u64) -> Option<Bytes> {
+        let (min, max) = self.bounds(queue);
+        let units = (min..max)
+            .contains(&offset)
+            .then(|| self.units(queue, offset, 1));
+        self.state.record(units?.ok()?.first()?).ok()
+    }
+}
+
+type Selected = Option<(u32, Bytes)>;
+
+impl Source for Stored<'_> {
+    fn scan(&mut self, queue: i32, from: u64, max: usize) -> Scan {
+        let (min, end) = self.bounds(queue);
+        let mut scan = Scan {
+            messages: Vec::new(),
+            next: from.max(min),
+        };
+        let is_readable = queue < self.readable || queue >= RETRY_QUEUES;
+        // The scan ends before an unreadable message, and continues once that is repaired.
+        if is_readable
+            && scan.next < end
+            && let Err(error) = self.scan_into(&mut scan, queue, max)
+        {
+            log_limited!(
+                error,
+                topic = self.topic,
+                queue,
+                error,
+                "queue not readable"
+            );
+        }
+        scan
+    }
+
+    fn record(&mut self, queue: i32, offset: u64) -> Option<Bytes> {
+        self.read(queue, offset)
+    }
+}

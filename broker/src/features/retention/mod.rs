@@ -1,0 +1,364 @@
+//! Frees disk space: regularly looks at the disks and the age of the log, and has the log trimmed.
+//!
+//! Each member watches its own disks. Only the leader proposes a trim, so that all members trim at the same position; a
+//! follower that needs space asks the leader. [`raftmq_store::retention`] decides which segments may go. A member removes
+//! the files once it has applied and persisted the trim. Pending records are [relocated](relocate)
+//! first.
+
+mod accounting;
+mod amplification;
+pub(crate) mod relocate;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raftmq_proto::table;
+use raftmq_raft::{Group, is_future};
+use raftmq_store::disk::DiskSpace;
+use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
+use raftmq_store::{CommitLog, SegmentInfo, Store};
+use tokio::time::{Instant, sleep};
+
+use crate::base::time::local_hour;
+use crate::config::retention::RetentionSettings;
+use crate::config::running::Live;
+
+/// Rounds that an operator's request lasts (RocketMQ: `MAX_MANUAL_DELETE_FILE_TIMES`).
+const MANUAL_ROUNDS: u32 = 20;
+/// How soon changes of the settings and of free space are noticed.
+const TICK: Duration = Duration::from_millis(250);
+/// The hour with which a follower plans, which is no hour of the day: only the leader has expired segments removed at the hours of
+/// `deleteWhen`. A follower asks for a trim only when its disk needs space.
+const NO_HOUR: u8 = u8::MAX;
+
+/// Watches the disks of a member, and trims the log.
+pub(crate) struct Retention {
+    group: Group,
+    config: Live<RetentionSettings>,
+    manual_rounds: AtomicU32,
+    last: Mutex<Option<LastTrim>>,
+    /// Whether the last look found that space is needed and no segment may go, which is logged once.
+    nothing_to_trim: Mutex<bool>,
+    /// Why sends are refused, while a disk is too full.
+    full: Mutex<Option<Arc<str>>>,
+    /// The last requested trim, until it is applied: it may have to wait for a relocation.
+    requested: Mutex<Option<Trim>>,
+    /// The start of the log when the last relocation failed, and why it did.
+    obstacle: Mutex<Option<(u64, String)>>,
+    /// Why pending messages prevent a trim that the disk needs.
+    pinned: Mutex<Option<String>>,
+}
+
+/// The last time this member had the log trimmed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LastTrim {
+    pub(crate) at_ms: i64,
+    pub(crate) trim: Trim,
+}
+
+impl Retention {
+    pub(crate) fn new(group: Group, config: Live<RetentionSettings>) -> Retention {
+        group
+            .store()
+            .log
+            .update_budget(|budget| budget.is_counting = true);
+        Retention {
+            group,
+            config,
+            manual_rounds: AtomicU32::new(0),
+            last: Mutex::new(None),
+            nothing_to_trim: Mutex::new(false),
+            full: Mutex::new(None),
+            requested: Mutex::new(None),
+            obstacle: Mutex::new(None),
+            pinned: Mutex::new(None),
+        }
+    }
+
+    /// Has expired segments removed at once, whatever the hour, as an operator asks.
+    pub(crate) fn start_manually(&self) {
+        self.manual_rounds.store(MANUAL_ROUNDS, Ordering::Relaxed);
+    }
+
+    /// Rounds that are left of an operator's request, the one under way among them.
+    pub(crate) fn manual_rounds(&self) -> u32 {
+        self.manual_rounds.load(Ordering::Relaxed)
+    }
+
+    /// The last trim that this member brought about.
+    pub(crate) fn last(&self) -> Option<LastTrim> {
+        self.last.lock().clone()
+    }
+
+    /// Why pending messages prevent a trim that the disk needs, if they do.
+    pub(crate) fn pinned(&self) -> Option<String> {
+        self.pinned.lock().clone()
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            let looking = Arc::clone(&self);
+            // The file system may take long to answer.
+            match crate::base::runtime::spawn_blocking(move || looking.look()).await {
+                Ok(Ok(look)) => {
+                    let manual = look.manual;
+                    self.act(look).await;
+                    if manual {
+                        take_one(&self.manual_rounds);
+                    }
+                }
+                Ok(Err(error)) => tracing::warn!(%error, "retention cannot look at the log"),
+                Err(error) => tracing::warn!(%error, "retention cannot look at the log"),
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Waits until the next look at the disks. A shorter `cleanResourceInterval` counts at once, other
+    /// changed settings from the next look on. A small disk can fill within one interval, so low
+    /// space ends the wait.
+    async fn pause(&self) {
+        let began = Instant::now();
+        while let Some(left) = self.config.get().period.checked_sub(began.elapsed()) {
+            sleep(left.min(TICK)).await;
+            if self.full.lock().is_some() || self.needs_cleaning().await {
+                return;
+            }
+        }
+    }
+
+    async fn needs_cleaning(&self) -> bool {
+        let options = self.options();
+        let space = blocking(&self.group, |store| store.log.space()).await;
+        space.is_ok_and(|space| space.used_ratio() > options.forcibly_above.min(options.warning))
+    }
+
+    fn options(&self) -> RetentionOptions {
+        let budget = self.group.store().log.budget();
+        budget.cleaning_options(self.config.get().options.clone())
+    }
+
+    /// Looks at the disks and the log, and decides which segments this member would have trimmed now.
+    fn look(&self) -> raftmq_store::Result<Look> {
+        let store = self.group.store();
+        let leads = self.group.role().borrow().serving;
+        // Nothing expires until group time is known.
+        let now_ms = self.group.clock().agreed_ms().unwrap_or(0);
+        let manual = leads && self.manual_rounds() > 0;
+        let round = Round {
+            now_ms,
+            hour: if leads { local_hour(now_ms) } else { NO_HOUR },
+            is_manual: manual,
+            log_start: store.state.log_start(),
+            keep_from: u64::MAX,
+        };
+        let is_purged = store.log.min_position() >= round.log_start;
+        // Listed before the disks are measured: a purge in between must not cause a longer trim.
+        let mut segments = ages(&store.log, now_ms)?;
+        if store.log.full().is_some() && store.log.last_before(round.log_start).is_err() {
+            // The log cannot be cut at a corrupt entry, so only a longer trim frees these segments.
+            segments.retain(|segment| segment.start >= round.log_start);
+        }
+        let disks = Disks {
+            log: store.log.space().ok(),
+            state: store.space().ok(),
+        };
+        let options = self.options();
+        let wants_room = retention::wants_room(&disks, &options);
+        let mut trim = retention::plan(&segments, &round, &disks, &options);
+        let keep_from = store.state.oldest_needed()?.unwrap_or(u64::MAX);
+        let is_pinned = trim
+            .as_ref()
+            .is_some_and(|trim| trim.position() > keep_from);
+        if is_pinned && store.state.feature_level() < table::FEATURE_LEVEL_RELOCATION {
+            trim = retention::plan(&segments, &Round { keep_from, ..round }, &disks, &options);
+        }
+        // The leader also reports an obstacle to a trim that a quorum of followers needs.
+        let is_urgent = (is_pinned && wants_room) || (leads && store.log.quorum_full());
+        self.report_pinned(Some(keep_from).filter(|at| is_urgent && *at != u64::MAX));
+        self.tell_whether_full(full_text(store, &disks, &options));
+        // Between the two thresholds, forced cleaning still has its turn before the disk is full.
+        let at_last_resort = RetentionOptions {
+            used_max: if options.may_force {
+                1.0
+            } else {
+                options.used_max
+            },
+            ..options
+        };
+        Ok(Look {
+            leads,
+            manual,
+            trim,
+            // Trimmed segments that still exist are about to free space.
+            wants_room: retention::wants_room(&disks, &at_last_resort) && is_purged,
+        })
+    }
+
+    /// Records and logs why the pending message at `position` stays, if a reason is known.
+    fn report_pinned(&self, position: Option<u64>) {
+        let state = &self.group.store().state;
+        let (level, needed) = (state.feature_level(), table::FEATURE_LEVEL_RELOCATION);
+        let obstacle = self.obstacle.lock().clone();
+        let why = match obstacle.filter(|(start, _)| *start == state.log_start()) {
+            _ if level < needed => Some(format!(
+                "relocating them needs feature level {needed} and the group has {level}; upgrade \
+                 and start all members, without raftFeatureLevelMax"
+            )),
+            obstacle => obstacle.map(|(_, why)| why),
+        };
+        let text = position.zip(why).map(|(position, why)| {
+            format!("pending messages pin the commit log at position {position}: {why}")
+        });
+        let mut pinned = self.pinned.lock();
+        if let (None, Some(text)) = (&*pinned, &text) {
+            tracing::warn!("{text}");
+        }
+        *pinned = text;
+    }
+
+    async fn act(&self, look: Look) {
+        self.say_if_helpless(look.wants_room && look.trim.is_none());
+        self.record_trim();
+        let Some(trim) = look.trim else {
+            return;
+        };
+        let before = self.requested.lock().replace(trim.clone());
+        if before.as_ref() != Some(&trim) {
+            tracing::info!(
+                cause = ?trim.cause,
+                position = trim.position(),
+                segments = trim.ends.len(),
+                bytes = trim.bytes,
+                leads = look.leads,
+                "the beginning of the log is to go"
+            );
+        }
+        // One segment at a time: a file system that removes many large files at once delays everything else that uses it.
+        for end in &trim.ends {
+            // A follower asks the leader for the trim, as the follower's disk may be smaller or fuller than the leader's.
+            if let Err(error) = self.group.trim(*end).await {
+                // The next round starts from what has been applied.
+                tracing::info!(%error, position = end, "log not trimmed yet");
+                sleep(4 * TICK).await;
+                return;
+            }
+            sleep(self.config.get().pause).await;
+        }
+        self.record_trim();
+    }
+
+    /// Makes the requested trim the last one, once it is applied.
+    fn record_trim(&self) {
+        let start = self.group.store().state.log_start();
+        let Some(trim) = self
+            .requested
+            .lock()
+            .take_if(|trim| trim.position() <= start)
+        else {
+            return;
+        };
+        let at_ms = self.group.clock().now_ms();
+        *self.last.lock() = Some(LastTrim { at_ms, trim });
+    }
+
+    fn tell_whether_full(&self, why: Option<Arc<str>>) {
+        let log = &self.group.store().log;
+        log.set_full(match (why, self.pinned()) {
+            (Some(why), Some(pinned)) => Some(format!("{why}; {pinned}").into()),
+            (why, _) => why,
+        });
+        // Also covers a small disk, which reaches its reserve below the warning ratio.
+        let why = log.full();
+        let mut known = self.full.lock();
+        match (&*known, &why) {
+            (None, Some(why)) => tracing::error!("sends are refused: {why}"),
+            (Some(_), None) => tracing::info!("the disk has room again, sends are accepted"),
+            _ => {}
+        }
+        *known = why;
+    }
+
+    fn say_if_helpless(&self, is_helpless: bool) {
+        let before = std::mem::replace(&mut *self.nothing_to_trim.lock(), is_helpless);
+        if is_helpless && !before {
+            tracing::warn!(
+                "disk space will be full soon, and no segment of the log may go \
+                 (fileReservedTime, diskMaxUsedSpaceRatio, cleanFileForciblyEnable)"
+            );
+        }
+    }
+}
+
+struct Look {
+    leads: bool,
+    /// Whether this look is part of an operator's request.
+    manual: bool,
+    trim: Option<Trim>,
+    wants_room: bool,
+}
+
+/// Runs a store operation that may wait for the disk.
+async fn blocking<T: Send + 'static>(
+    group: &Group,
+    work: impl FnOnce(&Store) -> raftmq_store::Result<T> + Send + 'static,
+) -> raftmq_store::Result<T> {
+    let store = group.store().clone();
+    let done = crate::base::runtime::spawn_blocking(move || work(&store)).await;
+    done.unwrap_or(Err(raftmq_store::Error::Closed))
+}
+
+/// The segments of the log, as [`retention::plan`] takes them.
+fn ages(log: &CommitLog, now_ms: i64) -> raftmq_store::Result<Vec<SegmentAge>> {
+    let age = |segment: SegmentInfo| SegmentAge {
+        start: segment.position,
+        bytes: segment.bytes,
+        // A segment stamped by a clock that was ahead expires with the next plausible one.
+        first_ms: segment.time_ms.filter(|time| !is_future(*time, now_ms)),
+    };
+    Ok(log.segments()?.into_iter().map(age).collect())
+}
+
+/// Why sends are refused, if a disk is fuller than `diskSpaceWarningLevelRatio`.
+fn full_text(store: &Store, disks: &Disks, options: &RetentionOptions) -> Option<Arc<str>> {
+    let log = (disks.log, "commit log", &*store.log.options().dir);
+    let state = (disks.state, "store", store.root());
+    let full = |(disk, what, folder): (Option<DiskSpace>, &str, &Path)| {
+        let used = disk?.used_ratio();
+        (used > options.warning).then(|| {
+            format!(
+                "the disk of the {what} {} is {:.1} % used, limit {:.0} % (diskSpaceWarningLevelRatio)",
+                folder.display(),
+                used * 100.0,
+                options.warning * 100.0
+            )
+        })
+    };
+    full(log).or_else(|| full(state)).map(Arc::from)
+}
+
+/// Counts down to 0.
+fn take_one(left: &AtomicU32) {
+    let (order, load) = (Ordering::Relaxed, Ordering::Relaxed);
+    // At 0 there is nothing to take.
+    let _before = left.fetch_update(order, load, |left| left.checked_sub(1));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_lasts_its_rounds() {
+        let left = AtomicU32::new(2);
+        let counts = [(); 3].map(|()| {
+            take_one(&left);
+            left.load(Ordering::Relaxed)
+        });
+        assert_eq!(counts, [1, 0, 0]);
+    }
+}

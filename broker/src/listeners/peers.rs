@@ -1,0 +1,33 @@
+//! Requests from other members of the group.
+
+use std::net::SocketAddr;
+use std::sync::{OnceLock, Weak};
+
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_raft::ForwardHandler;
+
+use crate::base::request::{PendingRequest, Refusal, Reply};
+use crate::dispatch::Dispatch;
+
+/// The first requests may come before this member is complete.
+#[derive(Default)]
+pub(crate) struct FromPeers {
+    /// Weak, because the group holds this and the dispatch holds the group.
+    pub(crate) dispatch: OnceLock<Weak<Dispatch>>,
+}
+
+impl ForwardHandler for FromPeers {
+    fn handle(&self, request: RemotingCommand, from_client: SocketAddr, reply: Reply) {
+        let pending = PendingRequest::from_peer(request, from_client, reply);
+        match self.dispatch.get().and_then(Weak::upgrade) {
+            Some(dispatch) => dispatch.handle(pending),
+            None => pending.refuse(Refusal::busy("this member is starting or stopping")),
+        }
+    }
+
+    fn abandoned(&self, request: &RemotingCommand) {
+        if let Some(dispatch) = self.dispatch.get().and_then(Weak::upgrade) {
+            dispatch.abandoned(request);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Starts the background tasks of a member: most run for as long as the member does, others only while it leads.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftmq_raft::Group;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::base::runtime::spawn;
+use crate::base::time::now_ms;
+use crate::config::NodeConfig;
+use crate::features::leader::broker_name::BrokerName;
+use crate::features::leader::feature_level::FeatureLevel;
+use crate::features::leader::preferred::Preferred;
+use crate::features::leader::system_topics::SystemTopics;
+use crate::features::leader::{self, LeaderService};
+use crate::features::retention::relocate::Relocator;
+use crate::features::system;
+use crate::member::processors::Processors;
+
+/// How often counters are sampled.
+const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
+/// How often counters of deleted topics are dropped.
+const SWEEP_PERIOD: Duration = Duration::from_secs(60);
+
+impl Processors {
+    /// Starts what runs for as long as the member does. `made` becomes true once this member has led and created the system
+    /// topics.
+    pub(crate) fn spawn_tasks(
+        &self,
+        group: &Group,
+        node: &NodeConfig,
+        made: watch::Sender<bool>,
+    ) -> Vec<JoinHandle<()>> {
+        let services = self.leader_services(group, node, made);
+        vec![
+            spawn(Arc::clone(&self.clients).run_expiry()),
+            spawn(Arc::clone(&self.offsets).run_saving()),
+            spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
+            spawn(Arc::clone(&self.pulls).run_timeouts()),
+            spawn(Arc::clone(&self.pulls).run_leader_changes()),
+            spawn(Arc::clone(&self.dispatch.stalled.witness).run()),
+            spawn(self.sweep(group)),
+            spawn(Arc::clone(&self.stats).run_sharing(group.clone())),
+            spawn(Arc::clone(&self.retention).run()),
+            spawn(Arc::clone(&self.retention).run_accounting()),
+            spawn(leader::run(group.clone(), services)),
+        ]
+    }
+
+    /// Everything that only the leader does beside requests: one line a service.
+    fn leader_services(
+        &self,
+        group: &Group,
+        node: &NodeConfig,
+        made: watch::Sender<bool>,
+    ) -> Vec<Arc<dyn LeaderService>> {
+        let topics = SystemTopics {
+            group: group.clone(),
+            metadata: self.metadata.clone(),
+            clients: Arc::clone(&self.clients),
+            wanted: system::wanted(&self.names, &node.topics.get()),
+            made,
+        };
+        let level = FeatureLevel {
+            group: group.clone(),
+            max: node.raft.feature_level_max,
+        };
+        let name = BrokerName {
+            group: group.clone(),
+            name: self.names.broker.clone(),
+        };
+        let mut services: Vec<Arc<dyn LeaderService>> = vec![
+            Arc::new(topics),
+            Arc::new(level),
+            Arc::new(name),
+            Arc::clone(&self.locks) as _,
+            Arc::clone(&self.offsets) as _,
+            Arc::clone(&self.dispatch.stalled) as _,
+            Arc::clone(&self.dispatch.pops) as _,
+            Arc::clone(&self.timers) as _,
+            Arc::clone(&self.transactions) as _,
+            Arc::new(Relocator {
+                retention: Arc::clone(&self.retention),
+                timers: Arc::clone(&self.timers),
+                claims: Arc::clone(&self.transactions.claims),
+                accept_loss: node.raft.vote_despite_loss,
+            }),
+        ];
+        let preferred = Preferred::new(group.clone(), node.preferred_leaders.clone());
+        services.extend(preferred.map(|preferred| Arc::new(preferred) as _));
+        services
+    }
+
+    fn sweep(&self, group: &Group) -> impl Future<Output = ()> + Send + 'static {
+        let (stats, group) = (Arc::clone(&self.stats), group.clone());
+        async move {
+            let mut ticks = tokio::time::interval(SAMPLE_PERIOD);
+            ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            let mut swept = Instant::now();
+            loop {
+                ticks.tick().await;
+                let now = Instant::now();
+                stats.sample(now, now_ms());
+                if now.saturating_duration_since(swept) >= SWEEP_PERIOD {
+                    swept = now;
+                    stats.keep_topics(|topic| group.store().state.topic(topic).is_some());
+                }
+            }
+        }
+    }
+}

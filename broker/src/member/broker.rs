@@ -1,0 +1,357 @@
+//! Starts a member and stops it again.
+//!
+//! Starting and stopping return boxed futures, so that their code, nearly all of this crate, is compiled here and not in each
+//! program that awaits them.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, LocalBoxFuture};
+use raftmq_raft::{Group, open_store};
+use raftmq_remoting::{Client, ClientOptions, Server, ServerOptions, StopNotice};
+use raftmq_store::{ApplyObserver, Arrival};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use crate::base::runtime::spawn;
+use crate::config::{Config, EndpointConfig};
+use crate::features::addresses::Access;
+use crate::features::addresses::Addresses;
+use crate::features::offsets::{self, Offsets};
+use crate::features::pop::Pops;
+use crate::features::pull::Waker;
+use crate::features::register::{BrokerInfo, Changes, Registrar};
+use crate::features::stats::Stats;
+use crate::listeners::endpoint::Endpoint;
+use crate::listeners::peers::FromPeers;
+use crate::listeners::ports::{ClientPorts, ENDPOINT_KEY};
+use crate::listeners::start_error::StartError;
+use crate::member::metrics::MemberFigures;
+use crate::member::options::{group_options, store_options};
+use crate::member::processors::Processors;
+
+/// A member that stops waits this long for a leader that does not answer.
+const LEADER_SILENT: Duration = Duration::from_secs(2);
+/// How often a member that stops checks whether clients are still connected and the leader answers.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// How long a deposed leader waits for the last answers over the leader endpoint. It is short, as a client that waits for one is
+/// not yet connected to the new leader.
+const ENDPOINT_DRAIN: Duration = Duration::from_millis(500);
+
+/// A running member.
+pub struct Broker {
+    group: Group,
+    address: SocketAddr,
+    servers: Arc<[Server; 2]>,
+    endpoint: Option<Endpoint>,
+    figures: MemberFigures,
+    registrar: Registrar,
+    offsets: Arc<Offsets>,
+    tasks: Vec<JoinHandle<()>>,
+    /// Becomes true once this member has led and created the system topics.
+    made: watch::Receiver<bool>,
+}
+
+impl Broker {
+    /// Waits until `brokerIP1` resolves, opens the store, joins the group and listens for clients,
+    /// on the current tokio runtime. Requests that need a leader wait until there is one; see
+    /// [`role_known`](Self::role_known).
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start(config: Config) -> BoxFuture<'static, Result<Broker, StartError>> {
+        Box::pin(async move {
+            let Config {
+                group: group_config,
+                node,
+                values,
+            } = config;
+            let (access_tx, access) = watch::channel(Access::None);
+            let addresses = Arc::new(Addresses::resolve(&node, access.clone()).await);
+            let options = group_options(&group_config, &node);
+            let store = open_store(&options, store_options(&group_config, &node)).await?;
+            let observer = Arc::new(Observer::default());
+            // The observer is set before the group starts: the start applies what the last process had applied and not persisted.
+            store.state.set_observer(Arc::clone(&observer) as _);
+            let from_peers = Arc::new(FromPeers::default());
+            let forward = Arc::clone(&from_peers) as Arc<dyn raftmq_raft::ForwardHandler>;
+            let group = Group::start(options, store, forward).await?;
+            let settings = values
+                .all()
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect();
+            let stats = Arc::clone(&observer.stats);
+            let parts = Processors::new(
+                &group,
+                &group_config,
+                &node,
+                settings,
+                stats,
+                Arc::clone(&addresses),
+            );
+            // The dispatch exists before any request can come: from peers, then from clients.
+            drop(from_peers.dispatch.set(Arc::downgrade(&parts.dispatch)));
+            let own = ServerOptions::new(SocketAddr::new(node.listen.bind, node.listen.port));
+            let ports = ClientPorts::new(&node, own, "listenPort", &parts.dispatch);
+            let servers = match ports.bind().and_then(|pair| ports.serve(pair)) {
+                Ok(servers) => Arc::new(servers),
+                Err(error) => {
+                    group.shutdown().await;
+                    return Err(error);
+                }
+            };
+            let topics_changed = Arc::new(Notify::new());
+            let waker = Waker {
+                pulls: Arc::clone(&parts.pulls),
+                topics_changed: Arc::clone(&topics_changed),
+            };
+            drop(
+                observer
+                    .waker
+                    .set((waker, Arc::clone(&parts.dispatch.pops))),
+            );
+            let card = BrokerInfo {
+                names: parts.names.clone(),
+                address: node.advertised.get().address(),
+                ha_address: node.advertised.get().ha_address(),
+                endpoint: node.endpoint.as_ref().map(EndpointConfig::address),
+                self_id: node.self_id,
+                permission: node.permission,
+            };
+            let endpoint = node.endpoint.clone().map(|endpoint| {
+                let options = ServerOptions {
+                    drain: ENDPOINT_DRAIN,
+                    shared: true,
+                    ..ServerOptions::new(SocketAddr::new(endpoint.bind, endpoint.port))
+                };
+                let peers = group_config.peers.iter().map(|peer| peer.id).collect();
+                let ports = ClientPorts::new(&node, options, ENDPOINT_KEY, &parts.dispatch);
+                Endpoint::start(group.clone(), ports, peers, access_tx)
+            });
+            let figures = MemberFigures::new(&parts.dispatch, &servers, endpoint.as_ref());
+            let client = Arc::new(Client::new(ClientOptions::default()));
+            let registrar = Registrar::start(
+                card,
+                node.nameservers.clone(),
+                group.clone(),
+                client,
+                Changes {
+                    topics: topics_changed,
+                    access,
+                    advertised: addresses.route(),
+                },
+                Arc::clone(&parts.registered),
+            );
+            let (made_tx, made) = watch::channel(false);
+            let mut tasks = parts.spawn_tasks(&group, &node, made_tx);
+            let address = servers[0].local_addr();
+            let Processors {
+                offsets, creating, ..
+            } = parts;
+            tasks.extend([creating, spawn(addresses.follow_dns())]);
+            Ok(Broker {
+                group,
+                address,
+                servers,
+                endpoint,
+                figures,
+                registrar,
+                offsets,
+                tasks,
+                made,
+            })
+        })
+    }
+
+    /// Where this member listens for clients.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The member's part in its group.
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+
+    /// The member's figures. They do not keep it running.
+    pub fn figures(&self) -> MemberFigures {
+        self.figures.clone()
+    }
+
+    /// Returns once this member follows a leader, or leads and has created the system topics.
+    pub async fn role_known(&self) {
+        let mut role = self.group.role();
+        let self_id = self.group.self_id();
+        let follows = role.wait_for(|role| role.leader.is_some_and(|leader| leader != self_id));
+        let mut made = self.made.clone();
+        let ended = tokio::select! {
+            follows = follows => follows.is_err(),
+            made = made.wait_for(|made| *made) => made.is_err(),
+        };
+        if ended {
+            // The member has ended: [`failed`](Self::failed) says why.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Returns why this member cannot go on, once it cannot: the process must end then.
+    pub async fn failed(&self) -> Arc<str> {
+        reason(self.group.fatal()).await
+    }
+
+    /// Returns why this member has to be taken down and started again, once it has.
+    pub async fn restart_wanted(&self) -> Arc<str> {
+        reason(self.group.restart_wanted()).await
+    }
+
+    /// Stops so that no client notices: saves offsets, hands leadership over, leaves the routes, forwards what clients
+    /// with older routes send until none is left or `enough` returns, closes each connection once it is silent, flushes.
+    pub fn shutdown<'a>(self, enough: LocalBoxFuture<'a, ()>) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Broker {
+                group,
+                servers,
+                registrar,
+                offsets,
+                tasks,
+                endpoint,
+                ..
+            } = self;
+            group.prepare_to_leave();
+            if hand_over(&group, &offsets).await {
+                // Passes on the offsets that consumers have saved since `hand_over` began.
+                offsets.leave_to_next_leader();
+            }
+            registrar.leave().await;
+            tokio::select! {
+                () = enough => {}
+                () = until_unneeded(&group, &offsets, &servers, endpoint.as_ref()) => {}
+            }
+            if let Some(endpoint) = endpoint {
+                endpoint.close().await;
+            }
+            let [main, fast] = &*servers;
+            tokio::join!(main.shutdown(), fast.shutdown());
+            for task in tasks {
+                task.abort();
+                // A task that has ended has dropped its handle of the group: the store's lock is released with the last handle.
+                drop(task.await);
+            }
+            group.store().state.set_observer(Arc::new(NoObserver));
+            group.shutdown().await;
+        })
+    }
+
+    /// Takes down a member that has failed while other members of its process still run: it cannot be reached any more, and the
+    /// nameservers that answer remove it from their routes.
+    pub fn abandon(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Broker {
+                group,
+                servers,
+                registrar,
+                tasks,
+                endpoint,
+                ..
+            } = self;
+            group.abort();
+            for server in &*servers {
+                server.stop(StopNotice::AT_ONCE);
+            }
+            for task in tasks {
+                task.abort();
+            }
+            if let Some(endpoint) = endpoint {
+                endpoint.abandon();
+            }
+            registrar.leave().await;
+        })
+    }
+}
+
+/// Returns the reason once there is one.
+async fn reason(mut told: watch::Receiver<Option<Arc<str>>>) -> Arc<str> {
+    let reason = told.wait_for(Option::is_some).await;
+    match reason.ok().and_then(|reason| reason.clone()) {
+        Some(reason) => reason,
+        None => std::future::pending().await,
+    }
+}
+
+/// Hands leadership over; true if another member leads then.
+async fn hand_over(group: &Group, offsets: &Offsets) -> bool {
+    if !group.role().borrow().serving {
+        return false;
+    }
+    // Without a quorum the offsets could never be saved, so this wait has a limit.
+    drop(timeout(offsets::SAVE_WITHIN, offsets.save_all()).await);
+    match group.transfer_leader(None).await {
+        Ok(leader) => {
+            tracing::info!(leader, "leadership handed over");
+            true
+        }
+        Err(error) => {
+            tracing::info!(%error, "leadership not handed over");
+            false
+        }
+    }
+}
+
+/// Returns once no client is connected any more, or there is no leader to forward to.
+async fn until_unneeded(
+    group: &Group,
+    offsets: &Offsets,
+    servers: &[Server; 2],
+    endpoint: Option<&Endpoint>,
+) {
+    let connected = || {
+        servers.iter().any(|server| server.connections() > 0)
+            || endpoint.is_some_and(|endpoint| endpoint.connections() > 0)
+    };
+    let mut answered = Instant::now();
+    while connected() && answered.elapsed() < LEADER_SILENT {
+        if group.role().borrow().serving && !hand_over(group, offsets).await {
+            return;
+        }
+        if group.leader_answers().await {
+            answered = Instant::now();
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// Is told of everything that is applied. It counts the messages and, once the member is complete, wakes the requests that wait
+/// for them.
+#[derive(Default)]
+struct Observer {
+    stats: Arc<Stats>,
+    waker: OnceLock<(Waker, Arc<Pops>)>,
+}
+
+impl ApplyObserver for Observer {
+    fn arrived(&self, arrivals: &[Arrival]) {
+        self.stats.stored(arrivals);
+        if let Some((pulls, pops)) = self.waker.get() {
+            pulls.arrived(arrivals);
+            pops.arrived(arrivals);
+        }
+    }
+
+    fn topics_changed(&self) {
+        if let Some((waker, _)) = self.waker.get() {
+            waker.topics_changed();
+        }
+    }
+}
+
+/// Takes the place of [`Observer`] when the member stops, as that one's waker holds the group.
+struct NoObserver;
+
+impl ApplyObserver for NoObserver {
+    fn arrived(&self, _: &[Arrival]) {}
+    fn topics_changed(&self) {}
+}

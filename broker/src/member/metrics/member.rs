@@ -1,0 +1,533 @@
+//! The figures of one member. They are read from its counters whenever the page is requested.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use raftmq_metrics::{Distribution, Page};
+use raftmq_proto::table;
+use raftmq_raft::{Group, QuorumState, RoleState};
+use raftmq_remoting::Server;
+use raftmq_store::durations::BOUNDS_US;
+use raftmq_store::{DurationCounts, State};
+
+use super::pop::write_pop;
+use super::top::{NAMES_TOLD, OTHERS, Top};
+use crate::base::counters::Timed;
+use crate::base::time::now_ms;
+use crate::dispatch::Dispatch;
+use crate::features::pop::Pops;
+use crate::features::stats::GroupTopic;
+use crate::features::timers::due::due_of;
+use crate::listeners::endpoint::Endpoint;
+
+/// Maximum number of rows of a table that are counted: a scrape must not read millions.
+const ROWS_COUNTED: usize = 10_000;
+/// A follower that still has to apply more committed entries than this is not ready.
+const ENTRIES_BEHIND_MAX: u64 = 1000;
+
+/// Gives access to the figures of a member, without keeping the member running.
+#[derive(Clone)]
+pub struct MemberFigures {
+    dispatch: Weak<Dispatch>,
+    servers: Weak<[Server; 2]>,
+    /// Counts the connections over the leader endpoint.
+    endpoint: Option<Arc<dyn Fn() -> usize + Send + Sync>>,
+    tops: Arc<Mutex<Tops>>,
+}
+
+/// Messages and bytes by name.
+#[derive(Default)]
+struct Tops {
+    topics: Top<Arc<str>, 2>,
+    groups: Top<GroupTopic, 2>,
+}
+
+/// How far a consumer group is behind in a topic.
+struct Lag {
+    name: GroupTopic,
+    messages: u64,
+    /// Delivered and not acknowledged, if the group pops.
+    open: Option<u64>,
+    /// For each queue that is not at its end, the offset that comes next.
+    behind: Vec<(i32, u64)>,
+}
+
+impl MemberFigures {
+    pub(crate) fn new(
+        dispatch: &Arc<Dispatch>,
+        servers: &Arc<[Server; 2]>,
+        endpoint: Option<&Endpoint>,
+    ) -> MemberFigures {
+        MemberFigures {
+            dispatch: Arc::downgrade(dispatch),
+            servers: Arc::downgrade(servers),
+            endpoint: endpoint.map(|endpoint| Arc::new(endpoint.count_connections()) as _),
+            tops: Arc::default(),
+        }
+    }
+
+    /// Whether the member can serve: it leads, or follows a leader and has applied nearly all that is committed.
+    ///
+    /// # Errors
+    /// With the reason.
+    pub fn ready(&self) -> Result<(), String> {
+        let dispatch = self.running()?;
+        let group = &dispatch.group;
+        if *group.quorum_state().borrow() == QuorumState::Electing {
+            return Err("no leader is known, one is being elected".to_owned());
+        }
+        if group.recovering() {
+            return Err("this member catches up and does not vote yet".to_owned());
+        }
+        let role = *group.role().borrow();
+        match role.state {
+            _ if role.serving => return Ok(()),
+            RoleState::Leader => {
+                return Err(
+                    "this member was elected and still applies what its predecessors acknowledged"
+                        .to_owned(),
+                );
+            }
+            _ if role.leader.is_none() => return Err("no leader is known".to_owned()),
+            _ => {}
+        }
+        let marks = group.watermarks();
+        let index = |id: Option<raftmq_store::LogId>| id.map_or(0, |id| id.index);
+        let behind = index(marks.committed).saturating_sub(index(marks.applied));
+        if behind > ENTRIES_BEHIND_MAX {
+            return Err(format!("{behind} committed entries are not applied yet"));
+        }
+        Ok(())
+    }
+
+    /// Whether requests to this member reach a leader, now or after the election in progress.
+    pub(super) fn available(&self) -> Result<(), String> {
+        self.running().map(drop)
+    }
+
+    fn running(&self) -> Result<Arc<Dispatch>, String> {
+        let stopped = || "this member is starting or stopping".to_owned();
+        let dispatch = self.dispatch.upgrade().ok_or_else(stopped)?;
+        let group = &dispatch.group;
+        if let Some(reason) = &*group.fatal().borrow() {
+            return Err(format!("this member has failed: {reason}"));
+        }
+        if *group.removed().borrow() {
+            return Err("this member was removed from its group".to_owned());
+        }
+        if let QuorumState::Lost(loss) = &*group.quorum_state().borrow() {
+            return Err(loss.to_string());
+        }
+        Ok(dispatch)
+    }
+
+    /// Writes all figures; false if the member has ended.
+    pub(super) fn write(&self, page: &mut Page) -> bool {
+        let Some(dispatch) = self.dispatch.upgrade() else {
+            return false;
+        };
+        write_role(page, &dispatch.group);
+        write_log(page, &dispatch.group);
+        write_durations(page, &dispatch);
+        write_disk(page, &dispatch.group);
+        self.write_clients(page, &dispatch);
+        self.write_messages(page, &dispatch);
+        write_later(page, &dispatch.group.store().state);
+        write_pop(page, &dispatch.pops);
+        if dispatch.group.serves() {
+            write_lag(page, &dispatch.group.store().state, &dispatch.pops);
+        }
+        true
+    }
+
+    fn write_clients(&self, page: &mut Page, dispatch: &Dispatch) {
+        let connections = self.servers.upgrade().map_or(0, |servers| {
+            servers.iter().map(Server::connections).sum::<usize>()
+        });
+        let by_endpoint = self.endpoint.as_ref().map_or(0, |count| count());
+        let help = "Connections of clients and tools.";
+        page.gauge("raftmq_connections", help, &[], connections + by_endpoint);
+        let (producers, consumers) = dispatch.clients.registry().counts();
+        let help = "Producers that send heartbeats here, counted in each group that they are in.";
+        page.gauge("raftmq_producers", help, &[], producers);
+        let help = "Consumers that send heartbeats here, counted in each group that they are in.";
+        page.gauge("raftmq_consumers", help, &[], consumers);
+        let help = "Pulls that wait for messages.";
+        page.gauge("raftmq_pulls_held", help, &[], dispatch.pulls.held());
+        for (code, outcome, count) in dispatch.admin.stats.requests.counts() {
+            let help =
+                "Requests of clients that were answered here, by request code and response code.";
+            let labels = [("code", code), ("outcome", outcome)];
+            page.counter("raftmq_requests_total", help, &labels, count);
+        }
+    }
+
+    fn write_messages(&self, page: &mut Page, dispatch: &Dispatch) {
+        let stats = &dispatch.admin.stats;
+        let totals = stats.totals();
+        for (name, help, value) in [
+            (
+                "raftmq_stored_messages_total",
+                "Messages applied here for consumers. All members apply the same: take one of them, not the sum.",
+                totals.stored,
+            ),
+            (
+                "raftmq_stored_bytes_total",
+                "Bytes of the messages applied here for consumers. All members apply the same.",
+                totals.stored_bytes,
+            ),
+            (
+                "raftmq_acknowledged_messages_total",
+                "Messages that were stored while this member led, for clients of any member.",
+                totals.put,
+            ),
+            (
+                "raftmq_delivered_messages_total",
+                "Messages that this member handed to consumers.",
+                totals.transferred,
+            ),
+            (
+                "raftmq_delivered_bytes_total",
+                "Bytes of the messages that this member handed to consumers.",
+                totals.transferred_bytes,
+            ),
+        ] {
+            page.counter(name, help, &[], value);
+        }
+        let mut tops = self.tops.lock();
+        let (largest, others) = tops.topics.tell(stats.topic_totals(), NAMES_TOLD);
+        let largest = largest.iter().map(|(topic, told)| (&**topic, *told));
+        for (topic, [messages, bytes]) in largest.chain([(OTHERS, others)]) {
+            let labels = [("topic", topic)];
+            let help = "Messages applied here, by topic: the 50 largest, and all others together.";
+            page.counter(
+                "raftmq_topic_stored_messages_total",
+                help,
+                &labels,
+                messages,
+            );
+            let help = "Bytes of the messages applied here, by topic.";
+            page.counter("raftmq_topic_stored_bytes_total", help, &labels, bytes);
+        }
+        let (largest, others) = tops.groups.tell(stats.group_totals(), NAMES_TOLD);
+        let largest = largest
+            .iter()
+            .map(|((group, topic), told)| (&**group, &**topic, *told));
+        for (group, topic, [messages, bytes]) in largest.chain([(OTHERS, OTHERS, others)]) {
+            let labels = [("consumer_group", group), ("topic", topic)];
+            let help = "Messages that this member handed to consumers, by group and topic: the 50 largest, and all others together.";
+            page.counter(
+                "raftmq_group_delivered_messages_total",
+                help,
+                &labels,
+                messages,
+            );
+            let help = "Bytes that this member handed to consumers, by group and topic.";
+            page.counter("raftmq_group_delivered_bytes_total", help, &labels, bytes);
+        }
+    }
+}
+
+fn write_role(page: &mut Page, group: &Group) {
+    let role = *group.role().borrow();
+    for (name, state) in [
+        ("leader", RoleState::Leader),
+        ("follower", RoleState::Follower),
+        ("candidate", RoleState::Candidate),
+        ("learner", RoleState::Learner),
+    ] {
+        let help = "1 for the part that this member has in its group, 0 for the others.";
+        page.gauge(
+            "raftmq_raft_role",
+            help,
+            &[("role", name)],
+            role.state == state,
+        );
+    }
+    let contact = group.quorum_state().borrow().clone();
+    for (name, help, value) in [
+        (
+            "raftmq_raft_term",
+            "Term of the group as this member knows it.",
+            role.term as f64,
+        ),
+        (
+            "raftmq_raft_serving",
+            "Whether this member leads, has applied everything acknowledged before, and hears a quorum.",
+            f64::from(u8::from(group.serves())),
+        ),
+        (
+            "raftmq_raft_leader_known",
+            "Whether this member hears a leader or, leading, a quorum.",
+            f64::from(u8::from(contact == QuorumState::Led)),
+        ),
+        (
+            "raftmq_clock_skew_seconds",
+            "How far the local clock is ahead of group time; negative if it is behind.",
+            group.clock().skew_ms() as f64 / 1000.0,
+        ),
+        (
+            "raftmq_raft_voting",
+            "Whether this member votes: not while it may lack what it once acknowledged.",
+            f64::from(u8::from(!group.recovering())),
+        ),
+    ] {
+        page.gauge(name, help, &[], value);
+    }
+    let last = group.watermarks().last.map_or(0, |last| last.index);
+    for member in group.progress() {
+        let id = member.id.to_string();
+        let labels = [("member", id.as_str())];
+        let matched = member.matched.map_or(0, |matched| matched.index);
+        let help = "Entries that a member lacks; from the leader.";
+        page.gauge(
+            "raftmq_raft_member_lag_entries",
+            help,
+            &labels,
+            last.saturating_sub(matched),
+        );
+        if let Some(silent) = member.silent {
+            let help = "Time since a member last answered its leader; from the leader.";
+            page.gauge(
+                "raftmq_raft_member_silent_seconds",
+                help,
+                &labels,
+                silent.as_secs_f64(),
+            );
+        }
+    }
+}
+
+fn write_log(page: &mut Page, group: &Group) {
+    let marks = group.watermarks();
+    let store = group.store();
+    for (name, help, value) in [
+        (
+            "raftmq_log_start_position_bytes",
+            "Position of the first byte of the commit log that can be read (commitLogMinOffset).",
+            marks.log_start,
+        ),
+        (
+            "raftmq_log_applied_position_bytes",
+            "Position after the last byte that was applied: what consumers can read.",
+            store.state.applied_position(),
+        ),
+        (
+            "raftmq_log_flushed_position_bytes",
+            "Position after the last byte that is on disk.",
+            marks.flushed_position,
+        ),
+        (
+            "raftmq_log_end_position_bytes",
+            "Position after the last byte that was appended (commitLogMaxOffset).",
+            marks.log_end,
+        ),
+    ] {
+        page.gauge(name, help, &[], value);
+    }
+    for (name, help, id) in [
+        (
+            "raftmq_raft_applied_index",
+            "Index of the last entry that was applied.",
+            marks.applied,
+        ),
+        (
+            "raftmq_raft_committed_index",
+            "Index of the last entry known to be on a quorum.",
+            marks.committed,
+        ),
+        (
+            "raftmq_raft_last_index",
+            "Index of the last entry that was appended.",
+            marks.last,
+        ),
+    ] {
+        page.gauge(name, help, &[], id.map_or(0, |id| id.index));
+    }
+    let load = group.proposer_load();
+    for (name, help, value) in [
+        (
+            "raftmq_proposer_waiting_submissions",
+            "Sends and changes that wait to be proposed.",
+            load.submissions,
+        ),
+        ("raftmq_proposer_waiting_bytes", "Their bytes.", load.bytes),
+        (
+            "raftmq_proposer_entries_in_flight",
+            "Entries that were proposed and have no outcome yet.",
+            load.entries,
+        ),
+    ] {
+        page.gauge(name, help, &[], value);
+    }
+    let log = store.log.stats();
+    let help = "Damaged places of the commit log that are known and not repaired yet.";
+    page.gauge("raftmq_log_damaged_places", help, &[], log.holes);
+    let help = "Damaged places of the commit log that were repaired from other members.";
+    page.counter("raftmq_log_repaired_places_total", help, &[], log.repaired);
+}
+
+fn write_durations(page: &mut Page, dispatch: &Dispatch) {
+    let (group, requests) = (&dispatch.group, &dispatch.admin.stats.requests);
+    for (name, help, counts) in [
+        (
+            "raftmq_log_flush_duration_seconds",
+            "How long flushes of the commit log took.",
+            group.store().log.flush_durations(),
+        ),
+        (
+            "raftmq_raft_commit_duration_seconds",
+            "How long entries took from their proposal here until they were committed and applied.",
+            group.commit_durations(),
+        ),
+        (
+            "raftmq_apply_duration_seconds",
+            "How long it took to apply committed entries, some at a time.",
+            group.store().state.apply_durations(),
+        ),
+    ] {
+        page.histogram(name, help, &[], &distribution(&counts));
+    }
+    for timed in Timed::ALL {
+        let (name, outcome) = match timed {
+            Timed::SendStored => ("raftmq_send_duration_seconds", "stored"),
+            Timed::SendFailed => ("raftmq_send_duration_seconds", "failed"),
+            Timed::PullFound => ("raftmq_pull_duration_seconds", "found"),
+            Timed::PullEmpty => ("raftmq_pull_duration_seconds", "empty"),
+            Timed::PullRefused => ("raftmq_pull_duration_seconds", "refused"),
+        };
+        let help = "How long requests of clients took from their arrival to the answer. Pulls that waited for messages are left out.";
+        let values = distribution(&requests.durations(timed));
+        page.histogram(name, help, &[("outcome", outcome)], &values);
+    }
+}
+
+fn write_disk(page: &mut Page, group: &Group) {
+    let store = group.store();
+    for (what, space) in [("log", store.log.space()), ("state", store.space())] {
+        // Without an answer of the file system the figure is left out: 0 would say that the disk is full.
+        let Ok(space) = space else { continue };
+        let labels = [("disk", what)];
+        let help = "Size of the file system of the commit log, and of the state.";
+        page.gauge("raftmq_disk_size_bytes", help, &labels, space.total);
+        let help = "What the broker may still take of it.";
+        page.gauge("raftmq_disk_free_bytes", help, &labels, space.available);
+    }
+    let help = "Whether sends are refused because a disk is full.";
+    page.gauge("raftmq_log_full", help, &[], store.log.full().is_some());
+    let help = "Whether the disk is full or a flush hangs, so that this member does not lead.";
+    let trouble = group.disk_trouble().borrow().is_some();
+    page.gauge("raftmq_disk_trouble", help, &[], trouble);
+    if let Some(ms) = crate::features::admin::runtime::earliest_store_time(&store.log) {
+        let help = "When the oldest message was stored that is still there.";
+        page.gauge(
+            "raftmq_log_oldest_message_timestamp_seconds",
+            help,
+            &[],
+            ms as f64 / 1000.0,
+        );
+    }
+}
+
+/// Delayed messages and open transactions. All members have the same rows.
+fn write_later(page: &mut Page, state: &State) {
+    let rows = |table| state.rows(table, &[], ROWS_COUNTED).ok();
+    if let Some(open) = rows(table::TRANSACTIONS) {
+        let help = "Transactions that have not ended, counted up to 10,000.";
+        page.gauge("raftmq_transactions_open", help, &[], open.len());
+    }
+    if let Some(waiting) = rows(table::TIMERS) {
+        let help = "Messages that wait for their time, counted up to 10,000.";
+        page.gauge("raftmq_timers_waiting", help, &[], waiting.len());
+        let first = waiting.first().and_then(|(key, _)| due_of(key));
+        let late_ms = first.map_or(0, |due_ms| (now_ms() - due_ms).max(0));
+        let help = "How long ago the first of them should have been delivered.";
+        page.gauge(
+            "raftmq_timers_late_seconds",
+            help,
+            &[],
+            late_ms as f64 / 1000.0,
+        );
+    }
+}
+
+/// How far consumer groups are behind. Only the leader reports this: a sum over all members would count each message several
+/// times.
+fn write_lag(page: &mut Page, state: &State, pops: &Pops) {
+    let mut lags = lags(state);
+    for lag in &mut lags {
+        if let Some((open, acked)) = pops.open_and_acked(&lag.name.0, &lag.name.1) {
+            (lag.messages, lag.open) = (lag.messages.saturating_sub(acked), Some(open));
+        }
+    }
+    lags.sort_unstable_by(|a, b| {
+        b.messages
+            .cmp(&a.messages)
+            .then_with(|| a.name.cmp(&b.name))
+    });
+    let rest = lags.split_off(lags.len().min(NAMES_TOLD));
+    let help = "Messages that a consumer group has not consumed, by topic: the 50 largest, and all others together; from the leader.";
+    let age_help = "How long the oldest of them has waited.";
+    let now_ms = now_ms();
+    let age = |lag: &Lag| {
+        let stored = lag.behind.iter().filter_map(|(queue_id, offset)| {
+            state.store_time_at(&lag.name.1, *queue_id, *offset).ok()?
+        });
+        stored.min().map_or(0, |stored| (now_ms - stored).max(0)) as f64 / 1000.0
+    };
+    for lag in &lags {
+        let labels = [("consumer_group", &*lag.name.0), ("topic", &*lag.name.1)];
+        page.gauge("raftmq_consumer_lag_messages", help, &labels, lag.messages);
+        page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, age(lag));
+        if let Some(open) = lag.open {
+            let help = "Those of them that were popped and are not acknowledged.";
+            page.gauge("raftmq_consumer_open_messages", help, &labels, open);
+        }
+    }
+    let labels = [("consumer_group", OTHERS), ("topic", OTHERS)];
+    let messages = rest.iter().map(|lag| lag.messages).sum::<u64>();
+    page.gauge("raftmq_consumer_lag_messages", help, &labels, messages);
+    // A dead consumer with a few old messages is not among the largest.
+    let oldest = rest.iter().map(age).fold(0.0, f64::max);
+    page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, oldest);
+}
+
+/// The lag of each consumer group in each topic by applied offsets. Those saved in the last 100 ms may not be applied yet.
+fn lags(state: &State) -> Vec<Lag> {
+    let mut lags = Vec::new();
+    for group in state.groups() {
+        let name: Arc<str> = group.group_name.as_str().into();
+        let mut topics: HashMap<Arc<str>, Lag> = HashMap::new();
+        for (topic, queue_id, offset) in state.offsets_of_group(&name) {
+            let bounds = state.queue_bounds(&topic, queue_id);
+            // What was trimmed can not be consumed any more.
+            let next = u64::try_from(offset).unwrap_or(0).max(bounds.min);
+            let lag = topics.entry(Arc::clone(&topic)).or_insert_with(|| Lag {
+                name: (Arc::clone(&name), topic),
+                messages: 0,
+                open: None,
+                behind: Vec::new(),
+            });
+            if next < bounds.max {
+                lag.messages += bounds.max - next;
+                lag.behind.push((queue_id, next));
+            }
+        }
+        lags.extend(topics.into_values());
+    }
+    lags
+}
+
+fn distribution(counts: &DurationCounts) -> Distribution {
+    let mut sum = 0;
+    let buckets = BOUNDS_US.iter().zip(&counts.ranges).map(|(bound, count)| {
+        sum += count;
+        (*bound as f64 / 1e6, sum)
+    });
+    Distribution {
+        buckets: buckets.collect(),
+        count: counts.count(),
+        sum: counts.nanos as f64 / 1e9,
+    }
+}

@@ -1,0 +1,143 @@
+//! The figures of the process over HTTP (`metricsPromExporterPort`): `/metrics`, `/healthz`, `/readyz`.
+//!
+//! One listener serves the figures of all members of the process. The label `group` tells them apart.
+
+mod member;
+mod pop;
+mod top;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raftmq_metrics::{Exporter, Page, Source};
+use raftmq_remoting::Budget;
+
+pub use member::MemberFigures;
+
+use crate::config::{Config, MetricsConfig};
+
+/// The figures of all members of a process.
+#[derive(Default)]
+pub struct ProcessFigures {
+    members: Mutex<Vec<(String, Option<MemberFigures>)>>,
+}
+
+impl ProcessFigures {
+    /// For members of the named groups, none of which has started yet.
+    pub fn new(groups: impl IntoIterator<Item = String>) -> ProcessFigures {
+        let members = groups.into_iter().map(|group| (group, None)).collect();
+        ProcessFigures {
+            members: Mutex::new(members),
+        }
+    }
+
+    /// Shows the figures of a member that has started, in place of those from before a restart.
+    pub fn set(&self, group: &str, figures: MemberFigures) {
+        let mut members = self.members.lock();
+        if let Some((_, known)) = members.iter_mut().find(|(name, _)| name == group) {
+            *known = Some(figures);
+        }
+    }
+
+    fn members(&self) -> Vec<(String, Option<MemberFigures>)> {
+        self.members.lock().clone()
+    }
+
+    fn check_all(&self, check: fn(&MemberFigures) -> Result<(), String>) -> Result<(), String> {
+        for (group, figures) in self.members() {
+            let starting = || Err("this member is starting".to_owned());
+            let outcome = figures.as_ref().map_or_else(starting, check);
+            outcome.map_err(|reason| format!("group {group}: {reason}"))?;
+        }
+        Ok(())
+    }
+}
+
+impl Source for ProcessFigures {
+    fn write(&self, page: &mut Page) {
+        let help = "Always 1; the labels say which version this is.";
+        let version = env!("CARGO_PKG_VERSION");
+        page.gauge("raftmq_build_info", help, &[("version", version)], 1_u32);
+        write_budget(page, Budget::process());
+        for (group, figures) in self.members() {
+            page.set_common(&[("group", &group)]);
+            let is_up = figures.is_some_and(|figures| figures.write(page));
+            let help = "Whether the member runs: 0 while it starts or stops.";
+            page.gauge("raftmq_member_up", help, &[], is_up);
+        }
+        page.set_common(&[]);
+    }
+
+    /// All members have to be ready: a load balancer cannot send a client to some of them.
+    fn ready(&self) -> Result<(), String> {
+        self.check_all(MemberFigures::ready)
+    }
+
+    fn available(&self) -> Result<(), String> {
+        self.check_all(MemberFigures::available)
+    }
+}
+
+fn write_budget(page: &mut Page, budget: &Budget) {
+    for (pool, used, limit) in budget.usage() {
+        let labels = [("pool", pool)];
+        let help = "Memory that client connections use.";
+        page.gauge("raftmq_connection_memory_bytes", help, &labels, used);
+        let help = "Memory that client connections may use.";
+        page.gauge("raftmq_connection_memory_limit_bytes", help, &labels, limit);
+    }
+    let (name, help) = (
+        "raftmq_slow_connections_closed_total",
+        "Connections closed for missing a read or write deadline.",
+    );
+    page.counter(name, help, &[], budget.evictions());
+    let (name, help) = (
+        "raftmq_responses_dropped_total",
+        "Frames not sent because the response pool was full.",
+    );
+    page.counter(name, help, &[], budget.rejections());
+}
+
+/// Exposes the figures where the configurations of the process want it: at the first address that one of them sets, or else at the default
+/// one if that is free. `None` if they are not exposed.
+///
+/// # Errors
+/// When the process cannot listen at an address that a conf names.
+pub fn export<'a>(
+    configs: impl IntoIterator<Item = &'a Config>,
+    figures: Arc<ProcessFigures>,
+) -> anyhow::Result<Option<Exporter>> {
+    let wanted: Vec<&MetricsConfig> = configs
+        .into_iter()
+        .filter_map(|config| config.node.metrics.as_ref())
+        .collect();
+    let given = wanted.iter().find(|wanted| wanted.is_given);
+    let Some(config) = given.or_else(|| wanted.first()) else {
+        return Ok(None);
+    };
+    let address = config.address;
+    for other in &wanted {
+        if other.is_given && other.address != address {
+            tracing::warn!(
+                "metrics of all members of this process are exposed at {address}, none at {}: metricsPromExporterPort",
+                other.address
+            );
+        }
+    }
+    match Exporter::start(address, figures) {
+        Ok(exporter) => {
+            tracing::info!("metrics are exposed at http://{address}/metrics");
+            Ok(Some(exporter))
+        }
+        Err(error) if config.is_given => Err(anyhow::anyhow!(
+            "cannot listen on {address} (metricsPromExporterPort): {error}"
+        )),
+        Err(error) => {
+            tracing::warn!(
+                "metrics are not exposed: cannot listen on {address} ({error}); metricsPromExporterPort names another port, \
+                 metricsExporterType=DISABLE wants none"
+            );
+            Ok(None)
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Starts, wires and stops a member.
+
+pub(crate) mod background;
+pub(crate) mod broker;
+pub mod metrics;
+pub mod options;
+pub mod process;
+pub(crate) mod processors;

@@ -1,0 +1,348 @@
+//! A process that runs a member of a broker group, or one of each of several groups: what `mqbroker` is.
+//!
+//! Members of one process share its tokio runtime and block cache. Everything else is their own: threads and port of
+//! their Raft group, store, client ports; each can be taken down and started again while the others go on.
+
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::net::ToSocketAddrs as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::{JoinSet, LocalSet};
+use tokio::time::Instant;
+use tracing::{Instrument as _, Span};
+use tracing_subscriber::EnvFilter;
+
+use crate::Broker;
+use crate::config::cli::{self, ENABLE_PROXY, Options, Print};
+use crate::config::{Config, LogConfig, checked, together};
+use crate::member::metrics::{ProcessFigures, export};
+
+/// How long the threads of a member that was taken down may take to let go of its store.
+const LET_GO_WITHIN: Duration = Duration::from_secs(10);
+
+/// A start that waits longer for `brokerIP1` to resolve says so on standard error.
+const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
+
+/// Runs the members that the arguments of a command line name (without the program's name), and ends the process.
+pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ! {
+    let options = match cli::parse(arguments) {
+        Ok(options) => options,
+        Err(error) => error.exit(),
+    };
+    let outcome = run(&options);
+    if let Err(error) = &outcome {
+        let reason = format!("{error:#}");
+        tracing::error!("{}", reason.replace('\n', "; "));
+        // The log may go to a file, but an operator who starts the process looks at its output.
+        eprintln!("mqbroker: {reason}");
+    }
+    drop(std::io::stdout().flush());
+    // SAFETY: `_exit` runs no exit handlers, and none is needed: the store is closed, or must not be touched. RocksDB's handlers
+    // would destroy what a late thread may still be using.
+    unsafe { libc::_exit(i32::from(outcome.is_err())) }
+}
+
+/// A member that this process is to run.
+struct Member {
+    /// Path of the member's conf, for errors; `None` if no conf was given.
+    file: Option<String>,
+    config: Config,
+}
+
+/// Says which of several members an error is about.
+fn about(file: Option<&str>, count: usize, error: anyhow::Error) -> anyhow::Error {
+    match file {
+        Some(file) if count > 1 => error.context(file.to_owned()),
+        _ => error,
+    }
+}
+
+fn run(options: &Options) -> anyhow::Result<()> {
+    let members = read_members(options)?;
+    if let Some(print) = options.print {
+        for warning in members
+            .iter()
+            .flat_map(|member| &member.config.values.warnings)
+        {
+            eprintln!("mqbroker: {warning}");
+        }
+        for member in &members {
+            let advertised = member.config.node.advertised.get();
+            if let Err(error) = (&*advertised.host, 0).to_socket_addrs() {
+                eprintln!("mqbroker: {}: {error}", unresolved(&advertised.host));
+            }
+        }
+        return members.iter().try_for_each(|member| {
+            if let (Some(file), true) = (&member.file, members.len() > 1) {
+                writeln!(std::io::stdout(), "# {file}")?;
+            }
+            print_config(&member.config, print)
+        });
+    }
+    // All members of the process write to one log. The first member's conf says where it is.
+    let logging = members.first().map(|member| &member.config.node.logging);
+    let start_log = |LogConfig { dir, keep }: &LogConfig| {
+        let usual = format!("info,{}", raftmq_raft::LOG_FILTER);
+        // What the user asks for comes last and counts.
+        let asked = std::env::var("RUST_LOG").unwrap_or_default();
+        let filter = EnvFilter::try_new(format!("{usual},{asked}"))
+            .unwrap_or_else(|_| EnvFilter::new(usual));
+        raftmq_metrics::start_log("broker", dir.as_deref(), *keep, filter, false)
+    };
+    let _flushed_at_exit = logging.map(start_log).transpose()?;
+    for member in &members {
+        for warning in &member.config.values.warnings {
+            match &member.file {
+                Some(file) if members.len() > 1 => tracing::warn!("{file}: {warning}"),
+                _ => tracing::warn!("{warning}"),
+            }
+        }
+    }
+    // Connections and segments take more file descriptors than the 1,024 that many systems begin with.
+    let limit = raftmq_remoting::raise_limit();
+    tracing::debug!(?limit, "file descriptors");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_name("broker")
+        .enable_all()
+        .build()?;
+    // All members start and stop on this thread, concurrently; what they do in between runs on the runtime's threads.
+    let outcome = runtime.block_on(LocalSet::new().run_until(serve(members)));
+    // The members have saved what they had to. A thread that still waits, for a DNS server perhaps, must not hold up the exit.
+    runtime.shutdown_background();
+    outcome
+}
+
+fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
+    let environment = checked::Environment::of_process();
+    let read = |text: &[u8]| {
+        let mut config = checked::read(text, &options.settings, &environment)?;
+        for word in &options.ignored {
+            config.values.warnings.push(match word.as_str() {
+                ENABLE_PROXY => format!(
+                    "{ENABLE_PROXY} has no effect: there is no proxy for gRPC clients. All others connect to the broker itself"
+                ),
+                _ => format!("'{word}' on the command line means nothing; settings are key=value"),
+            });
+        }
+        anyhow::Ok(config)
+    };
+    let mut members = Vec::new();
+    for path in &options.files {
+        let file = path.display().to_string();
+        let text =
+            std::fs::read(path).map_err(|error| anyhow::anyhow!("cannot read {file}: {error}"))?;
+        let mut config = read(&text).map_err(|error| error.context(file.clone()))?;
+        config.values.set("brokerConfigPath", &file);
+        members.push(Member {
+            file: Some(file),
+            config,
+        });
+    }
+    if members.is_empty() {
+        let config = read(b"")?;
+        members.push(Member { file: None, config });
+    }
+    let named = members.iter().map(|member| {
+        let file = member.file.as_deref().unwrap_or_default();
+        (file, &member.config)
+    });
+    together::check(named)?;
+    Ok(members)
+}
+
+fn print_config(config: &Config, print: Print) -> anyhow::Result<()> {
+    let keys = match print {
+        Print::All => config.values.all(),
+        Print::Important => config.values.important(),
+    };
+    let mut out = std::io::stdout().lock();
+    for (key, value) in keys {
+        writeln!(out, "{key}={value}")?;
+    }
+    Ok(())
+}
+
+fn unresolved(host: &str) -> String {
+    format!(
+        "configuration key brokerIP1 = '{host}' has not resolved; the start waits until it does"
+    )
+}
+
+/// Prints a line. If the output is closed, the broker serves all the same.
+fn print_line(text: &str) {
+    let mut out = std::io::stdout().lock();
+    drop(writeln!(out, "{text}").and_then(|()| out.flush()));
+}
+
+/// Why a member is not running any more.
+enum Ended {
+    /// The member was told to stop.
+    Stop,
+    /// The member is to be started again, with another store.
+    Restart,
+}
+
+/// Runs the members until the process is told to stop, or one of them cannot go on: then the others hand their
+/// leadership over and stop too, and systemd or its like starts the process again.
+async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
+    // Before anything else, so that a signal during the start is not lost.
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let groups = members
+        .iter()
+        .map(|member| member.config.group.name.clone());
+    let figures = Arc::new(ProcessFigures::new(groups));
+    let configs = members.iter().map(|member| &member.config);
+    let _told_until_the_end = export(configs, Arc::clone(&figures))?;
+    // How often the process was told to stop.
+    let (stop, stopped) = watch::channel(0);
+    let count = members.len();
+    let mut running = JoinSet::new();
+    for member in members {
+        let (stopped, figures) = (stopped.clone(), Arc::clone(&figures));
+        // With several members in the process, each log line names the member's group. The span has the level of errors, so that no filter
+        // removes it. A single member has no span: entering one at each step of its tasks costs 2 % of its time.
+        let span = match count {
+            1 => Span::none(),
+            _ => tracing::error_span!("member", group = member.config.group.name),
+        };
+        let run = async move {
+            let outcome = keep_running(&member.config, count == 1, stopped, &figures).await;
+            outcome.map_err(|error| about(member.file.as_deref(), count, error))
+        };
+        running.spawn_local(run.instrument(span));
+    }
+    let mut outcome = Ok(());
+    loop {
+        tokio::select! {
+            _ = terminate.recv() => stop.send_modify(|asked| *asked += 1),
+            _ = interrupt.recv() => stop.send_modify(|asked| *asked += 1),
+            ended = running.join_next() => match ended {
+                Some(ended) => {
+                    let ended = ended.map_err(anyhow::Error::from).and_then(|ended| ended);
+                    if let Err(error) = &ended && outcome.is_ok() && count > 1 {
+                        tracing::error!("{error:#}: the other members of this process stop");
+                    }
+                    outcome = outcome.and(ended);
+                    stop.send_modify(|asked| *asked = (*asked).max(1));
+                }
+                None => return outcome,
+            },
+        }
+    }
+}
+
+/// Runs a member until the process is to stop, and starts it again whenever it has to go on with another
+/// store. `alone`: the process has no other members.
+async fn keep_running(
+    config: &Config,
+    alone: bool,
+    mut stopped: watch::Receiver<u32>,
+    figures: &ProcessFigures,
+) -> anyhow::Result<()> {
+    let mut known = 0;
+    let mut stop = async || {
+        // There is always an answer, as the sender lives longer than this task.
+        if let Ok(asked) = stopped.wait_for(|asked| *asked > known).await {
+            known = *asked;
+        }
+    };
+    let mut patience = Duration::ZERO;
+    while let Ended::Restart =
+        run_member(config.clone(), alone, &mut stop, patience, figures).await?
+    {
+        tracing::info!("starting again");
+        patience = LET_GO_WITHIN;
+    }
+    Ok(())
+}
+
+/// Starts the member. If threads from before a restart still have its store open, waits for them, up to `patience`.
+async fn start(config: Config, patience: Duration) -> anyhow::Result<Broker> {
+    let deadline = Instant::now() + patience;
+    loop {
+        match Broker::start(config.clone()).await {
+            Err(error) if error.is_locked() && Instant::now() < deadline => {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            outcome => return Ok(outcome?),
+        }
+    }
+}
+
+async fn run_member(
+    config: Config,
+    alone: bool,
+    stop: &mut impl AsyncFnMut(),
+    patience: Duration,
+    figures: &ProcessFigures,
+) -> anyhow::Result<Ended> {
+    let namesrv = config.node.nameservers.addresses.join(";");
+    let forward = config.node.shutdown_forward;
+    let group = config.group.name.clone();
+    let (name, address) = (
+        config.group.broker_name.clone(),
+        config.node.advertised.get().address(),
+    );
+    let resolved = Arc::clone(&config.node.resolved_host);
+    let host = config.node.advertised.get().host.clone();
+    // The log may go to a file, but an operator who starts the process looks at its output.
+    let explain_delay = async {
+        tokio::time::sleep(RESOLVED_WITHIN).await;
+        if resolved.lock().is_none() {
+            drop(writeln!(
+                std::io::stderr(),
+                "mqbroker: {}",
+                unresolved(&host)
+            ));
+        }
+        std::future::pending::<()>().await;
+    };
+    // If the member has to be seeded, the start takes as long as the seeding.
+    let broker = tokio::select! {
+        broker = start(config, patience) => broker?,
+        () = stop() => return Ok(Ended::Stop),
+        () = explain_delay => return Ok(Ended::Stop),
+    };
+    figures.set(&group, broker.figures());
+    let booted = async {
+        broker.role_known().await;
+        let mut text = format!("The broker[{name}, {address}] boot success. serializeType=JSON");
+        if !namesrv.is_empty() {
+            text.push_str(&format!(" and name server is {namesrv}"));
+        }
+        tracing::info!("{text}");
+        print_line(&text);
+        std::future::pending::<()>().await;
+    };
+    let ended = tokio::select! {
+        () = booted => return Ok(Ended::Stop),
+        reason = broker.failed() => Err(anyhow::anyhow!("{reason}")),
+        () = stop() => Ok(Ended::Stop),
+        reason = broker.restart_wanted() => {
+            tracing::warn!("this member is taken down and started again: {reason}");
+            Ok(Ended::Restart)
+        }
+    };
+    match &ended {
+        Ok(Ended::Stop) => {
+            tracing::info!("stopping");
+            let enough = async {
+                tokio::select! {
+                    () = tokio::time::sleep(forward) => {}
+                    () = stop() => tracing::info!("second signal: forwarding ends"),
+                }
+            };
+            broker.shutdown(Box::pin(enough)).await;
+        }
+        Ok(Ended::Restart) => broker.shutdown(Box::pin(std::future::ready(()))).await,
+        // The process ends now, which closes all connections sooner than taking the member apart would.
+        Err(_failed) if alone => {}
+        Err(_failed) => broker.abandon().await,
+    }
+    ended
+}

@@ -1,0 +1,237 @@
+//! Creates the processors of a member, and connects them with each other.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use raftmq_raft::Group;
+use tokio::task::JoinHandle;
+
+use crate::base::names::Names;
+use crate::base::runtime::Runtime;
+use crate::base::time::now_ms;
+use crate::config::running::Live;
+use crate::config::{GroupConfig, NodeConfig};
+use crate::dispatch::Dispatch;
+use crate::dispatch::forward::Forwarder;
+use crate::features::addresses::Addresses;
+use crate::features::admin::Admin;
+use crate::features::clients::registry::Registry;
+use crate::features::clients::{Clients, Listening};
+use crate::features::locks::Locks;
+use crate::features::metadata_writer::MetadataWriter;
+use crate::features::offsets::Offsets;
+use crate::features::pop::Pops;
+use crate::features::pull::expressions::Expressions;
+use crate::features::pull::hold::HoldTable;
+use crate::features::pull::{self, PullProcessor};
+use crate::features::register::KnownTopics;
+use crate::features::retention::Retention;
+use crate::features::send::lookup::GroupLookup;
+use crate::features::send::message::Stamp;
+use crate::features::send::{SendProcessor, checks};
+use crate::features::spread::TopicPropagation;
+use crate::features::stalled::StalledConsumers;
+use crate::features::stats::Stats;
+use crate::features::timers::Timers;
+use crate::features::transactions::Transactions;
+use crate::features::unique_key::UniqueKeys;
+
+/// Memory assumed when the system does not tell.
+const MEMORY_FALLBACK: u64 = 4 << 30;
+
+/// The processors of a member.
+pub(crate) struct Processors {
+    pub(crate) names: Names,
+    pub(crate) dispatch: Arc<Dispatch>,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) offsets: Arc<Offsets>,
+    pub(crate) pulls: Arc<PullProcessor>,
+    pub(crate) metadata: MetadataWriter,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) locks: Arc<Locks>,
+    pub(crate) retention: Arc<Retention>,
+    pub(crate) timers: Arc<Timers>,
+    pub(crate) transactions: Arc<Transactions>,
+    /// The metadata writer's task.
+    pub(crate) creating: JoinHandle<()>,
+    /// Which state of the topics the nameservers know.
+    pub(crate) registered: Arc<KnownTopics>,
+}
+
+impl Processors {
+    pub(crate) fn new(
+        group: &Group,
+        group_config: &GroupConfig,
+        node: &NodeConfig,
+        settings: BTreeMap<String, String>,
+        stats: Arc<Stats>,
+        addresses: Arc<Addresses>,
+    ) -> Processors {
+        let runtime = Runtime::current();
+        let names = Names {
+            cluster: group_config.cluster.clone(),
+            broker: group_config.broker_name.clone(),
+        };
+        let (metadata, creating) = MetadataWriter::start(group.clone());
+        let locks = Arc::new(Locks::new(group.clone()));
+        let recent_bytes = memory_bytes() / 100 * node.pull.get().recent_percent;
+        let offsets = Arc::new(Offsets::new(
+            group.clone(),
+            recent_bytes,
+            names.broker.clone(),
+            node.pull.get().follower_reads,
+        ));
+        let clients = Arc::new(Clients {
+            listening: Mutex::new(Listening::new(Instant::now())),
+            group: group.clone(),
+            metadata: metadata.clone(),
+            registry: Mutex::new(Registry::default()),
+            subscriptions_from_peers: Mutex::default(),
+            hidden: Mutex::default(),
+            notify_changes: node.clients.notify_changes,
+            expiry: node.clients.expiry,
+            auto_create_group: node.topics.get().auto_create_group,
+            reject_pull_consumers: node.pull.get().reject_pull_consumers,
+            runtime: runtime.clone(),
+        });
+        let pulls = Arc::new(PullProcessor {
+            group: group.clone(),
+            rules: pull::checks::Rules {
+                host: node.advertised.get().host.clone(),
+                send: node.send.clone(),
+                lite_pull: node.pull.get().lite_pull,
+                expressions: Arc::new(Expressions::new(node.pull.get().property_filter)),
+            },
+            config: node.pull.clone(),
+            clients: Arc::clone(&clients),
+            offsets: Arc::clone(&offsets),
+            metadata: metadata.clone(),
+            stats: Arc::clone(&stats),
+            holds: Mutex::new(HoldTable::new(node.pull.get().held_max)),
+            recent_bytes,
+            addresses: Arc::clone(&addresses),
+            has_endpoint: node.endpoint.is_some(),
+            runtime: runtime.clone(),
+        });
+        let retention = Arc::new(Retention::new(group.clone(), node.retention.clone()));
+        let registered = Arc::new(KnownTopics::new(node.nameservers.addresses.len()));
+        if node.raft.vote_despite_loss {
+            registered.confirm_name();
+        }
+        let admin = Arc::new(Admin {
+            group: group.clone(),
+            registered: Arc::clone(&registered),
+            names: names.clone(),
+            addresses: Arc::clone(&addresses),
+            topics: node.topics.clone(),
+            query: node.query.clone(),
+            metadata: metadata.clone(),
+            clients: Arc::clone(&clients),
+            offsets: Arc::clone(&offsets),
+            pulls: Arc::clone(&pulls),
+            stats: Arc::clone(&stats),
+            locks: Arc::clone(&locks),
+            retention: Arc::clone(&retention),
+            settings,
+            join_saved: false.into(),
+            configured_permission: node.permission,
+            adopting_permission: tokio::sync::Mutex::default(),
+            started_ms: now_ms(),
+        });
+        runtime.spawn(Admin::compare_settings(Arc::downgrade(&admin)));
+        runtime.spawn(Admin::follow_permission(Arc::downgrade(&admin)));
+        runtime.spawn(Admin::protect_config(Arc::downgrade(&admin)));
+        let timers = Arc::new(Timers::new(
+            group.clone(),
+            node.delays.clone(),
+            names.broker.clone(),
+            Arc::clone(&addresses),
+            Arc::clone(&stats),
+        ));
+        let transactions = Arc::new(Transactions {
+            group: group.clone(),
+            config: node.transactions.clone(),
+            reserved: Live::new(node.retention.owner(), |settings| {
+                &settings.retention.options.reserved
+            }),
+            addresses: Arc::clone(&addresses),
+            clients: Arc::clone(&clients),
+            metadata: metadata.clone(),
+            timers: Arc::clone(&timers),
+            stats: Arc::clone(&stats),
+            claims: Arc::default(),
+        });
+        let dispatch = Arc::new_cyclic(|dispatch: &Weak<Dispatch>| {
+            let sends = Arc::new(SendProcessor {
+                group: group.clone(),
+                rules: checks::Rules {
+                    host: node.advertised.get().host.clone(),
+                    send: node.send.clone(),
+                    topics: node.topics.clone(),
+                },
+                stamp: Stamp {
+                    cluster: names.cluster.clone(),
+                    send: node.send.clone(),
+                    delays: node.delays.clone(),
+                },
+                addresses: Arc::clone(&addresses),
+                lookup: GroupLookup::new(group.clone(), Arc::clone(&locks)),
+                metadata: metadata.clone(),
+                spread: Arc::new(TopicPropagation::new(
+                    names.clone(),
+                    Arc::clone(&registered),
+                    !node.nameservers.addresses.is_empty(),
+                )),
+                registered: Arc::clone(&registered),
+                unique_keys: UniqueKeys::new(addresses.own().ip()),
+                stats: Arc::clone(&stats),
+                timers: Arc::clone(&timers),
+                runtime: runtime.clone(),
+                waiting: Mutex::default(),
+                dispatch: Weak::<Dispatch>::clone(dispatch),
+            });
+            Dispatch {
+                group: group.clone(),
+                counters: Arc::clone(&stats.requests),
+                forwarder: Forwarder::new(group.clone(), node.self_id),
+                sends,
+                pulls: Arc::clone(&pulls),
+                pops: Arc::new(Pops::new(Arc::clone(&pulls))),
+                clients: Arc::clone(&clients),
+                offsets: Arc::clone(&offsets),
+                stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls))),
+                admin,
+                timers: Arc::clone(&timers),
+                transactions: Arc::clone(&transactions),
+                runtime,
+            }
+        });
+        Processors {
+            creating,
+            names,
+            dispatch,
+            clients,
+            offsets,
+            pulls,
+            metadata,
+            stats,
+            locks,
+            retention,
+            timers,
+            transactions,
+            registered,
+        }
+    }
+}
+
+/// The machine's memory.
+fn memory_bytes() -> u64 {
+    let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    let kib = total
+        .and_then(|text| text.trim().strip_suffix("kB"))
+        .and_then(|text| text.trim().parse::<u64>().ok());
+    kib.map_or(MEMORY_FALLBACK, |kib| kib * 1024)
+}
