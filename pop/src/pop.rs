@@ -91,6 +91,8 @@ pub struct Popped {
     /// Queue and offset of messages whose attempts are used up. They stay open until the driver
     /// has stored them as dead letters.
     pub exhausted: Vec<(i32, u64)>,
+    /// An earlier pop with the same attempt ID got these messages, so a consumer may have them.
+    pub is_repeated: bool,
     /// Messages were passed over, so another pop may find more at once.
     pub has_advanced: bool,
 }
@@ -255,11 +257,14 @@ impl Subscription {
             self.visit(ids, false, |id, queue| choice.take_new(id, queue));
             self.visit(ids, false, |id, queue| choice.take_due(id, queue, 0));
         }
-        let mut popped = choice.popped;
+        let mut popped = Popped {
+            is_repeated,
+            ..choice.popped
+        };
         let place = |queue| ids.iter().position(|id| *id == queue);
         let messages = &mut popped.messages;
         messages.sort_by_cached_key(|it| (place(it.queue), it.queue, it.offset));
-        self.deliver(&mut popped, pop, is_repeated, now);
+        self.deliver(&mut popped, pop, now);
         popped
     }
 
@@ -308,7 +313,7 @@ impl Subscription {
     }
 
     /// Records the deliveries of a pop.
-    fn deliver(&mut self, popped: &mut Popped, pop: &Pop, is_repeated: bool, now: Now) {
+    fn deliver(&mut self, popped: &mut Popped, pop: &Pop, now: Now) {
         let states = popped.messages.iter();
         let states = states.filter_map(|it| self.queues.get(&it.queue)?.get(it.offset));
         // Later than every handle of these messages, even if the clock has stepped back.
@@ -316,7 +321,7 @@ impl Subscription {
         popped.pop_time = times.fold(now.wall_ms, i64::max);
         for message in &popped.messages {
             if let Some(queue) = self.queues.get_mut(&message.queue) {
-                let earlier = queue.get(message.offset).filter(|_| is_repeated);
+                let earlier = queue.get(message.offset).filter(|_| popped.is_repeated);
                 let state = State {
                     attempts: message.attempts,
                     delivered_ms: earlier.map_or(popped.pop_time, |it| it.delivered_ms),

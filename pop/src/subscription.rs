@@ -202,7 +202,8 @@ impl Subscription {
 
     /// Makes a message visible after `invisible_ms`, and returns the time of its new handle. The
     /// old handle stays valid, as the response may be lost. With `suspend`, the next delivery does
-    /// not count as an attempt.
+    /// not count as an attempt. Freeing a message at once that way takes its newest handle: a
+    /// repeated pop may have delivered what the first could not.
     ///
     /// # Errors
     /// See [`HandleError`].
@@ -214,6 +215,9 @@ impl Subscription {
         now: Now,
     ) -> Result<i64, HandleError> {
         let (queue, state) = self.current(receipt, now)?;
+        if suspend && invisible_ms == 0 && receipt.pop_time != state.issued_ms {
+            return Err(HandleError::Outdated);
+        }
         let state = State {
             issued_ms: state.issued_ms.max(now.wall_ms),
             deadline: now.steady_ms + i64::from(invisible_ms),

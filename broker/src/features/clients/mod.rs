@@ -225,7 +225,7 @@ impl Clients {
     }
 
     /// The changes that create what consumers of these groups need and does not exist: the group and its retry topic.
-    fn missing_for<'a>(&self, groups: impl Iterator<Item = &'a str>) -> Vec<Change> {
+    pub(crate) fn missing_for<'a>(&self, groups: impl Iterator<Item = &'a str>) -> Vec<Change> {
         let state = &self.group.store().state;
         let mut missing = Vec::new();
         for group in groups {

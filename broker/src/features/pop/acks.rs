@@ -156,6 +156,17 @@ impl Pops {
 
     /// Handles `CHANGE_MESSAGE_INVISIBLETIME` (200053).
     pub(crate) async fn change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        match self.try_change(request).await {
+            // Java clients decode the header of a rejection too.
+            Err(refusal) if !refusal.ask_leader => {
+                let header = ChangeInvisibleTimeResponseHeader::default();
+                Ok(refusal.into_response().with_header(&header))
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn try_change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let header: ChangeInvisibleTimeRequestHeader = header(request)?;
         let (group, topic) = (&header.consumer_group, &header.topic);
         self.check_queue(group, topic, header.queue_id)?;
@@ -169,12 +180,13 @@ impl Pops {
             reply,
         };
         self.send(group, topic, job)?;
-        let response = ChangeInvisibleTimeResponseHeader {
-            pop_time: self.changed(outcome).await?,
-            invisible_time: header.invisible_time,
-            revive_qid,
-        };
-        Ok(RemotingCommand::success().with_header(&response))
+        Ok(
+            RemotingCommand::success().with_header(&ChangeInvisibleTimeResponseHeader {
+                pop_time: self.changed(outcome).await?,
+                invisible_time: header.invisible_time,
+                revive_qid,
+            }),
+        )
     }
 }
 

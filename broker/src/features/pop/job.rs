@@ -30,7 +30,7 @@ pub(super) enum Job {
         reply: Reply<i64>,
     },
     DeadLetter(Receipt, Reply<()>),
-    /// Replies with records, and with how many more there are.
+    /// Replies with records, and with how many there are in all.
     Peek {
         queue_id: i32,
         count: usize,

@@ -237,7 +237,9 @@ impl Owner {
             drop(reply.send(outcome));
         }
         for (poll, polled) in round.pops {
-            if let Err(Ok(Polled { popped, .. })) = poll.reply.send(Ok(polled)) {
+            if let Err(Ok(Polled { popped, .. })) = poll.reply.send(Ok(polled))
+                && !popped.is_repeated
+            {
                 // The client has gone, so this was no attempt.
                 for message in popped.messages {
                     let receipt = Receipt {
@@ -259,12 +261,15 @@ impl Owner {
 
     fn decide(&mut self, core: &mut Subscription, job: Job, round: &mut Round, now: Now) {
         match job {
-            Job::Poll(poll) => self.held.push_back(poll),
-            Job::Cancel(id) => {
-                for poll in self.held.iter_mut().filter(|it| it.pop.attempt_id == id) {
-                    poll.is_cancelled = true;
-                }
+            Job::Poll(poll) => {
+                // A repeated poll replaces the first, whose response nobody waits for.
+                self.cancel(|it| {
+                    (it.pop.attempt_id, it.is_notification)
+                        == (poll.pop.attempt_id, poll.is_notification)
+                });
+                self.held.push_back(poll);
             }
+            Job::Cancel(id) => self.cancel(|it| it.pop.attempt_id == id),
             Job::Ack(receipts, reply) => {
                 let mut outcome = Ok(());
                 for receipt in receipts {
@@ -305,6 +310,12 @@ impl Owner {
                 drop(reply.send(Ok(polls.count())));
             }
             Job::Lag(reply) => drop(reply.send(Ok(self.lag(core)))),
+        }
+    }
+
+    fn cancel(&mut self, is_hit: impl Fn(&Poll) -> bool) {
+        for poll in &mut self.held {
+            poll.is_cancelled |= is_hit(poll);
         }
     }
 

@@ -119,7 +119,9 @@ impl Owner {
         polled.popped = core.pop(&ids, &pop, &mut source, now);
         polled.is_ready = !polled.popped.messages.is_empty();
         let rest = |id: &i32| Some(source.bounds(*id).1.saturating_sub(core.cursor(*id)?));
-        let own = ids.iter().filter(|id| **id < topic.read_queue_nums);
+        let own = ids
+            .iter()
+            .filter(|id| polled.is_ready && **id < topic.read_queue_nums);
         polled.rest = own.filter_map(rest).sum();
         Ok(polled)
     }

@@ -150,7 +150,7 @@ impl Owner {
         self.mailbox.acked_ahead.store(acked, Relaxed);
     }
 
-    /// The next messages of one queue or of all, and how many follow them.
+    /// The next messages of one queue or of all, and how many there are in all.
     pub(super) fn peek(&self, core: &Subscription, queue: i32, count: usize) -> (Vec<Bytes>, u64) {
         let topic = self.pops.state().topic(&self.topic);
         let ids = 0..topic.map_or(0, |topic| topic.read_queue_nums);
@@ -170,7 +170,6 @@ impl Owner {
                 }
             }
         }
-        let rest = rest.saturating_sub(records.len() as u64);
         (records, rest)
     }
 

@@ -181,7 +181,11 @@ impl Pops {
     ) -> Result<Polled, Refusal> {
         let (group, topic) = (&header.consumer_group, &header.topic);
         let text = header.exp.as_deref().unwrap_or_default();
-        let (tags, expression) = filter_of(&self.pulls.rules, header.exp_type.as_deref(), text)?;
+        let filter = filter_of(&self.pulls.rules, header.exp_type.as_deref(), text);
+        let (tags, expression) = filter.map_err(|refusal| Refusal {
+            code: response::SUBSCRIPTION_PARSE_FAILED,
+            ..refusal
+        })?;
         let bytes = POLL_OVERHEAD + 2 * weight(request) + FILTER_EXPANSION * text.len();
         let room = self
             .poll_bytes
@@ -252,7 +256,7 @@ impl Pops {
             starts.push(format!("{kind} {queue} {start}"));
             offsets.push(format!("{kind} {queue} {}", listed.join(",")));
             if request.order {
-                for it in of_queue {
+                for it in of_queue.iter().filter(|it| it.attempts > 1) {
                     counts.push(format!(
                         "{kind} qo{queue}%{} {}",
                         it.offset,
@@ -317,6 +321,11 @@ impl Pops {
         let header: PollingInfoRequestHeader = header(request)?;
         let (group, topic) = (&header.consumer_group, &header.topic);
         let config = self.readable(group, topic, header.queue_id).await?;
+        // Tools find a group's brokers by the route of its retry topic.
+        let missing = self.pulls.clients.missing_for(std::iter::once(&**group));
+        if is_from_front(request) && !missing.is_empty() {
+            drop(self.pulls.metadata.apply(missing).await);
+        }
         let (reply, outcome) = oneshot::channel();
         self.send(group, topic, Job::CountPolls(header.queue_id, reply))?;
         let polls = self.outcome(outcome, Duration::ZERO).await?;
