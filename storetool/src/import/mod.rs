@@ -10,6 +10,7 @@
 //! Memory grows with the number of queues and, slightly, of messages that wait for their time; not of all messages.
 
 mod plan;
+mod popped;
 mod reader;
 mod report;
 mod source;
@@ -32,6 +33,7 @@ use super::output::Output;
 use super::progress::Progress;
 use super::{read_conf, require_space};
 use plan::Plan;
+use popped::Popped;
 use reader::{Found, Reader};
 use report::Report;
 use source::Source;
@@ -134,7 +136,7 @@ impl Import {
     fn look(&mut self, skip_damaged: bool) -> anyhow::Result<()> {
         let mut reader = Reader::new(&self.source.parts);
         let mut progress = Progress::new("reading", self.source.bytes());
-        let mut damaged = 0;
+        let (mut damaged, mut popped) = (0, Popped::default());
         while let Some(found) = reader.next()? {
             match found {
                 Found::Record { offset, bytes } => {
@@ -147,6 +149,7 @@ impl Import {
                             source.first_of_queue(topic, queue_id)
                         });
                         self.waiting.look(&record, offset);
+                        popped.look(&record, &self.tables);
                     } else {
                         self.report
                             .skip("half messages and rollbacks, in no queue", 1);
@@ -172,6 +175,7 @@ impl Import {
                 self.report.notes.join("; ")
             );
         }
+        popped.rewind(&mut self.tables);
         self.report.last_entry = reader.last_entry;
         self.report
             .skip("not known to be committed", reader.left_out);

@@ -93,7 +93,12 @@ impl Java {
         sys_flag: i32,
         properties: &str,
     ) {
-        let properties = format!("KEYS=key;TAGS=tag;{properties}");
+        let tag = if properties.contains("TAGS=") {
+            ""
+        } else {
+            "TAGS=tag;"
+        };
+        let properties = format!("KEYS=key;{tag}{properties}");
         let properties = properties.replace('=', "\u{1}").replace(';', "\u{2}");
         let host = "10.0.0.1:10911".parse().unwrap();
         let mut record = BytesMut::new();
@@ -412,6 +417,40 @@ fn what_waits_goes_on_waiting() {
 
 /// Transactions that have not ended stay open, each with one row, however many copies RocketMQ has
 /// stored.
+#[test]
+fn groups_continue_at_their_first_unacknowledged_pop() {
+    const REVIVE: &str = "rmq_sys_REVIVE_LOG_c";
+    let mut java = Java::new(Layout::Plain);
+    java.topics(&["T", REVIVE, "rmq_sys_wheel_timer"]);
+    let offsets = r#"{"offsetTable":{"T@open":{0:9},"T@acked":{0:9},"T@revived":{0:9},
+        "rmq_sys_REVIVE_LOG_c@CID_RMQ_SYS_REVIVE_GROUP":{0:1}}}"#;
+    java.table("consumerOffset.json", offsets);
+    for offset in 0..10 {
+        java.put("T", 0, offset);
+    }
+    let entry = |group, more| format!(r#"{{"t":"T","c":"{group}","q":0,"so":2,"pt":5,{more}}}"#);
+    let checkpoint = r#""n":3,"bm":1,"d":[0,2,5]"#;
+    let timers = [
+        ("ck", entry("open", checkpoint)),
+        ("ck", entry("acked", checkpoint)),
+        ("ck", entry("revived", checkpoint)),
+        ("ack", entry("open", r#""ao":4"#)),
+        ("bAck", entry("acked", r#""aol":[4,7]"#)),
+    ];
+    for (offset, (tag, body)) in (0..).zip(&timers) {
+        let more = format!("TAGS={tag};REAL_TOPIC={REVIVE};REAL_QID=0;TIMER_OUT_MS=1;");
+        java.special("rmq_sys_wheel_timer", 0, offset, body, 0, &more);
+    }
+    for (offset, nth) in [(0, 1), (1, 2), (2, 0)] {
+        java.special(REVIVE, 0, offset, &timers[nth].1, 0, "TAGS=ck;");
+    }
+    java.save();
+    java.import("").unwrap();
+    let state = java.open().state;
+    let offsets = ["open", "acked", "revived"].map(|group| state.consumer_offset(group, "T", 0));
+    assert_eq!(offsets, [Some(7), Some(9), Some(9)]);
+}
+
 #[test]
 fn open_transactions_stay_open() {
     let (half, op) = ("RMQ_SYS_TRANS_HALF_TOPIC", "RMQ_SYS_TRANS_OP_HALF_TOPIC");
