@@ -1,0 +1,193 @@
+//! Registers a client with each broker group of its topics, by heartbeats on its behalf.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_remoting::{Session, log_limited};
+use tokio::time::{Instant, sleep};
+
+use super::push::Translator;
+use super::{Client, Roles};
+use crate::cluster::{Cluster, Lookup, REQUEST_WITHIN, remoting_client};
+use crate::front::Shared;
+use crate::limits::Lease;
+use crate::rpc::polling_info;
+use crate::status::{self, Result};
+use crate::time::now_ms;
+use crate::v2::{Code, MessageType};
+
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Bounds the rate of heartbeats for a client that keeps changing.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+/// A client's registration with one broker group. Dropping it unregisters the client.
+struct Registration {
+    cluster: Arc<Cluster>,
+    broker: Arc<str>,
+    session: Session,
+    /// A broker knows one client per connection, so these are not shared.
+    pool: raftmq_remoting::Client,
+    is_disconnected: Arc<AtomicBool>,
+    _remote_slot: Option<Lease>,
+    roles: Roles,
+    /// When `roles` last changed, in ms.
+    version: i64,
+    confirmed: Option<Instant>,
+}
+
+/// Keeps the registrations current. Returns when the client is gone.
+pub(super) async fn maintain(client: &Arc<Client>, front: &Shared) {
+    let mut registrations = HashMap::<Arc<str>, Registration>::new();
+    while !front.clients.remove_if_gone(client) {
+        let (mut roles, session) = {
+            let state = client.state.lock();
+            let mut roles = Some(&state.roles).filter(|_| state.is_alive()).cloned();
+            // A broker counts a check as soon as a producer is registered.
+            if let (Some(roles), None) = (&mut roles, &state.stream) {
+                roles.published.clear();
+            }
+            (roles, state.connection.session.clone())
+        };
+        let wanted = by_broker(&front.cluster, roles.get_or_insert_default()).await;
+        registrations
+            .retain(|broker, old| wanted.get(broker).is_some_and(|it| it.covers(&old.roles)));
+        for broker in wanted.keys() {
+            if !registrations.contains_key(broker) {
+                let new = Registration::new(client, front, broker, &session);
+                registrations.extend(new.map(|new| (Arc::clone(broker), new)));
+            }
+        }
+        let updates = registrations.iter_mut();
+        let updates = updates.map(|(broker, it)| it.update(client, &wanted[broker]));
+        let outcomes = join_all(updates.collect::<Vec<_>>()).await;
+        drop((roles, wanted));
+        let pause = match outcomes.iter().all(Result::is_ok) {
+            true => HEARTBEAT_PERIOD / 3,
+            false => RETRY_PAUSE,
+        };
+        let is_open = session.is_open();
+        sleep(PAUSE_MIN).await;
+        tokio::select! {
+            () = sleep(pause) => {}
+            () = client.changed.notified() => {}
+            () = session.closed(), if is_open => {}
+        }
+    }
+}
+
+/// The roles that concern each broker group.
+async fn by_broker(cluster: &Arc<Cluster>, roles: &Roles) -> BTreeMap<Arc<str>, Roles> {
+    let mut wanted = BTreeMap::<_, Roles>::new();
+    let brokers = async |topic: &str| {
+        let route = cluster.route(topic, Lookup::Cached).await;
+        let shares = route.iter().flat_map(|route| &route.shares);
+        Vec::from_iter(shares.map(|share| Arc::clone(&share.broker)))
+    };
+    for topic in &roles.published {
+        for broker in brokers(topic).await {
+            let roles = wanted.entry(broker).or_default();
+            roles.published.insert(topic.clone());
+        }
+    }
+    for (group, filters) in &roles.subscribed {
+        for (topic, filter) in filters {
+            for broker in brokers(topic).await {
+                let roles = wanted.entry(broker).or_default();
+                let filters = roles.subscribed.entry(group.clone()).or_default();
+                filters.insert(topic.clone(), filter.clone());
+            }
+        }
+    }
+    wanted
+}
+
+impl Registration {
+    fn new(client: &Arc<Client>, front: &Shared, broker: &Arc<str>, of: &Session) -> Option<Self> {
+        let (mut remote_slot, peer) = (None, of.peer());
+        if front.cluster.member(broker).is_none() {
+            remote_slot = front.limits.remote_registrations.take(1);
+            if remote_slot.is_none() {
+                log_limited!(warn, %peer, %broker, limit = front.limits.remote_registrations.limit(),
+                    "gRPC client not registered with a remote broker group: too many registrations");
+                return None;
+            }
+        }
+        let translator = Translator {
+            client: Arc::downgrade(client),
+            broker: Arc::clone(broker),
+            peer,
+            is_disconnected: Arc::default(),
+        };
+        Some(Self {
+            cluster: Arc::clone(&front.cluster),
+            broker: Arc::clone(broker),
+            is_disconnected: Arc::clone(&translator.is_disconnected),
+            pool: remoting_client().with_handler(Arc::new(translator.clone())),
+            session: Session::translated(peer, translator),
+            _remote_slot: remote_slot,
+            roles: Roles::default(),
+            version: 0,
+            confirmed: None,
+        })
+    }
+
+    async fn update(&mut self, client: &Client, roles: &Roles) -> Result<()> {
+        if *roles != self.roles {
+            self.create_groups(roles).await?;
+            (self.roles, self.version, self.confirmed) = (roles.clone(), now_ms(), None);
+        }
+        let is_current = self
+            .confirmed
+            .is_some_and(|at| at.elapsed() < HEARTBEAT_PERIOD);
+        if !self.is_disconnected.swap(false, Relaxed) && is_current {
+            return Ok(());
+        }
+        self.confirmed = None;
+        let heartbeat = self.roles.heartbeat(&client.id, self.version);
+        let mut request = RemotingCommand::request(request::HEART_BEAT);
+        request.language = client.language;
+        let request = request.with_body(heartbeat.to_json());
+        let (cluster, deadline) = (&self.cluster, Instant::now() + REQUEST_WITHIN);
+        let sent = cluster.invoke_over(&self.pool, &self.broker, request, &self.session, deadline);
+        status::check(sent.await?)?;
+        self.confirmed = Some(Instant::now());
+        Ok(())
+    }
+
+    /// A heartbeat would create a missing consumer group too, but never as orderly.
+    async fn create_groups(&self, roles: &Roles) -> Result<()> {
+        for (group, filters) in &roles.subscribed {
+            for topic in filters.keys() {
+                let route = self.cluster.route(topic, Lookup::Cached).await?;
+                if route.message_type != Some(MessageType::Fifo) {
+                    continue;
+                }
+                let created = self
+                    .cluster
+                    .request(&self.broker, polling_info(group, topic));
+                match created.await {
+                    Err(status) if status.code >= Code::TooManyRequests.into() => {
+                        return Err(status);
+                    }
+                    _ => break,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.session.close();
+        if let Some(member) = self.cluster.member(&self.broker) {
+            member.closed(&self.session);
+        }
+    }
+}

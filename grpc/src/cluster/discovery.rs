@@ -1,0 +1,209 @@
+//! Builds a route from what the nameservers and the broker groups say, and creates missing topics.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftmq_proto::body::{TopicConfig, TopicRouteData};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    EnsureTopicRequestHeader, GetRouteInfoRequestHeader, GetTopicConfigRequestHeader,
+};
+use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
+use tokio::time::{Instant, sleep};
+
+use super::{Cluster, Route, Share};
+use crate::status::{self, Result, malformed};
+use crate::v2::{Code, MessageType};
+
+const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
+/// How long a broker group that is down keeps its message groups.
+const KEEP_DOWN_GROUP: Duration = Duration::from_secs(3600);
+/// About the time that another front needs to create a topic in all broker groups.
+const CREATION_TIME: Duration = Duration::from_millis(250);
+
+impl Cluster {
+    pub(super) async fn discover(
+        &self,
+        topic: &str,
+        previous: Option<&Route>,
+        create: bool,
+    ) -> Result<Route> {
+        let mut listed = self.listed(topic).await;
+        let mut template = Vec::new();
+        if previous.is_none() && listed.is_some() {
+            template = self
+                .listed(name::AUTO_CREATE_TOPIC)
+                .await
+                .unwrap_or_default();
+            let is_in_part = |shares: &Vec<Share>| shares.len() < template.len();
+            let is_being_created = |shares: &Vec<Share>| {
+                is_in_part(shares) && (!shares.is_empty() || self.local_topic(topic).is_some())
+            };
+            // Message groups would move if the route grew after the first send.
+            if listed.as_ref().is_some_and(is_being_created) {
+                sleep(CREATION_TIME).await;
+                listed = self.listed(topic).await;
+            }
+        }
+        let is_complete = listed.is_some() || previous.is_some_and(|route| route.is_complete);
+        let mut shares = match listed {
+            Some(listed) => self.with_unlisted(topic, listed, previous).await,
+            None => previous.map_or_else(Vec::new, |route| route.shares.clone()),
+        };
+        for member in self.members() {
+            let broker = member.broker_name();
+            if !shares.iter().any(|share| *share.broker == *broker) {
+                shares.extend(member.topic(topic).map(|it| Share::configured(broker, &it)));
+            }
+        }
+        if shares.is_empty() && !is_complete {
+            return Err(Code::InternalServerError.because(format!(
+                "the route of topic {topic} is unknown: no nameserver responds"
+            )));
+        }
+        if shares.is_empty() && create && name::group_of(topic).is_none() {
+            if previous.is_some() {
+                template = self
+                    .listed(name::AUTO_CREATE_TOPIC)
+                    .await
+                    .unwrap_or_default();
+            }
+            shares = self.create(topic, &template).await?;
+        }
+        if shares.is_empty() {
+            return Err(Code::TopicNotFound.because(format!(
+                "topic {topic} does not exist; create it with mqadmin updateTopic"
+            )));
+        }
+        let message_type = match self.any_config(topic, &shares).await {
+            Some(config) => message_type(&config),
+            None => previous.and_then(|route| route.message_type),
+        };
+        Ok(Route::new(shares, message_type, is_complete, previous))
+    }
+
+    /// The broker groups that a nameserver lists for a topic; `None` if no nameserver responds.
+    async fn listed(&self, topic: &str) -> Option<Vec<Share>> {
+        let nameservers = self.members().first()?.nameservers();
+        let request = RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC).with_header(
+            &GetRouteInfoRequestHeader {
+                topic: topic.to_owned(),
+                accept_standard_json_only: Some(true),
+            },
+        );
+        let mut outcome = nameservers.is_empty().then(Vec::new);
+        let in_turn = nameservers.iter().enumerate().cycle();
+        let in_turn = in_turn.skip(self.nameserver.load(Relaxed));
+        for (nth, address) in in_turn.take(nameservers.len()) {
+            let response = self.pool.invoke(address, request.clone(), RESPONSE_WITHIN);
+            let Ok(response) = response.await else {
+                continue;
+            };
+            // A nameserver that has just restarted knows no topic, so the others are asked too.
+            if response.code == response::TOPIC_NOT_EXIST {
+                outcome = Some(Vec::new());
+            } else if response.code == response::SUCCESS
+                && let Ok(route) = TopicRouteData::from_json(&response.body.into_bytes())
+            {
+                self.nameserver.store(nth, Relaxed);
+                self.directory.update(&route.broker_datas);
+                return Some(route.queue_datas.iter().map(Share::listed).collect());
+            }
+        }
+        outcome
+    }
+
+    /// Adds the broker groups that have left the route, unless they confirm that the topic is gone.
+    async fn with_unlisted(
+        &self,
+        topic: &str,
+        mut listed: Vec<Share>,
+        previous: Option<&Route>,
+    ) -> Vec<Share> {
+        let unlisted = previous.iter().flat_map(|route| &route.shares);
+        let unlisted = unlisted.filter(|old| listed.iter().all(|new| new.broker != old.broker));
+        let checks = unlisted.map(|old| async move {
+            let mut share = old.clone();
+            match self.config(topic, &old.broker).await {
+                Ok(config) => return Some(Share::configured(&old.broker, &config)),
+                Err(status) if status.code() == Code::TopicNotFound => return None,
+                Err(_) => {}
+            }
+            let since = share.down_since.get_or_insert_with(Instant::now);
+            (since.elapsed() < KEEP_DOWN_GROUP).then_some(share)
+        });
+        let kept = join_all(checks.collect::<Vec<_>>()).await;
+        listed.extend(kept.into_iter().flatten());
+        listed
+    }
+
+    /// Creates a topic in every broker group that allows it.
+    async fn create(&self, topic: &str, template: &[Share]) -> Result<Vec<Share>> {
+        let members = self.members();
+        let mut brokers: Vec<&str> = template.iter().map(|share| &*share.broker).collect();
+        brokers.extend(members.iter().map(|member| member.broker_name()));
+        brokers.sort_unstable();
+        brokers.dedup();
+        let header = EnsureTopicRequestHeader {
+            topic: topic.to_owned(),
+        };
+        let request = RemotingCommand::request(request::RAFT_ENSURE_TOPIC).with_header(&header);
+        let requests = brokers.iter().map(|it| self.request(it, request.clone()));
+        let responses = join_all(requests.collect::<Vec<_>>()).await;
+        let (mut shares, mut failure) = (Vec::new(), None);
+        for (broker, response) in brokers.iter().zip(responses) {
+            match response.and_then(decode_config) {
+                Ok(config) => shares.push(Share::configured(broker, &config)),
+                Err(status) if status.code() == Code::TopicNotFound => {}
+                Err(status) => {
+                    let cause = &status.message;
+                    log_limited!(info, topic, broker, cause, "topic not auto-created");
+                    failure = Some(status);
+                }
+            }
+        }
+        match failure {
+            Some(status) if shares.is_empty() => Err(status),
+            _ => Ok(shares),
+        }
+    }
+
+    fn local_topic(&self, topic: &str) -> Option<TopicConfig> {
+        let config = self.members().iter().find_map(|member| member.topic(topic));
+        config.as_deref().cloned()
+    }
+
+    async fn any_config(&self, topic: &str, shares: &[Share]) -> Option<TopicConfig> {
+        if let Some(config) = self.local_topic(topic) {
+            return Some(config);
+        }
+        for share in shares.iter().filter(|share| share.down_since.is_none()) {
+            if let Ok(config) = self.config(topic, &share.broker).await {
+                return Some(config);
+            }
+        }
+        None
+    }
+
+    async fn config(&self, topic: &str, broker: &str) -> Result<TopicConfig> {
+        let header = GetTopicConfigRequestHeader {
+            topic: topic.to_owned(),
+            lo: None,
+        };
+        let request = RemotingCommand::request(request::GET_TOPIC_CONFIG).with_header(&header);
+        let deadline = Instant::now() + RESPONSE_WITHIN;
+        let response = self.invoke(broker, request, &self.session, deadline);
+        decode_config(status::check(response.await?)?)
+    }
+}
+
+fn decode_config(response: RemotingCommand) -> Result<TopicConfig> {
+    TopicConfig::from_json(&response.body.into_bytes()).map_err(malformed)
+}
+
+fn message_type(config: &TopicConfig) -> Option<MessageType> {
+    MessageType::from_str_name(config.attributes.get("message.type")?)
+}

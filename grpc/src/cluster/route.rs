@@ -1,0 +1,186 @@
+//! Where a topic's queues are, and which of them a message goes to.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raftmq_proto::body::{QueueData, TopicConfig, perm};
+use raftmq_proto::message::tags_code;
+use tokio::time::Instant;
+
+use crate::status::Result;
+use crate::v2::{Code, MessageType};
+
+/// How long plain sends avoid a broker group that failed.
+const AVOID_FOR: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(crate) struct Route {
+    /// Sorted by broker name. Includes broker groups that are down.
+    pub(crate) shares: Vec<Share>,
+    /// The topic's `message.type`, if an operator has set one other than MIXED.
+    pub(crate) message_type: Option<MessageType>,
+    /// False if no nameserver has responded yet, so that broker groups may be missing.
+    pub(crate) is_complete: bool,
+    turn: AtomicUsize,
+}
+
+/// The queues of a topic in one broker group.
+#[derive(Debug, Clone)]
+pub(crate) struct Share {
+    pub(crate) broker: Arc<str>,
+    /// 0 without the permission.
+    pub(crate) readable: usize,
+    pub(crate) writable: usize,
+    /// Since when neither the nameservers list the broker group nor a member responds.
+    pub(crate) down_since: Option<Instant>,
+    failed: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Share {
+    fn new(broker: &str, permission: i32, read: i32, write: i32) -> Self {
+        let count = |allowed, queues| usize::try_from(if allowed { queues } else { 0 });
+        Self {
+            broker: broker.into(),
+            readable: count(perm::is_readable(permission), read).unwrap_or(0),
+            writable: count(perm::is_writable(permission), write).unwrap_or(0),
+            down_since: None,
+            failed: Arc::default(),
+        }
+    }
+
+    pub(super) fn listed(data: &QueueData) -> Self {
+        let (read, write) = (data.read_queue_nums, data.write_queue_nums);
+        Self::new(&data.broker_name, data.perm, read, write)
+    }
+
+    pub(super) fn configured(broker: &str, topic: &TopicConfig) -> Self {
+        let (read, write) = (topic.read_queue_nums, topic.write_queue_nums);
+        Self::new(broker, topic.perm, read, write)
+    }
+
+    pub(crate) fn mark_failed(&self) {
+        *self.failed.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        let failed = *self.failed.lock();
+        self.down_since.is_none() && failed.is_none_or(|at| at.elapsed() > AVOID_FOR)
+    }
+}
+
+impl Route {
+    pub(super) fn new(
+        mut shares: Vec<Share>,
+        message_type: Option<MessageType>,
+        is_complete: bool,
+        previous: Option<&Route>,
+    ) -> Self {
+        shares.sort_by(|a, b| a.broker.cmp(&b.broker));
+        for share in &mut shares {
+            if let Some(old) = previous.and_then(|route| route.share(&share.broker)) {
+                share.failed = Arc::clone(&old.failed);
+            }
+        }
+        Self {
+            shares,
+            message_type,
+            is_complete,
+            turn: AtomicUsize::new(previous.map_or(0, |route| route.turn.load(Relaxed))),
+        }
+    }
+
+    pub(crate) fn share(&self, broker: &str) -> Option<&Share> {
+        self.shares.iter().find(|share| *share.broker == *broker)
+    }
+
+    /// The broker group and queue for a message.
+    pub(crate) fn select(&self, message_group: Option<&str>) -> Result<(&Share, i32)> {
+        let selected = match message_group {
+            Some(_) if !self.is_complete => {
+                return Err(Code::InternalServerError
+                    .because("no nameserver responds, so the message group's queue is unknown"));
+            }
+            // A broker group that is down stays in the list: its keys fail and are not reordered.
+            Some(key) => self.queue(|_| true, |queues| consistent_hash(key, queues)),
+            None => {
+                let turn = self.turn.fetch_add(1, Relaxed);
+                let next = |queues| turn % queues;
+                let among_up = self.queue(Share::is_up, next);
+                among_up.or_else(|| self.queue(|_| true, next))
+            }
+        };
+        selected.ok_or_else(|| Code::Forbidden.because("the topic has no writable queue"))
+    }
+
+    /// The writable queue that `choose` picks among those of the eligible broker groups.
+    fn queue(
+        &self,
+        is_eligible: impl Fn(&Share) -> bool,
+        choose: impl Fn(usize) -> usize,
+    ) -> Option<(&Share, i32)> {
+        let shares = || self.shares.iter().filter(|share| is_eligible(share));
+        let queues: usize = shares().map(|share| share.writable).sum();
+        let mut nth = choose(Some(queues).filter(|queues| *queues > 0)?);
+        for share in shares() {
+            if nth < share.writable {
+                return Some((share, i32::try_from(nth).ok()?));
+            }
+            nth -= share.writable;
+        }
+        None
+    }
+}
+
+/// Jump consistent hashing of the key's Java hash code, with the generator that Guava uses. A
+/// message group therefore has the same queue as in RocketMQ.
+fn consistent_hash(key: &str, buckets: usize) -> usize {
+    let (mut state, mut bucket) = (tags_code(key).cast_unsigned(), 0);
+    loop {
+        state = state
+            .wrapping_mul(2_862_933_555_777_941_757)
+            .wrapping_add(1);
+        let random = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1u32 << 31);
+        let next = (bucket + 1) as f64 / random;
+        if next < 0.0 || next >= buckets as f64 {
+            return bucket;
+        }
+        bucket = next as usize;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(brokers: &[&str]) -> Route {
+        let shares = brokers.iter().map(|name| Share::new(name, 6, 2, 2));
+        Route::new(shares.collect(), None, true, None)
+    }
+
+    fn select(route: &Route, key: Option<&str>) -> String {
+        let (share, queue) = route.select(key).unwrap();
+        format!("{}{queue}", share.broker)
+    }
+
+    #[test]
+    fn plain_sends_rotate_over_the_groups_that_are_up() {
+        let route = route(&["c", "a", "b"]);
+        route.shares[1].mark_failed();
+        let queues = [(); 4].map(|()| select(&route, None));
+        assert_eq!(queues, ["a0", "a1", "c0", "c1"]);
+        route.shares.iter().for_each(Share::mark_failed);
+        assert_eq!(select(&route, None), "c0");
+    }
+
+    #[test]
+    fn message_groups_stay_on_a_group_that_is_down() {
+        let route = route(&["a", "b"]);
+        let all = || Vec::from_iter((0..40).map(|n| select(&route, Some(&n.to_string()))));
+        let before = all();
+        assert!(before.contains(&"b1".to_owned()));
+        route.shares[1].mark_failed();
+        assert_eq!(all(), before);
+    }
+}

@@ -1,0 +1,105 @@
+//! The route cache. A call waits for a nameserver only on a topic's first use, or after a pause.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::{Cluster, Route};
+use crate::status::Result;
+use crate::v2::Code;
+
+/// An older route is refreshed in the background.
+const REFRESH_AFTER: Duration = Duration::from_secs(5);
+/// An older route is refreshed before it is used.
+const STALE_AFTER: Duration = Duration::from_secs(60);
+/// How long a call waits for a refresh if it has a route to fall back on.
+const REFRESH_WITHIN: Duration = Duration::from_secs(1);
+const TOPICS_MAX: usize = 32_768;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lookup {
+    Cached,
+    /// As `Cached`, and a missing topic is created.
+    CachedOrCreate,
+    /// Asks a nameserver.
+    Fresh,
+    FreshOrCreate,
+}
+
+#[derive(Default)]
+pub(super) struct Entry {
+    /// The route, and when it was refreshed.
+    current: Mutex<Option<(Arc<Route>, Instant)>>,
+    /// Held during a refresh, so that concurrent calls share it.
+    refreshing: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Cluster {
+    pub(crate) async fn route(self: &Arc<Self>, topic: &str, lookup: Lookup) -> Result<Arc<Route>> {
+        let entry = self.entry(topic);
+        let current = entry.current.lock().clone();
+        if let (Some((route, at)), Lookup::Cached | Lookup::CachedOrCreate) = (&current, lookup) {
+            let age = at.elapsed();
+            if age > REFRESH_AFTER || !route.is_complete && age > REFRESH_WITHIN {
+                self.refresh_in_background(topic, &entry);
+            }
+            if age < STALE_AFTER {
+                return Ok(Arc::clone(route));
+            }
+        }
+        let create = matches!(lookup, Lookup::CachedOrCreate | Lookup::FreshOrCreate);
+        let (cluster, topic, asked) = (Arc::clone(self), topic.to_owned(), Instant::now());
+        // In a task, so that a cancelled call does not leave a topic half created.
+        let refresh = tokio::spawn(async move {
+            let _refreshing = entry.refreshing.lock().await;
+            let current = entry.current.lock().clone();
+            match current {
+                Some((route, at)) if at >= asked => Ok(route),
+                _ => cluster.refresh(&topic, &entry, create).await,
+            }
+        });
+        let refreshed = match current {
+            Some((route, _)) => match timeout(REFRESH_WITHIN, refresh).await {
+                Ok(refreshed) => refreshed,
+                Err(_elapsed) => return Ok(route),
+            },
+            None => refresh.await,
+        };
+        refreshed.map_err(|error| Code::InternalServerError.because(error.to_string()))?
+    }
+
+    fn refresh_in_background(self: &Arc<Self>, topic: &str, entry: &Arc<Entry>) {
+        if let Ok(refreshing) = Arc::clone(&entry.refreshing).try_lock_owned() {
+            let (cluster, topic, entry) = (Arc::clone(self), topic.to_owned(), Arc::clone(entry));
+            tokio::spawn(async move {
+                drop(cluster.refresh(&topic, &entry, false).await);
+                drop(refreshing);
+            });
+        }
+    }
+
+    async fn refresh(&self, topic: &str, entry: &Arc<Entry>, create: bool) -> Result<Arc<Route>> {
+        let previous = entry.current.lock().clone().map(|(route, _)| route);
+        let route = self.discover(topic, previous.as_deref(), create).await;
+        let route = route.map(Arc::new);
+        *entry.current.lock() = route.clone().ok().map(|route| (route, Instant::now()));
+        route
+    }
+
+    fn entry(&self, topic: &str) -> Arc<Entry> {
+        if let Some(entry) = self.routes.read().get(topic) {
+            return Arc::clone(entry);
+        }
+        let mut routes = self.routes.write();
+        if routes.len() >= TOPICS_MAX {
+            // Unknown topics go first, then the least recently refreshed.
+            let refreshed = |entry: &Entry| entry.current.lock().as_ref().map(|(_, at)| *at);
+            let mut times: Vec<_> = routes.values().map(|entry| refreshed(entry)).collect();
+            let cut = *times.select_nth_unstable(TOPICS_MAX / 8).1;
+            routes.retain(|_, entry| refreshed(entry) > cut);
+        }
+        Arc::clone(routes.entry(topic.to_owned()).or_default())
+    }
+}

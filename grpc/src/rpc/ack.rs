@@ -1,0 +1,168 @@
+//! AckMessage, ChangeInvisibleDuration and ForwardMessageToDeadLetterQueue.
+
+use futures::future::join_all;
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    AckMessageRequestHeader, ChangeInvisibleTimeRequestHeader, ChangeInvisibleTimeResponseHeader,
+    Header as _,
+};
+use raftmq_proto::message::receipt::ReceiptHandle;
+
+use super::names;
+use super::receive::check_invisible_time;
+use crate::call::Call;
+use crate::clients::RENEWED_INVISIBLE_MS;
+use crate::handle::Receipt;
+use crate::status::{Result, malformed, ok};
+use crate::v2::{
+    AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
+    ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
+    ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse,
+};
+
+const ENTRIES_MAX: usize = 1024;
+
+pub(super) async fn ack(call: &Call, request: AckMessageRequest) -> Result<AckMessageResponse> {
+    let (topic, group) = (names::topic(&request.topic)?, names::group(&request.group)?);
+    let mut entries = request.entries;
+    let entries = match entries.len() {
+        1 => vec![ack_entry(call, group, topic, entries.remove(0)).await],
+        // Concurrent acks share a log entry.
+        2..=ENTRIES_MAX => {
+            let acks = entries.into_iter();
+            join_all(acks.map(|entry| ack_entry(call, group, topic, entry))).await
+        }
+        count => {
+            return Err(Code::BadRequest.because(format!(
+                "the request has {count} entries; 1 to {ENTRIES_MAX} are allowed"
+            )));
+        }
+    };
+    let code = |entry: &AckMessageResultEntry| entry.status.as_ref().map(|status| status.code);
+    let status = match entries.iter().all(|entry| code(entry) == code(&entries[0])) {
+        true => entries[0].status.clone(),
+        false => Some(Code::MultipleResults.because("the entries have different results")),
+    };
+    Ok(AckMessageResponse { status, entries })
+}
+
+async fn ack_entry(
+    call: &Call,
+    group: &str,
+    topic: &str,
+    entry: AckMessageEntry,
+) -> AckMessageResultEntry {
+    let outcome = match Receipt::parse(group, topic, &entry.receipt_handle) {
+        Ok(receipt) => {
+            let request = ack_request(group, topic, &receipt, None);
+            settle(call, topic, &receipt, request).await.err()
+        }
+        Err(status) => Some(status),
+    };
+    AckMessageResultEntry {
+        message_id: entry.message_id,
+        receipt_handle: entry.receipt_handle,
+        status: Some(outcome.unwrap_or_else(ok)),
+    }
+}
+
+pub(super) async fn forward_to_dead_letters(
+    call: &Call,
+    request: ForwardMessageToDeadLetterQueueRequest,
+) -> Result<ForwardMessageToDeadLetterQueueResponse> {
+    let (topic, group) = (names::topic(&request.topic)?, names::group(&request.group)?);
+    let receipt = Receipt::parse(group, topic, &request.receipt_handle)?;
+    let command = ack_request(group, topic, &receipt, Some(true));
+    match settle(call, topic, &receipt, command).await {
+        // SDKs repeat this call until it succeeds, which blocks their FIFO queue. The message of
+        // an outdated handle is delivered again, or becomes a dead letter by its attempts.
+        Err(status) if status.code() != Code::InvalidReceiptHandle => Err(status),
+        _ => Ok(ForwardMessageToDeadLetterQueueResponse { status: Some(ok()) }),
+    }
+}
+
+pub(super) async fn change_invisible_duration(
+    call: &Call,
+    request: ChangeInvisibleDurationRequest,
+) -> Result<ChangeInvisibleDurationResponse> {
+    // Java's simple consumer stores the returned handle before it checks the status.
+    let (status, receipt_handle) = match change(call, &request).await {
+        Ok(handle) => (ok(), handle),
+        Err(status) => (status, request.receipt_handle),
+    };
+    Ok(ChangeInvisibleDurationResponse {
+        status: Some(status),
+        receipt_handle,
+    })
+}
+
+async fn change(call: &Call, request: &ChangeInvisibleDurationRequest) -> Result<String> {
+    let (topic, group) = (names::topic(&request.topic)?, names::group(&request.group)?);
+    let invisible_ms = check_invisible_time(request.invisible_duration, 0)?;
+    let receipt = Receipt::parse(group, topic, &request.receipt_handle)?;
+    let suspend = request.suspend();
+    let command = change_request(group, topic, &receipt.handle, invisible_ms, suspend);
+    let response = settle(call, topic, &receipt, command).await?;
+    let changed = ChangeInvisibleTimeResponseHeader::decode(&response.ext_fields);
+    let changed = changed.map_err(malformed)?;
+    let handle = ReceiptHandle {
+        pop_time: changed.pop_time,
+        invisible_time: changed.invisible_time,
+        ..receipt.handle
+    };
+    Ok(Receipt::new(group, topic, handle).sealed())
+}
+
+/// Sends a request that ends the automatic renewal of a message.
+async fn settle(
+    call: &Call,
+    topic: &str,
+    receipt: &Receipt,
+    request: RemotingCommand,
+) -> Result<RemotingCommand> {
+    let (broker, invalid) = (&receipt.handle.broker_name, Code::InvalidReceiptHandle);
+    let outcome = call.relay(topic, broker, request, invalid).await;
+    // Also after a failure: a client that gives up must get the message again.
+    if receipt.handle.invisible_time == RENEWED_INVISIBLE_MS
+        && let Some(client) = call.front.clients.get(&call.client_id)
+    {
+        client.renewals.lock().remove(receipt);
+    }
+    outcome
+}
+
+fn ack_request(
+    group: &str,
+    topic: &str,
+    receipt: &Receipt,
+    dead_letter: Option<bool>,
+) -> RemotingCommand {
+    RemotingCommand::request(request::ACK_MESSAGE).with_header(&AckMessageRequestHeader {
+        consumer_group: group.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: receipt.handle.queue_id,
+        extra_info: receipt.text.clone(),
+        offset: receipt.handle.offset.cast_signed(),
+        dead_letter,
+    })
+}
+
+pub(crate) fn change_request(
+    group: &str,
+    topic: &str,
+    handle: &ReceiptHandle,
+    invisible_time: i64,
+    suspend: bool,
+) -> RemotingCommand {
+    let header = ChangeInvisibleTimeRequestHeader {
+        consumer_group: group.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: handle.queue_id,
+        extra_info: handle.to_string(),
+        offset: handle.offset.cast_signed(),
+        invisible_time,
+        suspend,
+    };
+    RemotingCommand::request(request::CHANGE_MESSAGE_INVISIBLETIME).with_header(&header)
+}

@@ -1,0 +1,147 @@
+//! Takes each call to its handler.
+
+mod ack;
+mod attempts;
+mod delivery;
+mod names;
+mod notifications;
+mod producer;
+mod receive;
+mod route;
+mod send;
+mod settings;
+mod telemetry;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+
+use crate::call::Call;
+use crate::front::Shared;
+use crate::limits::{KIB, MIB};
+use crate::status::{self, Result, exhausted};
+use crate::transport::{Chunk, Connection, Frames, RequestStream, ResponseBody, decode};
+use crate::v2::{Code, HeartbeatResponse, Status};
+pub(crate) use ack::change_request;
+pub(crate) use attempts::Attempts;
+pub(crate) use delivery::{Delivery, Origin};
+pub(crate) use names::Filter;
+pub(crate) use notifications::Notifications;
+pub(crate) use settings::polling_info;
+
+const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
+/// For every request except a send.
+const REQUEST_MAX: usize = 256 * KIB;
+/// What a send may have in addition to `maxMessageSize`.
+const SEND_OVERHEAD: usize = MIB;
+
+#[derive(Clone, Copy)]
+enum Method {
+    Send,
+    Ack,
+    Receive,
+    /// Its future is boxed, so that the task of a send or an ack stays small.
+    Other(for<'a> fn(&'a Call, Bytes) -> BoxFuture<'a, Result<Frames>>),
+}
+
+macro_rules! other {
+    ($handler:path) => {
+        Method::Other(|call, request| {
+            Box::pin(async move { Ok(Frames::of(&$handler(call, decode(request)?).await?)) })
+        })
+    };
+}
+
+fn method(name: &str) -> Option<Method> {
+    Some(match name {
+        "SendMessage" => Method::Send,
+        "AckMessage" => Method::Ack,
+        "ReceiveMessage" => Method::Receive,
+        "ChangeInvisibleDuration" => other!(ack::change_invisible_duration),
+        "ForwardMessageToDeadLetterQueue" => other!(ack::forward_to_dead_letters),
+        "QueryRoute" => other!(route::query_route),
+        "QueryAssignment" => other!(route::query_assignment),
+        "EndTransaction" => other!(producer::end_transaction),
+        "RecallMessage" => other!(producer::recall),
+        "Heartbeat" => other!(telemetry::heartbeat),
+        "NotifyClientTermination" => other!(telemetry::terminate),
+        "SyncLiteSubscription" => {
+            Method::Other(|_, _| Box::pin(async { Err(status::lite_topics()) }))
+        }
+        _ => return None,
+    })
+}
+
+pub(crate) async fn serve(
+    front: Arc<Shared>,
+    connection: Arc<Connection>,
+    request: Request<Incoming>,
+) -> Response<ResponseBody> {
+    let (head, body) = request.into_parts();
+    let mut slot = front.limits.calls.take(1);
+    if slot.is_none() {
+        return ResponseBody::failure(&transport_status(exhausted("calls in flight")));
+    }
+    let call = Call::new(Arc::clone(&front), Arc::clone(&connection), &head.headers);
+    let (path, stream) = (head.uri.path(), RequestStream::new(body));
+    let name = path.strip_prefix(SERVICE).unwrap_or_default();
+    if name == "Telemetry" {
+        return match call.and_then(|call| telemetry::open(call, stream, slot)) {
+            Ok(body) => body.into_response(),
+            Err(status) => ResponseBody::failure(&transport_status(status)),
+        };
+    }
+    let Some(method) = method(name) else {
+        let text = format!("method {} is not implemented", status::quoted(path));
+        return ResponseBody::failure(&tonic::Status::unimplemented(text));
+    };
+    drop(head);
+    let mut chunk = |frames| Chunk::new(frames, &connection, &front.limits, &mut slot);
+    let outcome = respond(method, call, stream).await.and_then(&mut chunk);
+    match outcome.or_else(|status| chunk(rejection(method, status))) {
+        Ok(chunk) => ResponseBody::Single(chunk).into_response(),
+        Err(status) => ResponseBody::failure(&transport_status(status)),
+    }
+}
+
+async fn respond(method: Method, call: Result<Call>, mut stream: RequestStream) -> Result<Frames> {
+    let call = call?;
+    let (max, too_large) = match method {
+        Method::Send => (
+            call.front.cluster.body_max() + SEND_OVERHEAD,
+            Code::MessageBodyTooLarge,
+        ),
+        _ => (REQUEST_MAX, Code::PayloadTooLarge),
+    };
+    let (request, _lease) = stream.read(&call.front.limits, max, too_large).await?;
+    match method {
+        Method::Send => Ok(Frames::of(&send::send(&call, request).await?)),
+        Method::Ack => Ok(Frames::of(&ack::ack(&call, decode(request)?).await?)),
+        Method::Receive => Box::pin(receive::receive(&call, decode(request)?)).await,
+        Method::Other(handler) => handler(&call, request).await,
+    }
+}
+
+fn rejection(method: Method, status: Status) -> Frames {
+    match method {
+        Method::Receive => receive::frames(status, Vec::new()),
+        // Every response has its status in field 1.
+        _ => Frames::of(&HeartbeatResponse {
+            status: Some(status),
+        }),
+    }
+}
+
+/// For failures that no response message can carry.
+fn transport_status(status: Status) -> tonic::Status {
+    let code = match status.code() {
+        Code::TooManyRequests => tonic::Code::ResourceExhausted,
+        Code::Unsupported => tonic::Code::Unimplemented,
+        _ if status.code < Code::InternalError.into() => tonic::Code::InvalidArgument,
+        _ => tonic::Code::Internal,
+    };
+    tonic::Status::new(code, status.message)
+}

@@ -1,0 +1,55 @@
+//! Validates topics, consumer groups and filters.
+
+use raftmq_proto::body::{EXPRESSION_SQL92, EXPRESSION_TAG};
+use raftmq_proto::filter::TagFilter;
+use raftmq_proto::message::name;
+
+use crate::status::Result;
+use crate::v2::{Code, FilterExpression, FilterType, Resource};
+
+pub(super) fn topic(resource: &Option<Resource>) -> Result<&str> {
+    let topic = resource.as_ref().map_or("", |it| &it.name);
+    name::check_topic(topic).map_err(|error| Code::IllegalTopic.because(error.to_string()))?;
+    if name::is_system_topic(topic) {
+        return Err(Code::IllegalTopic.because(format!("{topic} is a system topic")));
+    }
+    Ok(topic)
+}
+
+pub(super) fn group(resource: &Option<Resource>) -> Result<&str> {
+    let (group, code) = (
+        resource.as_ref().map_or("", |it| &it.name),
+        Code::IllegalConsumerGroup,
+    );
+    name::check_group(group).map_err(|error| code.because(error.to_string()))?;
+    if group.starts_with(name::SYSTEM_GROUP_PREFIX) {
+        return Err(code.because(format!("{group} is a system consumer group")));
+    }
+    Ok(group)
+}
+
+/// A filter in remoting's terms. The broker compiles SQL92.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Filter {
+    pub(crate) kind: &'static str,
+    pub(crate) expression: String,
+}
+
+impl Filter {
+    pub(super) fn new(filter: Option<FilterExpression>) -> Result<Self> {
+        let filter = filter.unwrap_or_default();
+        let (is_sql, mut expression) = (filter.r#type() == FilterType::Sql, filter.expression);
+        if !is_sql {
+            let invalid = |error| Code::IllegalFilterExpression.because(format!("{error}"));
+            if TagFilter::parse(expression.trim()).map_err(invalid)? == TagFilter::All {
+                "*".clone_into(&mut expression);
+            }
+        }
+        let kind = if is_sql {
+            EXPRESSION_SQL92
+        } else {
+            EXPRESSION_TAG
+        };
+        Ok(Self { kind, expression })
+    }
+}

@@ -1,0 +1,297 @@
+//! ReceiveMessage.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::PopMessageRequestHeader;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::attempts::Attempt;
+use super::notifications::{self, Key};
+use super::{Delivery, Filter, names};
+use crate::call::Call;
+use crate::clients::RENEWED_INVISIBLE_MS;
+use crate::cluster::{Lookup, REQUEST_WITHIN, Share, plain_session};
+use crate::status::{self, Result, exhausted, ok, quoted};
+use crate::time::{duration_ms, millis, now_ms, timestamp};
+use crate::transport::Frames;
+use crate::v2::receive_message_response::Content;
+use crate::v2::{self, Code, Message, ReceiveMessageRequest, ReceiveMessageResponse, Status};
+
+const BATCH_MAX: i32 = 32;
+const INVISIBLE_MAX_MS: i64 = 12 * 3600 * 1000;
+const POLL_DEFAULT_MS: i64 = 20_000;
+const POLL_MAX: Duration = Duration::from_secs(60);
+/// A poll ends this much before the call's deadline, which leaves time for a Raft commit.
+const POLL_MARGIN: Duration = Duration::from_millis(500);
+const CANCEL_GRACE: Duration = Duration::from_millis(250);
+const ATTEMPT_ID_MAX: usize = 255;
+/// Before a broker group that failed is asked again within one receive.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+struct Receive<'a> {
+    call: &'a Call,
+    group: &'a str,
+    topic: &'a str,
+    filter: Filter,
+    batch_size: i32,
+    invisible_ms: i64,
+    auto_renew: bool,
+    attempt_id: Option<&'a str>,
+    poll_end: Instant,
+}
+
+pub(super) async fn receive(call: &Call, mut request: ReceiveMessageRequest) -> Result<Frames> {
+    let queue = request.message_queue.take().unwrap_or_default();
+    let receive = Receive::new(call, &request, &queue.topic)?;
+    if call.connection.unsent_bytes.is_half_used() {
+        return Err(exhausted("unsent responses on this connection"));
+    }
+    let client = call.client()?;
+    client.subscribes(receive.group, receive.topic, &receive.filter);
+    let named = queue.broker.as_ref().map_or("", |broker| &broker.name);
+    let delivery = tokio::select! {
+        delivery = timeout_at(call.deadline, receive.run(named)) => delivery.map_err(|_elapsed| {
+            Code::ProxyTimeout.because("no broker group responded before the call's deadline")
+        })??,
+        () = call.connection.draining.cancelled() => None,
+        () = client.terminated.cancelled() => None,
+    };
+    let mut delivery = delivery.ok_or_else(|| Code::MessageNotFound.because("no new message"))?;
+    let messages = delivery.take_messages(&queue.topic.clone().unwrap_or_default());
+    if receive.auto_renew {
+        delivery.renew_for(client);
+    }
+    let mut frames = frames(ok(), messages);
+    frames.delivery = Some(delivery);
+    Ok(frames)
+}
+
+pub(super) fn frames(status: Status, messages: Vec<Message>) -> Frames {
+    let contents = [Content::Status(status)]
+        .into_iter()
+        .chain(messages.into_iter().map(Content::Message))
+        .chain([Content::DeliveryTimestamp(timestamp(now_ms()))]);
+    let responses = contents.map(|content| ReceiveMessageResponse {
+        content: Some(content),
+    });
+    Frames::of_all(&responses.collect::<Vec<_>>())
+}
+
+/// The invisible time in ms.
+pub(super) fn check_invisible_time(duration: Option<v2::Duration>, min_ms: i64) -> Result<i64> {
+    match duration.map_or(0, duration_ms) {
+        ms if (min_ms..=INVISIBLE_MAX_MS).contains(&ms) => Ok(ms),
+        ms => Err(Code::IllegalInvisibleTime.because(format!(
+            "the invisible duration is {ms} ms; {min_ms} to {INVISIBLE_MAX_MS} ms are allowed"
+        ))),
+    }
+}
+
+impl<'a> Receive<'a> {
+    fn new(
+        call: &'a Call,
+        request: &'a ReceiveMessageRequest,
+        topic: &'a Option<v2::Resource>,
+    ) -> Result<Self> {
+        let (topic, group) = (names::topic(topic)?, names::group(&request.group)?);
+        let invisible_ms = match request.auto_renew {
+            true => RENEWED_INVISIBLE_MS,
+            false => {
+                let min_ms = millis(call.front.options.invisible_min).max(1);
+                check_invisible_time(request.invisible_duration, min_ms)?
+            }
+        };
+        if request.batch_size < 1 {
+            let text = format!("batch size {} is below 1", request.batch_size);
+            return Err(Code::BadRequest.because(text));
+        }
+        if request.attempt_id().len() > ATTEMPT_ID_MAX {
+            let text = format!("the attempt ID is longer than {ATTEMPT_ID_MAX} bytes");
+            return Err(Code::BadRequest.because(text));
+        }
+        let poll_ms = request.long_polling_timeout;
+        let poll_ms = poll_ms.map_or(POLL_DEFAULT_MS, duration_ms);
+        let Ok(poll) = u64::try_from(poll_ms).map(Duration::from_millis) else {
+            let text = format!("the long polling timeout of {poll_ms} ms is negative");
+            return Err(Code::IllegalPollingTime.because(text));
+        };
+        let now = Instant::now();
+        let left = call.deadline.saturating_duration_since(now);
+        Ok(Self {
+            call,
+            group,
+            topic,
+            filter: Filter::new(request.filter_expression.clone())?,
+            batch_size: request.batch_size.min(BATCH_MAX),
+            invisible_ms,
+            auto_renew: request.auto_renew,
+            attempt_id: Some(request.attempt_id()).filter(|id| !id.is_empty()),
+            poll_end: now + poll.min(POLL_MAX).min(left - POLL_MARGIN.min(left / 2)),
+        })
+    }
+
+    async fn run(&self, named: &str) -> Result<Option<Delivery>> {
+        let cluster = &self.call.front.cluster;
+        let mut route = cluster.route(self.topic, Lookup::Cached).await?;
+        if route.share(named).is_none() && !named.is_empty() {
+            route = cluster.route(self.topic, Lookup::Fresh).await?;
+        }
+        // A push consumer has a receive open at each broker group. A simple consumer has only one.
+        let is_wanted = |share: &&Share| {
+            share.readable > 0 && (!self.auto_renew || named.is_empty() || *share.broker == *named)
+        };
+        let mut shares: Vec<&Share> = route.shares.iter().filter(is_wanted).collect();
+        let first = shares.iter().position(|share| *share.broker == *named);
+        shares.rotate_left(first.unwrap_or(0));
+        match *shares {
+            [] => Err(Code::Forbidden.because(format!(
+                "topic {} has no readable queue in broker group {}",
+                self.topic,
+                quoted(named)
+            ))),
+            [only] => self.pop(only, self.poll_time()).await,
+            _ => self.pop_any(&shares).await,
+        }
+    }
+
+    fn poll_time(&self) -> Duration {
+        self.poll_end.saturating_duration_since(Instant::now())
+    }
+
+    /// Pops from the first broker group that has messages. Fails only if all of them do.
+    async fn pop_any(&self, shares: &[&Share]) -> Result<Option<Delivery>> {
+        let (mut failure, mut has_response) = (None, false);
+        // A short poll may end before any notification returns, so it tries every broker group.
+        let is_short = self.poll_time() < POLL_MARGIN;
+        let up = shares.iter().filter(|share| is_short || share.is_up());
+        for share in up.take(if is_short { shares.len() } else { 1 }) {
+            match self.pop(share, Duration::ZERO).await {
+                Ok(None) => has_response = true,
+                Err(status) if is_transient(&status) => failure = Some(status),
+                outcome => return outcome,
+            }
+        }
+        let waits = shares.iter().map(|share| self.wait(share, Duration::ZERO));
+        let mut waits: FuturesUnordered<_> = waits.collect();
+        while !self.poll_time().is_zero()
+            && let Ok(Some((share, ready))) = timeout_at(self.poll_end, waits.next()).await
+        {
+            let popped = match ready {
+                Ok(()) => self.pop(share, Duration::ZERO).await,
+                Err(status) => Err(status),
+            };
+            match popped {
+                Ok(None) => waits.push(self.wait(share, Duration::ZERO)),
+                Err(status) => {
+                    failure = Some(status);
+                    waits.push(self.wait(share, RETRY_PAUSE));
+                }
+                delivery => return delivery,
+            }
+        }
+        let is_any_up = has_response || !is_short && shares.iter().any(|share| share.is_up());
+        failure.filter(|_| !is_any_up).map_or(Ok(None), Err)
+    }
+
+    async fn wait<'s>(&self, share: &'s Share, pause: Duration) -> (&'s Share, Result<()>) {
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        let key = Key {
+            group: self.group.to_owned(),
+            topic: self.topic.to_owned(),
+            filter: self.filter.clone(),
+            broker: Arc::clone(&share.broker),
+        };
+        let ready = notifications::wait(&self.call.front, key).await;
+        if ready.as_ref().is_err_and(is_transient) {
+            share.mark_failed();
+        }
+        (share, ready)
+    }
+
+    async fn pop(&self, share: &Share, poll_time: Duration) -> Result<Option<Delivery>> {
+        let front = Arc::clone(&self.call.front);
+        let slot = front.limits.pops.take(1);
+        let slot = slot.ok_or_else(|| exhausted("long polls"))?;
+        let request = self.pop_request(poll_time);
+        let broker = Arc::clone(&share.broker);
+        let origin = (self.group.into(), self.topic.into(), Arc::clone(&broker));
+        let session = plain_session(self.call.session().peer());
+        let attempt = self
+            .attempt_id
+            .map(|id| Attempt::begin(&front.attempts, id, session.id()));
+        let (mut sender, popped) = oneshot::channel();
+        // The task outlasts a cancelled call, so that messages which arrive late are released.
+        self.call.front.spawn_delivery(async move {
+            let cluster = Arc::clone(&front.cluster);
+            let deadline = Instant::now() + poll_time + 3 * REQUEST_WITHIN;
+            let mut response = pin!(cluster.invoke(&broker, request, &session, deadline));
+            let response = tokio::select! {
+                biased;
+                response = &mut response => response,
+                // A response on its way would be lost with the session, so that closes later.
+                () = async { sender.closed().await; sleep(CANCEL_GRACE).await } => {
+                    session.close();
+                    if let Some(member) = cluster.member(&broker) {
+                        member.closed(&session);
+                    }
+                    response.await
+                }
+            };
+            let outcome = response.map_err(Status::from).and_then(|response| {
+                if matches!(
+                    response.code,
+                    response::POLLING_TIMEOUT | response::PULL_NOT_FOUND
+                ) {
+                    return Ok(None);
+                }
+                let found = Some(status::check(response)?).filter(|it| !it.body.is_empty());
+                found
+                    .map(|it| Delivery::new(front, origin, attempt, it))
+                    .transpose()
+            });
+            drop((sender.send(outcome), slot));
+        });
+        let outcome = popped.await.unwrap_or(Ok(None));
+        if outcome.as_ref().is_err_and(is_transient) {
+            share.mark_failed();
+        }
+        outcome
+    }
+
+    fn pop_request(&self, poll_time: Duration) -> RemotingCommand {
+        // With an attempt ID, a pop that is repeated after a failover gets the same messages.
+        let random = || format!("{:x}", RandomState::new().hash_one(Instant::now()));
+        RemotingCommand::request(request::POP_MESSAGE).with_header(&PopMessageRequestHeader {
+            consumer_group: self.group.to_owned(),
+            topic: self.topic.to_owned(),
+            queue_id: -1,
+            max_msg_nums: self.batch_size,
+            invisible_time: self.invisible_ms,
+            poll_time: millis(poll_time),
+            born_time: now_ms(),
+            exp_type: Some(self.filter.kind.to_owned()),
+            exp: Some(self.filter.expression.clone()),
+            attempt_id: Some(self.attempt_id.map_or_else(random, str::to_owned)),
+            renew: self.auto_renew.then_some(true),
+            ..PopMessageRequestHeader::default()
+        })
+    }
+}
+
+/// Whether the failure is one broker group's, so that another may succeed.
+fn is_transient(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::InternalServerError | Code::ProxyTimeout
+    )
+}

@@ -1,0 +1,197 @@
+//! SendMessage.
+
+use bytes::Bytes;
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::{ExtFields, RemotingCommand};
+use raftmq_proto::header::{Header as _, SendMessageRequestHeader, SendMessageResponseHeader};
+use raftmq_proto::message::batch::{BatchItem, encode_batch};
+use raftmq_proto::message::id::parse_offset_message_id;
+use raftmq_proto::reason::Reason;
+
+use super::names;
+use crate::call::Call;
+use crate::cluster::{Lookup, Route};
+use crate::handle::TransactionId;
+use crate::limits::Lease;
+use crate::message::Inbound;
+use crate::status::{self, Result, exhausted, lite_topics, malformed, ok};
+use crate::transport::{decode, field_lengths};
+use crate::v2::{
+    Code, Message, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry,
+};
+
+const MESSAGES_MAX: usize = 1024;
+/// Broker groups that a send tries while it is certain that nothing was stored.
+const ATTEMPTS_MAX: usize = 3;
+
+/// The messages of one request.
+struct Batch {
+    topic: String,
+    /// Not empty.
+    messages: Vec<Inbound>,
+    body: Bytes,
+    _inflated: Option<Lease>,
+}
+
+pub(super) async fn send(call: &Call, request: Bytes) -> Result<SendMessageResponse> {
+    if field_lengths(&request).nth(MESSAGES_MAX).is_some() {
+        let text = format!("a request may have at most {MESSAGES_MAX} messages");
+        return Err(Code::PayloadTooLarge.because(text));
+    }
+    let batch = Batch::new(call, decode::<SendMessageRequest>(request)?.messages)?;
+    let (cluster, first) = (&call.front.cluster, &batch.messages[0]);
+    if first.message_type == MessageType::Transaction {
+        // A producer need not list its topics in its settings.
+        call.client()?.publishes(&batch.topic);
+    }
+    let (mut lookup, mut attempts) = (Lookup::CachedOrCreate, 0);
+    loop {
+        let route = cluster.route(&batch.topic, lookup).await?;
+        batch.check_type(&route)?;
+        let (share, queue_id) = route.select(first.message_group.as_deref())?;
+        let request = batch.request(queue_id);
+        let outcome = cluster.invoke(&share.broker, request, call.session(), call.deadline);
+        let outcome = outcome.await;
+        let (is_unstored, is_route_stale) = match &outcome {
+            Ok(response) if response.code == response::SUCCESS => {
+                return batch.receipts(&share.broker, response);
+            }
+            Ok(response) => match Reason::of(response) {
+                Reason::Unavailable => (true, false),
+                Reason::TopicNotFound => (true, true),
+                // A queue or a permission may have been removed.
+                Reason::InvalidArgument | Reason::Forbidden => (true, true),
+                _ => (false, false),
+            },
+            Err(failure) => (failure.is_unsent, false),
+        };
+        if outcome.is_err() || is_unstored && !is_route_stale {
+            share.mark_failed();
+        }
+        attempts += 1;
+        let has_other_group = first.message_group.is_none() && route.shares.len() > 1;
+        if is_route_stale && attempts == 1 {
+            lookup = Lookup::FreshOrCreate;
+        } else if is_route_stale || !is_unstored || !has_other_group || attempts == ATTEMPTS_MAX {
+            return batch.receipts(&share.broker, &status::check(outcome?)?);
+        }
+    }
+}
+
+impl Batch {
+    fn new(call: &Call, messages: Vec<Message>) -> Result<Self> {
+        let first = messages.first();
+        let first = first.ok_or_else(|| Code::MessageCorrupted.because("no message to send"))?;
+        let topic = names::topic(&first.topic)?.to_owned();
+        if messages.iter().any(|message| message.topic != first.topic) {
+            return Err(Code::MessageCorrupted.because("the messages have different topics"));
+        }
+        let (max, mut bytes) = (call.front.cluster.body_max(), 0);
+        let mut valid = Vec::with_capacity(messages.len());
+        for message in messages {
+            let message = Inbound::new(message, &topic, call.session().peer(), max)?;
+            bytes += message.body.len();
+            if bytes > max {
+                let text = format!("the bodies together exceed maxMessageSize = {max}");
+                return Err(Code::MessageBodyTooLarge.because(text));
+            }
+            valid.push(message);
+        }
+        let mut inflated = None;
+        if valid.iter().any(|message| message.is_inflated) {
+            let lease = call.front.limits.take_request(bytes);
+            inflated = Some(lease.ok_or_else(|| exhausted("request bytes in flight"))?);
+        }
+        let body = match &*valid {
+            [single] => single.body.clone(),
+            several => batch_body(several)?,
+        };
+        Ok(Self {
+            topic,
+            messages: valid,
+            body,
+            _inflated: inflated,
+        })
+    }
+
+    fn check_type(&self, route: &Route) -> Result<()> {
+        let Some(expected) = route.message_type else {
+            return Ok(());
+        };
+        if expected == MessageType::Lite {
+            return Err(lite_topics());
+        }
+        match self.messages.iter().find(|it| it.message_type != expected) {
+            Some(other) => Err(Code::MessagePropertyConflictWithType.because(format!(
+                "topic {} has message.type={}, but the message is {}",
+                self.topic,
+                expected.as_str_name(),
+                other.message_type.as_str_name()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn request(&self, queue_id: i32) -> RemotingCommand {
+        let (first, is_batch) = (&self.messages[0], self.messages.len() > 1);
+        // No default topic: a send must not create the topic in one broker group only.
+        let header = SendMessageRequestHeader {
+            producer_group: self.topic.clone(),
+            topic: self.topic.clone(),
+            queue_id,
+            born_timestamp: first.born_ms,
+            properties: (!is_batch).then(|| first.properties.clone()),
+            ..SendMessageRequestHeader::default()
+        };
+        let mut request = RemotingCommand::request(match is_batch {
+            true => request::SEND_BATCH_MESSAGE,
+            false => request::SEND_MESSAGE_V2,
+        });
+        let text = 2 * self.topic.len() + first.properties.len() + 64;
+        request.ext_fields = ExtFields::with_capacity(12, text);
+        header.encode_v2(&mut request.ext_fields);
+        request.with_body(self.body.clone())
+    }
+
+    fn receipts(self, broker: &str, response: &RemotingCommand) -> Result<SendMessageResponse> {
+        let stored = SendMessageResponseHeader::decode(&response.ext_fields).map_err(malformed)?;
+        let mut transaction_id = String::new();
+        if self.messages[0].message_type == MessageType::Transaction {
+            let (_, position) = parse_offset_message_id(&stored.msg_id).map_err(malformed)?;
+            let id = TransactionId {
+                broker,
+                queue_offset: stored.queue_offset,
+                position: position.cast_signed(),
+            };
+            transaction_id = id.sealed(&self.topic);
+        }
+        let entries = (stored.queue_offset..).zip(self.messages);
+        let entries = entries.map(|(offset, message)| SendResultEntry {
+            status: Some(ok()),
+            message_id: message.id,
+            transaction_id: transaction_id.clone(),
+            offset,
+            recall_handle: stored.recall_handle.clone().unwrap_or_default(),
+        });
+        Ok(SendMessageResponse {
+            status: Some(ok()),
+            entries: entries.collect(),
+        })
+    }
+}
+
+fn batch_body(messages: &[Inbound]) -> Result<Bytes> {
+    let differ = |pair: &[Inbound]| pair[0].message_group != pair[1].message_group;
+    if messages.windows(2).any(differ) {
+        let text = "the messages of one request go to one queue, so they need one message group";
+        return Err(Code::IllegalMessageGroup.because(text));
+    }
+    let items = messages.iter().map(|message| BatchItem {
+        flag: 0,
+        body: &message.body,
+        properties: message.properties.as_str().into(),
+    });
+    let body = encode_batch(&items.collect::<Vec<_>>());
+    let body = body.map_err(|error| Code::BadRequest.because(error.to_string()))?;
+    Ok(body.into())
+}

@@ -1,0 +1,169 @@
+//! The server's part of a client's settings.
+
+use std::collections::BTreeMap;
+
+use raftmq_proto::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::PollingInfoRequestHeader;
+
+use super::{Filter, names};
+use crate::call::Call;
+use crate::clients::Roles;
+use crate::cluster::{Cluster, Lookup, Route};
+use crate::status::{Result, lite_topics, malformed};
+use crate::time::duration;
+use crate::v2::retry_policy::Strategy;
+use crate::v2::settings::PubSub;
+use crate::v2::{
+    ClientType, Code, CustomizedBackoff, ExponentialBackoff, MessageType, Metric, RetryPolicy,
+    Settings,
+};
+
+const RECEIVE_BATCH: i32 = 32;
+const POLL_MS: i64 = 20_000;
+/// RocketMQ's delay levels, in seconds.
+const RETRY_DELAYS: [i64; 18] = [
+    1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200,
+];
+
+/// Validates a client's settings and completes them. Returns what the client publishes and
+/// subscribes to.
+pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Roles> {
+    if matches!(
+        settings.client_type(),
+        ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer
+    ) {
+        return Err(lite_topics());
+    }
+    let mut roles = Roles::default();
+    settings.metric = Some(Metric::default());
+    match &mut settings.pub_sub {
+        Some(PubSub::Publishing(publishing)) => {
+            for topic in &publishing.topics {
+                let topic = names::topic(&Some(topic.clone()))?.to_owned();
+                roles.published.insert(topic);
+            }
+            let body_max = call.front.cluster.body_max();
+            publishing.max_body_size = i32::try_from(body_max).unwrap_or(i32::MAX);
+            publishing.validate_message_type = true;
+            settings.backoff_policy = Some(RetryPolicy {
+                max_attempts: 3,
+                strategy: Some(exponential(10, 1000, 2)),
+            });
+        }
+        Some(PubSub::Subscription(subscription)) => {
+            let group = names::group(&subscription.group)?.to_owned();
+            let mut filters = BTreeMap::new();
+            for entry in &subscription.subscriptions {
+                let topic = names::topic(&entry.topic)?.to_owned();
+                filters.insert(topic, Filter::new(entry.expression.clone())?);
+            }
+            let config = subscribed_config(call, &group, &filters).await?;
+            subscription.fifo = Some(config.consume_message_orderly);
+            subscription.receive_batch_size = Some(RECEIVE_BATCH);
+            subscription.long_polling_timeout = Some(duration(POLL_MS));
+            settings.backoff_policy = Some(retry_policy(config));
+            roles.subscribed.insert(group, filters);
+        }
+        None => {
+            let text = "the settings have neither publishing nor subscription";
+            return Err(Code::UnrecognizedClientType.because(text));
+        }
+    }
+    Ok(roles)
+}
+
+/// A missing group is created for a FIFO topic if it has one, which makes it orderly.
+async fn subscribed_config(
+    call: &Call,
+    group: &str,
+    filters: &BTreeMap<String, Filter>,
+) -> Result<SubscriptionGroupConfig> {
+    let (cluster, mut chosen) = (&call.front.cluster, None);
+    for topic in filters.keys() {
+        match cluster.route(topic, Lookup::Cached).await {
+            Ok(route) if chosen.is_none() || route.message_type == Some(MessageType::Fifo) => {
+                chosen = Some((topic, route));
+            }
+            Err(status) if status.code() != Code::TopicNotFound => return Err(status),
+            _ => {}
+        }
+    }
+    match chosen {
+        Some((topic, route)) => group_config(cluster, group, topic, &route).await,
+        None => Ok(SubscriptionGroupConfig::new(group)),
+    }
+}
+
+/// A consumer group's configuration, from the first broker group that responds. If that rejects
+/// the group, the default: each receive then reports the cause.
+pub(super) async fn group_config(
+    cluster: &Cluster,
+    group: &str,
+    topic: &str,
+    route: &Route,
+) -> Result<SubscriptionGroupConfig> {
+    let mut shares: Vec<_> = route.shares.iter().collect();
+    shares.sort_by_cached_key(|share| !share.is_up());
+    let mut outcome = Ok(SubscriptionGroupConfig::new(group));
+    for share in shares {
+        match cluster
+            .request(&share.broker, polling_info(group, topic))
+            .await
+        {
+            Ok(response) => {
+                let config = SubscriptionGroupConfig::from_json(&response.body.into_bytes());
+                return config.map_err(malformed);
+            }
+            Err(status) => {
+                if let Code::InternalServerError | Code::ProxyTimeout | Code::TooManyRequests =
+                    status.code()
+                {
+                    share.mark_failed();
+                    outcome = Err(status);
+                }
+            }
+        }
+    }
+    outcome
+}
+
+/// The request that creates a consumer group if necessary, and returns its configuration.
+pub(crate) fn polling_info(group: &str, topic: &str) -> RemotingCommand {
+    RemotingCommand::request(request::POLLING_INFO).with_header(&PollingInfoRequestHeader {
+        consumer_group: group.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: -1,
+    })
+}
+
+fn retry_policy(config: SubscriptionGroupConfig) -> RetryPolicy {
+    let policy = config.group_retry_policy;
+    let strategy = match policy.type_ {
+        GroupRetryPolicyType::Exponential => {
+            let policy = policy.exponential_retry_policy.unwrap_or_default();
+            exponential(policy.initial, policy.max, policy.multiplier)
+        }
+        GroupRetryPolicyType::Customized => {
+            let mut delays = policy.customized_retry_policy.unwrap_or_default().next;
+            if delays.is_empty() {
+                delays = RETRY_DELAYS.map(|seconds| seconds * 1000).to_vec();
+            }
+            let next = delays.into_iter().map(duration).collect();
+            Strategy::CustomizedBackoff(CustomizedBackoff { next })
+        }
+    };
+    RetryPolicy {
+        max_attempts: config.retry_max_times.saturating_add(1),
+        strategy: Some(strategy),
+    }
+}
+
+fn exponential(initial_ms: i64, max_ms: i64, multiplier: i64) -> Strategy {
+    Strategy::ExponentialBackoff(ExponentialBackoff {
+        initial: Some(duration(initial_ms)),
+        max: Some(duration(max_ms)),
+        multiplier: multiplier as f32,
+    })
+}

@@ -1,0 +1,13 @@
+//! gRPC over HTTP/2: sockets, TLS, and the framing of messages.
+
+mod accept;
+mod connection;
+mod greeting;
+mod request;
+mod response;
+
+pub use accept::Acceptor;
+pub(crate) use connection::{Connection, DRAIN_WITHIN};
+pub(crate) use greeting::Greeter;
+pub(crate) use request::{RequestStream, decode, field_lengths};
+pub(crate) use response::{Chunk, Frames, Part, ResponseBody};
