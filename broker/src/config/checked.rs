@@ -11,6 +11,7 @@ use raftmq_store::inspect::Marks;
 
 use super::advertised::advertised;
 pub use super::environment::Environment;
+use super::grpc::grpc;
 use super::keys;
 use super::later::{delays, transactions};
 use super::membership::{listed_host, membership, own_entry, preferred_leaders};
@@ -81,6 +82,9 @@ fn check(
         .to_owned();
     values.set("dLegerGroup", group_name.as_str());
     let endpoint = endpoint(values, &listen, &me)?;
+    let mut taken = vec![listen.port, listen.port - 2, me.port];
+    taken.extend(endpoint.iter().flat_map(|it| [it.port, it.port - 2]));
+    let grpc = grpc(values, &listen, &taken)?;
     let changeable = changeable(values)?;
     let group = GroupConfig {
         cluster: values.text("brokerClusterName").to_owned(),
@@ -121,6 +125,7 @@ fn check(
         advertised: Live::new(&running, |settings| &settings.advertised),
         resolved_host: Arc::default(),
         endpoint,
+        grpc,
         raft,
         store,
         retention: Live::new(&running, |settings| &settings.retention),
@@ -226,7 +231,7 @@ fn listen(values: &mut Values) -> Result<ListenConfig, ConfigError> {
     })
 }
 
-fn ip_of(values: &Values, key: &'static str) -> Result<IpAddr, ConfigError> {
+pub(super) fn ip_of(values: &Values, key: &'static str) -> Result<IpAddr, ConfigError> {
     let default = || keys::find(key).map_or("", |key| key.default);
     let text = values.optional(key).unwrap_or_else(default);
     text.parse()

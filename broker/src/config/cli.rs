@@ -17,8 +17,7 @@ pub struct Options {
     pub print: Option<Print>,
 }
 
-/// In RocketMQ 5 this starts a proxy for gRPC clients in the same process, and its tutorials have it. There is none here, so it has no
-/// effect.
+/// RocketMQ's tutorials start the gRPC proxy with this. Here gRPC is on without it.
 pub const ENABLE_PROXY: &str = "--enable-proxy";
 
 /// What to print instead of starting.
@@ -51,9 +50,6 @@ pub fn parse(
             Some((key, value)) => settings.push((key.to_owned(), value.to_owned())),
             None => ignored.push(word.clone()),
         }
-    }
-    if matches.get_flag("proxy") {
-        ignored.push(ENABLE_PROXY.to_owned());
     }
     if let Some(addresses) = matches.get_one::<String>("namesrv") {
         settings.push(("namesrvAddr".to_owned(), addresses.clone()));
@@ -98,7 +94,7 @@ fn command() -> Command {
             Arg::new("proxy")
                 .long(ENABLE_PROXY.trim_start_matches('-'))
                 .action(ArgAction::SetTrue)
-                .help("Has no effect: there is no proxy for gRPC clients. All others connect to the broker itself"),
+                .help("Accepted for compatibility: gRPC is on by default (grpcServerPort)"),
         )
         .arg(
             Arg::new("all")
@@ -143,10 +139,7 @@ mod tests {
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
         );
         assert_eq!(tutorial.ignored, ["start"]);
-        assert_eq!(
-            options("-n a:1 --enable-proxy").unwrap().ignored,
-            [ENABLE_PROXY]
-        );
+        assert!(options("-n a:1 --enable-proxy").unwrap().ignored.is_empty());
         let several = options("-c a.conf -c b.conf").unwrap().files;
         assert_eq!(several, [PathBuf::from("a.conf"), "b.conf".into()]);
         assert_eq!(options("-m").unwrap().print, Some(Print::Important));

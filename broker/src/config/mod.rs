@@ -10,6 +10,7 @@ pub mod cli;
 mod conf_file;
 mod directories;
 mod environment;
+pub mod grpc;
 pub mod keys;
 pub mod later;
 mod membership;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use advertised::Advertised;
+use grpc::GrpcConfig;
 use later::{DelayConfig, TransactionSettings};
 use parking_lot::Mutex;
 use peers::PeerAddress;
@@ -79,6 +81,8 @@ pub struct NodeConfig {
     pub resolved_host: ResolvedHost,
     /// `leaderEndpoint`: the address that follows leadership, if there is one.
     pub endpoint: Option<EndpointConfig>,
+    /// Where gRPC clients connect.
+    pub grpc: GrpcConfig,
     /// Raft port and timing.
     pub raft: RaftConfig,
     /// Where and how the store keeps its files.

@@ -43,6 +43,7 @@ fn claims(config: &Config) -> Vec<String> {
     if let Some(endpoint) = &node.endpoint {
         ports.extend([endpoint.port, endpoint.port - 2]);
     }
+    ports.extend(node.grpc.endpoint.map(|address| address.port()));
     claims.extend(ports.iter().map(|port| format!("port {port}")));
     claims
 }

@@ -1,6 +1,7 @@
 //! Where requests come from. Each listener calls `Dispatch::handle`.
 
 pub(crate) mod endpoint;
+pub(crate) mod grpc;
 pub(crate) mod peers;
 pub(crate) mod ports;
 pub(crate) mod remoting;

@@ -8,6 +8,9 @@ pub enum StartError {
     /// The group cannot be joined.
     #[error(transparent)]
     Raft(#[from] raftmq_raft::StartError),
+    /// The TLS certificate of the gRPC port cannot be generated.
+    #[error("cannot generate a TLS certificate: {0}")]
+    Certificate(std::io::Error),
     /// A client port cannot be used.
     #[error("cannot listen on {address} ({key}{}): {source}", if *below == 0 { "" } else { " - 2" })]
     Bind {

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, LocalBoxFuture};
+use raftmq_grpc::Front;
 use raftmq_raft::{Group, open_store};
 use raftmq_remoting::{Client, ClientOptions, Server, ServerOptions, StopNotice};
 use raftmq_store::{ApplyObserver, Arrival};
@@ -24,7 +25,8 @@ use crate::features::pop::Pops;
 use crate::features::pull::Waker;
 use crate::features::register::{BrokerInfo, Changes, Registrar};
 use crate::features::stats::Stats;
-use crate::listeners::endpoint::Endpoint;
+use crate::listeners::endpoint::{Endpoint, Ports};
+use crate::listeners::grpc::{self, EndpointPort, FrontMember};
 use crate::listeners::peers::FromPeers;
 use crate::listeners::ports::{ClientPorts, ENDPOINT_KEY};
 use crate::listeners::start_error::StartError;
@@ -47,6 +49,7 @@ pub struct Broker {
     address: SocketAddr,
     servers: Arc<[Server; 2]>,
     endpoint: Option<Endpoint>,
+    grpc: Grpc,
     figures: MemberFigures,
     registrar: Registrar,
     offsets: Arc<Offsets>,
@@ -55,14 +58,44 @@ pub struct Broker {
     made: watch::Receiver<bool>,
 }
 
+/// A member's part in the gRPC API.
+struct Grpc {
+    front: Front,
+    broker_name: String,
+    endpoint: Option<Endpoint>,
+}
+
+impl Grpc {
+    async fn stop(self) {
+        if let Some(endpoint) = self.endpoint {
+            endpoint.close().await;
+        }
+        self.front.detach(&self.broker_name).await;
+    }
+}
+
 impl Broker {
     /// Waits until `brokerIP1` resolves, opens the store, joins the group and listens for clients,
     /// on the current tokio runtime. Requests that need a leader wait until there is one; see
-    /// [`role_known`](Self::role_known).
+    /// [`role_known`](Self::role_known). `grpcServerPort` belongs to the process, and is not opened.
     ///
     /// # Errors
     /// See [`StartError`].
     pub fn start(config: Config) -> BoxFuture<'static, Result<Broker, StartError>> {
+        Box::pin(async move {
+            let front = grpc::new_front(&config.node.grpc)?;
+            Self::start_with(config, front).await
+        })
+    }
+
+    /// As [`start`](Self::start), and serves the gRPC clients of `front`.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start_with(
+        config: Config,
+        front: Front,
+    ) -> BoxFuture<'static, Result<Broker, StartError>> {
         Box::pin(async move {
             let Config {
                 group: group_config,
@@ -122,16 +155,36 @@ impl Broker {
                 self_id: node.self_id,
                 permission: node.permission,
             };
+            let peers = || group_config.peers.iter().map(|peer| peer.id).collect();
             let endpoint = node.endpoint.clone().map(|endpoint| {
                 let options = ServerOptions {
                     drain: ENDPOINT_DRAIN,
                     shared: true,
                     ..ServerOptions::new(SocketAddr::new(endpoint.bind, endpoint.port))
                 };
-                let peers = group_config.peers.iter().map(|peer| peer.id).collect();
                 let ports = ClientPorts::new(&node, options, ENDPOINT_KEY, &parts.dispatch);
-                Endpoint::start(group.clone(), ports, peers, access_tx)
+                Endpoint::start(
+                    group.clone(),
+                    Ports::Remoting(Box::new(ports)),
+                    peers(),
+                    access_tx,
+                )
             });
+            front.attach(Arc::new(FrontMember {
+                dispatch: Arc::clone(&parts.dispatch),
+                nameservers: node.nameservers.addresses.clone(),
+            }));
+            let grpc = Grpc {
+                endpoint: node.grpc.endpoint.map(|address| {
+                    let front = front.clone();
+                    let ports = Ports::Grpc(EndpointPort { front, address });
+                    // Routes never name this port, so nobody follows its state.
+                    let unwatched = watch::Sender::new(Access::None);
+                    Endpoint::start(group.clone(), ports, peers(), unwatched)
+                }),
+                broker_name: group_config.broker_name.clone(),
+                front,
+            };
             let figures = MemberFigures::new(&parts.dispatch, &servers, endpoint.as_ref());
             let client = Arc::new(Client::new(ClientOptions::default()));
             let registrar = Registrar::start(
@@ -158,6 +211,7 @@ impl Broker {
                 address,
                 servers,
                 endpoint,
+                grpc,
                 figures,
                 registrar,
                 offsets,
@@ -219,6 +273,7 @@ impl Broker {
                 offsets,
                 tasks,
                 endpoint,
+                grpc,
                 ..
             } = self;
             group.prepare_to_leave();
@@ -226,7 +281,7 @@ impl Broker {
                 // Passes on the offsets that consumers have saved since `hand_over` began.
                 offsets.leave_to_next_leader();
             }
-            registrar.leave().await;
+            tokio::join!(registrar.leave(), grpc.stop());
             tokio::select! {
                 () = enough => {}
                 () = until_unneeded(&group, &offsets, &servers, endpoint.as_ref()) => {}
@@ -256,6 +311,7 @@ impl Broker {
                 registrar,
                 tasks,
                 endpoint,
+                grpc,
                 ..
             } = self;
             group.abort();
@@ -268,7 +324,7 @@ impl Broker {
             if let Some(endpoint) = endpoint {
                 endpoint.abandon();
             }
-            registrar.leave().await;
+            tokio::join!(registrar.leave(), grpc.stop());
         })
     }
 }

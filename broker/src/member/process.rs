@@ -1,6 +1,6 @@
 //! A process that runs a member of a broker group, or one of each of several groups: what `mqbroker` is.
 //!
-//! Members of one process share its tokio runtime and block cache. Everything else is their own: threads and port of
+//! Members of one process share its tokio runtime, block cache and gRPC port. Everything else is their own: threads and port of
 //! their Raft group, store, client ports; each can be taken down and started again while the others go on.
 
 use std::ffi::OsString;
@@ -9,6 +9,7 @@ use std::net::ToSocketAddrs as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftmq_grpc::Front;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
@@ -16,9 +17,10 @@ use tokio::time::Instant;
 use tracing::{Instrument as _, Span};
 use tracing_subscriber::EnvFilter;
 
-use crate::Broker;
-use crate::config::cli::{self, ENABLE_PROXY, Options, Print};
+use crate::config::cli::{self, Options, Print};
 use crate::config::{Config, LogConfig, checked, together};
+use crate::listeners::grpc;
+use crate::member::broker::Broker;
 use crate::member::metrics::{ProcessFigures, export};
 
 /// How long the threads of a member that was taken down may take to let go of its store.
@@ -121,12 +123,9 @@ fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
     let read = |text: &[u8]| {
         let mut config = checked::read(text, &options.settings, &environment)?;
         for word in &options.ignored {
-            config.values.warnings.push(match word.as_str() {
-                ENABLE_PROXY => format!(
-                    "{ENABLE_PROXY} has no effect: there is no proxy for gRPC clients. All others connect to the broker itself"
-                ),
-                _ => format!("'{word}' on the command line means nothing; settings are key=value"),
-            });
+            config.values.warnings.push(format!(
+                "'{word}' on the command line means nothing; settings are key=value"
+            ));
         }
         anyhow::Ok(config)
     };
@@ -198,12 +197,14 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
     let figures = Arc::new(ProcessFigures::new(groups));
     let configs = members.iter().map(|member| &member.config);
     let _told_until_the_end = export(configs, Arc::clone(&figures))?;
+    let configs: Vec<_> = members.iter().map(|it| &it.config.node.grpc).collect();
+    let (front, _accepts_until_the_end) = grpc::start(&configs)?;
     // How often the process was told to stop.
     let (stop, stopped) = watch::channel(0);
     let count = members.len();
     let mut running = JoinSet::new();
     for member in members {
-        let (stopped, figures) = (stopped.clone(), Arc::clone(&figures));
+        let (stopped, figures, front) = (stopped.clone(), Arc::clone(&figures), front.clone());
         // With several members in the process, each log line names the member's group. The span has the level of errors, so that no filter
         // removes it. A single member has no span: entering one at each step of its tasks costs 2 % of its time.
         let span = match count {
@@ -211,7 +212,7 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
             _ => tracing::error_span!("member", group = member.config.group.name),
         };
         let run = async move {
-            let outcome = keep_running(&member.config, count == 1, stopped, &figures).await;
+            let outcome = keep_running(&member.config, count == 1, stopped, &figures, &front).await;
             outcome.map_err(|error| about(member.file.as_deref(), count, error))
         };
         running.spawn_local(run.instrument(span));
@@ -243,6 +244,7 @@ async fn keep_running(
     alone: bool,
     mut stopped: watch::Receiver<u32>,
     figures: &ProcessFigures,
+    front: &Front,
 ) -> anyhow::Result<()> {
     let mut known = 0;
     let mut stop = async || {
@@ -253,7 +255,7 @@ async fn keep_running(
     };
     let mut patience = Duration::ZERO;
     while let Ended::Restart =
-        run_member(config.clone(), alone, &mut stop, patience, figures).await?
+        run_member(config.clone(), alone, &mut stop, patience, figures, front).await?
     {
         tracing::info!("starting again");
         patience = LET_GO_WITHIN;
@@ -262,10 +264,10 @@ async fn keep_running(
 }
 
 /// Starts the member. If threads from before a restart still have its store open, waits for them, up to `patience`.
-async fn start(config: Config, patience: Duration) -> anyhow::Result<Broker> {
+async fn start(config: Config, patience: Duration, front: &Front) -> anyhow::Result<Broker> {
     let deadline = Instant::now() + patience;
     loop {
-        match Broker::start(config.clone()).await {
+        match Broker::start_with(config.clone(), front.clone()).await {
             Err(error) if error.is_locked() && Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -280,6 +282,7 @@ async fn run_member(
     stop: &mut impl AsyncFnMut(),
     patience: Duration,
     figures: &ProcessFigures,
+    front: &Front,
 ) -> anyhow::Result<Ended> {
     let namesrv = config.node.nameservers.addresses.join(";");
     let forward = config.node.shutdown_forward;
@@ -304,7 +307,7 @@ async fn run_member(
     };
     // If the member has to be seeded, the start takes as long as the seeding.
     let broker = tokio::select! {
-        broker = start(config, patience) => broker?,
+        broker = start(config, patience, front) => broker?,
         () = stop() => return Ok(Ended::Stop),
         () = explain_delay => return Ok(Ended::Stop),
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_proto::body::GetConsumerStatusBody;
+use raftmq_proto::body::{ConsumerConnection, GetConsumerStatusBody};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
@@ -17,6 +17,7 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_remoting::{ClientError, Session};
 
 use super::Admin;
+use super::connections::OTHERS_WITHIN;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::clients::registry::Client;
 
@@ -24,6 +25,9 @@ use crate::features::clients::registry::Client;
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long each consumer of a group may take to report its offsets. Tools wait 5 s for the broker's answer.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(4500);
+/// Marks a request that another member has relayed, so that it is not relayed again.
+const RELAYED_FIELD: &str = "raftmqRelayed";
+const NOT_ONLINE: &str = "not online";
 /// V3_1_8_SNAPSHOT: older clients answer neither `GET_CONSUMER_RUNNING_INFO` (307) nor `CONSUME_MESSAGE_DIRECTLY` (309).
 const VERSION_WITH_RUNNING_INFO: i32 = 62;
 /// V3_0_7_SNAPSHOT: older clients do not report their offsets.
@@ -71,7 +75,7 @@ impl Admin {
             .await
     }
 
-    /// Sends `question` to a consumer that is connected to this member, and returns its answer as the answer to `request`.
+    /// Sends `question` to a consumer, and returns its answer as the answer to `request`.
     async fn ask(
         &self,
         group: &str,
@@ -82,7 +86,9 @@ impl Admin {
         let who = format!("<{group}> <{client_id}>");
         let clients = self.consumers(group, Some(client_id));
         let Some(client) = clients.into_values().next() else {
-            return Err(Refusal::error(format!("The Consumer {who} not online")));
+            let response = self.ask_through_others(group, client_id, request).await;
+            return response
+                .ok_or_else(|| Refusal::error(format!("The Consumer {who} {NOT_ONLINE}")));
         };
         if client.version < VERSION_WITH_RUNNING_INFO {
             return Err(Refusal::error(format!(
@@ -107,6 +113,39 @@ impl Admin {
                 "invoke consumer {who} Exception: {error}"
             ))),
         }
+    }
+
+    /// Relays a tool's request to the member that has the consumer: a gRPC client connects to only
+    /// one. `None` if no member has it.
+    async fn ask_through_others(
+        &self,
+        group: &str,
+        client_id: &str,
+        request: &RemotingCommand,
+    ) -> Option<RemotingCommand> {
+        if request.ext_fields.get(RELAYED_FIELD).is_some() {
+            return None;
+        }
+        let list = RemotingCommand::request(request::GET_CONSUMER_CONNECTION_LIST)
+            .with_field("consumerGroup", group);
+        let has_client = |response: &&RemotingCommand| {
+            let known = ConsumerConnection::from_json(&response.body.to_bytes());
+            known.is_ok_and(|it| it.connection_set.iter().any(|it| it.client_id == client_id))
+        };
+        let lists = self.group.ask_reachable(&list, OTHERS_WITHIN).await;
+        let members = lists.iter().filter(has_client).count();
+        // Each member that has the consumer would make it consume the message.
+        if members == 0 || members > 1 && request.code == request::CONSUME_MESSAGE_DIRECTLY {
+            return None;
+        }
+        let relayed = request.clone().with_field(RELAYED_FIELD, "true");
+        let responses = self
+            .group
+            .ask_reachable(&relayed, ASK_TIMEOUT + OTHERS_WITHIN);
+        responses.await.into_iter().find(|response| {
+            let remark = response.remark.as_deref().unwrap_or_default();
+            !remark.ends_with(NOT_ONLINE)
+        })
     }
 
     /// Answers `INVOKE_BROKER_TO_GET_CONSUMER_STATUS` (223): the offsets that each consumer of a group has reached, which may be

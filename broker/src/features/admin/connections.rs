@@ -1,13 +1,14 @@
 //! The clients that are connected (requests 203, 204, 328).
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use raftmq_proto::body::{
-    Connection as ConnectionRow, ConsumerConnection, ProducerConnection, ProducerInfo,
+    Connection as ConnectionRow, ConsumeType, ConsumerConnection, ProducerConnection, ProducerInfo,
     ProducerTableInfo,
 };
-use raftmq_proto::code::response;
+use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     GetConsumerConnectionListRequestHeader, GetProducerConnectionListRequestHeader,
@@ -16,10 +17,36 @@ use raftmq_remoting::Session;
 
 use super::Admin;
 use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::runtime::spawn;
 use crate::base::time::now_ms;
 use crate::features::clients::registry::Client;
 
+/// How long the other members may take to list their clients.
+pub(super) const OTHERS_WITHIN: Duration = Duration::from_millis(500);
+
 impl Admin {
+    /// Handles requests 203, 204 and 328. A tool gets the clients of all members, because a gRPC
+    /// client connects to only one. Another member gets this member's own.
+    #[allow(dead_code, reason = "the request table does not call it yet")]
+    pub(crate) fn list_clients(self: &Arc<Self>, pending: PendingRequest) {
+        let own = match pending.request.code {
+            request::GET_CONSUMER_CONNECTION_LIST => self.consumer_connections(&pending),
+            request::GET_PRODUCER_CONNECTION_LIST => self.producer_connections(&pending),
+            _ => self.all_producers(),
+        };
+        if pending.is_forwarded() {
+            return pending.finish(own);
+        }
+        let admin = Arc::clone(self);
+        spawn(async move {
+            let others = admin.group.ask_reachable(&pending.request, OTHERS_WITHIN);
+            let others = others.await;
+            let merged = merge(pending.request.code, own.as_ref().ok(), &others);
+            let merged = merged.map(|body| RemotingCommand::success().with_body(body));
+            pending.finish(merged.map_or(own, Ok));
+        });
+    }
+
     /// Answers `GET_CONSUMER_CONNECTION_LIST` (203).
     pub(crate) fn consumer_connections(&self, pending: &PendingRequest) -> Outcome {
         let header: GetConsumerConnectionListRequestHeader = pending.header()?;
@@ -83,6 +110,59 @@ impl Admin {
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
+}
+
+/// The body that lists each client once; `None` if no member has a list.
+fn merge(code: i32, own: Option<&RemotingCommand>, others: &[RemotingCommand]) -> Option<Vec<u8>> {
+    let listed = others.iter().filter(|it| it.code == response::SUCCESS);
+    let bodies = own.into_iter().chain(listed).map(|it| it.body.to_bytes());
+    match code {
+        request::GET_CONSUMER_CONNECTION_LIST => {
+            let lists = bodies.filter_map(|body| ConsumerConnection::from_json(&body).ok());
+            // Consumers that pull register with every member, so this one's view of them counts.
+            let mut lists = lists.enumerate().filter_map(|(nth, list)| {
+                let is_own = nth == 0 && own.is_some();
+                (is_own || list.consume_type == ConsumeType::ConsumePop).then_some(list)
+            });
+            let mut all = lists.next()?;
+            for list in lists {
+                add(&mut all.connection_set, list.connection_set, |it| {
+                    &it.client_id
+                });
+                for (topic, subscription) in list.subscription_table {
+                    all.subscription_table.entry(topic).or_insert(subscription);
+                }
+            }
+            Some(all.to_json())
+        }
+        request::GET_PRODUCER_CONNECTION_LIST => {
+            let mut lists = bodies.filter_map(|body| ProducerConnection::from_json(&body).ok());
+            let mut all = lists.next()?;
+            for list in lists {
+                add(&mut all.connection_set, list.connection_set, |it| {
+                    &it.client_id
+                });
+            }
+            Some(all.to_json())
+        }
+        _ => {
+            let mut all = ProducerTableInfo::default();
+            let tables = bodies.filter_map(|body| ProducerTableInfo::from_json(&body).ok());
+            for (group, producers) in tables.flat_map(|table| table.data) {
+                add(all.data.entry(group).or_default(), producers, |it| {
+                    &it.client_id
+                });
+            }
+            Some(all.to_json())
+        }
+    }
+}
+
+/// Adds the clients whose IDs are new.
+fn add<T>(all: &mut Vec<T>, more: Vec<T>, id: impl Fn(&T) -> &String) {
+    all.extend(more);
+    all.sort_by(|a, b| id(a).cmp(id(b)));
+    all.dedup_by(|a, b| id(a) == id(b));
 }
 
 fn rows<'c>(clients: impl Iterator<Item = &'c Client<Session>>) -> Vec<ConnectionRow> {

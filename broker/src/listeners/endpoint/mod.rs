@@ -9,9 +9,10 @@
 //! it, connections could reach a member that does not lead any more. A leader that can neither bind the sockets nor get them from
 //! another member advertises its own address until it can.
 
+mod ports;
 mod sockets;
 
-use std::io;
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -26,8 +27,9 @@ use tokio::time::sleep;
 
 use crate::base::runtime::{spawn, spawn_blocking};
 use crate::features::addresses::Access;
-use crate::listeners::ports::{ClientPorts, Pair};
 use crate::listeners::start_error::StartError;
+pub(crate) use ports::Ports;
+use ports::Serving;
 
 /// First pause after the port could not be bound; it doubles up to the longest one.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
@@ -64,7 +66,7 @@ impl Endpoint {
     /// are the members of the conf, which may have the sockets if they are on this machine.
     pub(crate) fn start(
         group: Group,
-        ports: ClientPorts,
+        ports: Ports,
         peers: Vec<u64>,
         tell: watch::Sender<Access>,
     ) -> Endpoint {
@@ -128,23 +130,28 @@ impl Endpoint {
 
 struct Keeper {
     group: Group,
-    ports: ClientPorts,
+    ports: Ports,
     peers: Vec<u64>,
     tell: watch::Sender<Access>,
     /// The servers that accept connections; `None` unless this member leads.
-    servers: Mutex<Option<[Server; 2]>>,
+    servers: Mutex<Option<Serving>>,
     /// Servers that accept no connections any more, until their clients have left.
-    leaving: Mutex<Vec<[Server; 2]>>,
+    leaving: Mutex<Vec<Vec<Server>>>,
     /// The listening sockets. They are also held while another member leads.
-    held: Mutex<Option<Pair>>,
+    held: Mutex<Option<Vec<TcpListener>>>,
     /// Whether another member may hold the same sockets.
     shared: AtomicBool,
 }
 
 impl Keeper {
+    fn port(&self) -> u16 {
+        self.ports.addresses()[0].port()
+    }
+
     fn connections(&self) -> usize {
         let (serving, leaving) = (self.servers.lock(), self.leaving.lock());
-        let servers = serving.iter().chain(&*leaving).flatten();
+        let serving = serving.iter().map(|serving| &serving.servers);
+        let servers = serving.chain(&*leaving).flatten();
         servers.map(Server::connections).sum()
     }
 
@@ -165,7 +172,11 @@ impl Keeper {
                 () = self.keep_open(term) => {}
             }
             if self.stop_serving(self.notice()) {
-                tracing::info!(term, "the leader endpoint is closed here");
+                tracing::info!(
+                    term,
+                    port = self.port(),
+                    "the leader endpoint is closed here"
+                );
             }
             tell_closed(&self.tell);
         }
@@ -182,7 +193,7 @@ impl Keeper {
     /// Accepts no connections from now on, so that the next leader can, and makes clients leave. Returns whether this member
     /// accepted connections until now.
     fn stop_serving(&self, notice: StopNotice) -> bool {
-        let servers = self.servers.lock().take();
+        let servers = self.servers.lock().take().map(|it| it.servers);
         let served = servers.is_some();
         {
             let mut leaving = self.leaving.lock();
@@ -209,7 +220,7 @@ impl Keeper {
             let servers = self.open(term).await;
             *self.servers.lock() = Some(servers);
             self.tell.send_replace(Access::Open(term));
-            tracing::info!(term, "the leader endpoint is open here");
+            tracing::info!(term, port = self.port(), "the leader endpoint is open here");
             self.out_of_touch().await;
             self.stop_serving(LEAVE_SOON);
             // Clients can still read what this member has applied, at its own address.
@@ -226,7 +237,7 @@ impl Keeper {
 
     /// Serves the held sockets. If there are none, binds the ports or else asks the other members for their sockets, and tries
     /// again until it has some.
-    async fn open(&self, term: u64) -> [Server; 2] {
+    async fn open(&self, term: u64) -> Serving {
         let begun = Instant::now();
         let mut pause = RETRY_PAUSE;
         loop {
@@ -246,7 +257,7 @@ impl Keeper {
         }
     }
 
-    async fn try_open(&self) -> Result<[Server; 2], StartError> {
+    async fn try_open(&self) -> Result<Serving, StartError> {
         if self.held.lock().is_none() {
             match self.ports.bind() {
                 Ok(pair) => self.hold(pair, false),
@@ -263,12 +274,8 @@ impl Keeper {
                 }
             }
         }
-        let pair = self.held.lock().as_ref().map(sockets::another);
-        match pair {
-            Some(Ok(pair)) => self.ports.serve(pair),
-            Some(Err(error)) => Err(self.ports.unusable(0, error)),
-            None => Err(self.ports.unusable(0, io::Error::other("it was let go of"))),
-        }
+        let held = self.held.lock();
+        self.ports.serve(held.as_deref().unwrap_or_default())
     }
 
     /// Returns after [`LOOKS_MAX`] checks in a row without a lease.
@@ -286,8 +293,7 @@ impl Keeper {
 
     /// Gives the held sockets to every member on this machine that asks for them.
     async fn give(&self) {
-        let port = self.ports.addresses()[0].port();
-        let name = sockets::name(self.group.name(), port, self.group.self_id());
+        let name = sockets::name(self.group.name(), self.port(), self.group.self_id());
         let listener = sockets::give_at(&name).and_then(UnixListener::from_std);
         let listener = match listener {
             Ok(listener) => listener,
@@ -368,8 +374,8 @@ impl Keeper {
     /// Asks a member for its sockets, and holds them. Returns whether it gave them.
     async fn ask(&self, member: u64) -> bool {
         let addresses = self.ports.addresses();
-        let name = sockets::name(self.group.name(), addresses[0].port(), member);
-        let asked = spawn_blocking(move || sockets::ask(&name, addresses)).await;
+        let name = sockets::name(self.group.name(), self.port(), member);
+        let asked = spawn_blocking(move || sockets::ask(&name, &addresses)).await;
         match asked {
             Ok(Ok(pair)) => {
                 self.hold(pair, true);
@@ -383,7 +389,7 @@ impl Keeper {
         }
     }
 
-    fn hold(&self, pair: Pair, shared: bool) {
+    fn hold(&self, pair: Vec<TcpListener>, shared: bool) {
         self.shared.store(shared, Ordering::Release);
         *self.held.lock() = Some(pair);
     }

@@ -12,7 +12,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
-use crate::listeners::ports::Pair;
 use rustix::cmsg_space;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -24,11 +23,6 @@ use rustix::net::{
 const ANSWER_WITHIN: Duration = Duration::from_millis(100);
 /// Members that may wait to be given the sockets.
 const ASKING_MAX: i32 = 16;
-
-/// Another handle of the same sockets.
-pub(crate) fn another(pair: &Pair) -> io::Result<Pair> {
-    Ok([pair[0].try_clone()?, pair[1].try_clone()?])
-}
 
 /// The name under which a member of a group gives its sockets away.
 pub(crate) fn name(group: &str, port: u16, member: u64) -> String {
@@ -50,9 +44,9 @@ pub(crate) fn give_at(name: &str) -> io::Result<UnixListener> {
 }
 
 /// Gives the sockets to the process that asked, if it belongs to the same user.
-pub(crate) fn give(asking: impl AsFd, pair: &Pair) -> io::Result<()> {
+pub(crate) fn give(asking: impl AsFd, sockets: &[TcpListener]) -> io::Result<()> {
     require_same_user(&asking)?;
-    let sockets = [pair[0].as_fd(), pair[1].as_fd()];
+    let sockets = Vec::from_iter(sockets.iter().map(AsFd::as_fd));
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !control.push(SendAncillaryMessage::ScmRights(&sockets)) {
@@ -72,7 +66,7 @@ pub(crate) fn give(asking: impl AsFd, pair: &Pair) -> io::Result<()> {
 ///
 /// # Errors
 /// When no process has the name, when it does not answer or has no sockets, or when its sockets listen elsewhere.
-pub(crate) fn ask(name: &str, addresses: [SocketAddr; 2]) -> io::Result<Pair> {
+pub(crate) fn ask(name: &str, addresses: &[SocketAddr]) -> io::Result<Vec<TcpListener>> {
     let socket = unix_socket()?;
     // The socket is nonblocking: connecting to a frozen member whose queue is full fails instead of waiting.
     connect(
@@ -93,17 +87,21 @@ pub(crate) fn ask(name: &str, addresses: [SocketAddr; 2]) -> io::Result<Pair> {
             given.extend(sockets);
         }
     }
-    let given = <[OwnedFd; 2]>::try_from(given)
-        .map_err(|given| io::Error::other(format!("{} sockets were given", given.len())))?;
-    let pair = given.map(TcpListener::from);
-    for (listener, address) in pair.iter().zip(addresses) {
-        if !sockopt::socket_acceptconn(listener)? || listener.local_addr()? != address {
+    if given.len() != addresses.len() {
+        return Err(io::Error::other(format!(
+            "{} sockets were given",
+            given.len()
+        )));
+    }
+    let sockets = Vec::from_iter(given.into_iter().map(TcpListener::from));
+    for (listener, address) in sockets.iter().zip(addresses) {
+        if !sockopt::socket_acceptconn(listener)? || listener.local_addr()? != *address {
             return Err(io::Error::other(format!(
                 "what was given does not listen on {address}"
             )));
         }
     }
-    Ok(pair)
+    Ok(sockets)
 }
 
 fn unix_socket() -> io::Result<OwnedFd> {
@@ -131,6 +129,7 @@ mod tests {
     use std::net::TcpStream;
 
     use super::*;
+    use crate::listeners::ports::Pair;
 
     fn pair() -> (Pair, [SocketAddr; 2]) {
         let any = || TcpListener::bind("127.0.0.1:0").unwrap();
@@ -144,12 +143,16 @@ mod tests {
     }
 
     /// What a process gets that asks the owner of `pair` once.
-    fn ask_for(pair: &Pair, name: &str, addresses: [SocketAddr; 2]) -> io::Result<Pair> {
+    fn ask_for(
+        pair: &Pair,
+        name: &str,
+        addresses: [SocketAddr; 2],
+    ) -> io::Result<Vec<TcpListener>> {
         let giving = give_at(name).unwrap();
         giving.set_nonblocking(false).unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| give(giving.accept().unwrap().0, pair).unwrap());
-            ask(name, addresses)
+            ask(name, &addresses)
         })
     }
 
@@ -171,13 +174,13 @@ mod tests {
     fn nobody_answers_there() {
         let (_pair, addresses) = pair();
         let name = own_name("nobody");
-        let error = ask(&name, addresses).unwrap_err();
+        let error = ask(&name, &addresses).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
         // Frozen: it has the name and says nothing, however often it is asked.
         let _frozen = give_at(&name).unwrap();
         for _ in 0..3 {
             assert_eq!(
-                ask(&name, addresses).unwrap_err().kind(),
+                ask(&name, &addresses).unwrap_err().kind(),
                 io::ErrorKind::WouldBlock
             );
         }

@@ -1,0 +1,133 @@
+//! Requests from gRPC clients, which the process's [`Front`] has translated.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+
+use raftmq_grpc::{Acceptor, Front, Member, Options, Reply};
+use raftmq_proto::body::TopicConfig;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_raft::QuorumState;
+use raftmq_remoting::{ServerOptions, Session, listen};
+
+use crate::base::request::PendingRequest;
+use crate::config::grpc::{ENDPOINT_KEY, GrpcConfig, PORT_KEY};
+use crate::dispatch::Dispatch;
+use crate::listeners::start_error::StartError;
+
+/// A member as the front sees it.
+pub(crate) struct FrontMember {
+    pub(crate) dispatch: Arc<Dispatch>,
+    /// `namesrvAddr`.
+    pub(crate) nameservers: Vec<String>,
+}
+
+impl Member for FrontMember {
+    fn broker_name(&self) -> &str {
+        &self.dispatch.admin.names.broker
+    }
+
+    fn handle(&self, request: RemotingCommand, session: &Session, reply: Reply) {
+        let counters = &self.dispatch.counters;
+        let pending = PendingRequest::from_session(request, session.clone(), reply, counters);
+        self.dispatch.handle(pending);
+    }
+
+    fn closed(&self, session: &Session) {
+        self.dispatch.closed(session.id());
+    }
+
+    fn topic(&self, name: &str) -> Option<Arc<TopicConfig>> {
+        self.dispatch.group.store().state.topic(name)
+    }
+
+    fn is_partitioned(&self) -> bool {
+        let state = self.dispatch.group.quorum_state();
+        matches!(*state.borrow(), QuorumState::Lost(_))
+    }
+
+    fn nameservers(&self) -> Vec<String> {
+        // Those that list this member are resolved, and known to respond.
+        let registered = self.dispatch.admin.registered.nameservers();
+        match registered.is_empty() {
+            true => self.nameservers.clone(),
+            false => registered,
+        }
+    }
+
+    fn body_max(&self) -> usize {
+        self.dispatch.sends.rules.send.get().body_max
+    }
+}
+
+pub(crate) fn new_front(config: &GrpcConfig) -> Result<Front, StartError> {
+    let options = Options {
+        invisible_min: config.invisible_min,
+        ..Options::default()
+    };
+    Front::new(options).map_err(StartError::Certificate)
+}
+
+/// Starts the front of a process, with the first of its configs that sets `grpcServerPort`, or
+/// else with the first one.
+pub(crate) fn start(configs: &[&GrpcConfig]) -> anyhow::Result<(Front, Option<Acceptor>)> {
+    let given = configs.iter().find(|config| config.is_given);
+    let config = given.or_else(|| configs.first());
+    let config = config.ok_or_else(|| anyhow::anyhow!("the process has no member"))?;
+    let front = new_front(config)?;
+    for other in configs.iter().filter(|other| other.is_given) {
+        if let Some(unused) = other.address.filter(|it| Some(*it) != config.address) {
+            tracing::warn!("{unused} is not used: the first {PORT_KEY} applies to the process");
+        }
+    }
+    let is_endpoint = |address: &SocketAddr| {
+        let mut endpoints = configs.iter().filter_map(|config| config.endpoint);
+        endpoints.any(|endpoint| endpoint.port() == address.port())
+    };
+    let Some(address) = config.address.filter(|address| !is_endpoint(address)) else {
+        return Ok((front, None));
+    };
+    match listen(&ServerOptions::new(address)).and_then(|listener| front.serve(listener)) {
+        Ok(acceptor) => {
+            tracing::info!("gRPC clients connect to {address}");
+            Ok((front, Some(acceptor)))
+        }
+        Err(error) if config.is_given => Err(bind_error(address, PORT_KEY, error).into()),
+        Err(error) => {
+            tracing::warn!(
+                "gRPC is off: cannot listen on {address} ({error}); set {PORT_KEY} to a free \
+                 port, or to 0"
+            );
+            Ok((front, None))
+        }
+    }
+}
+
+/// The gRPC port of the leader endpoint.
+pub(crate) struct EndpointPort {
+    pub(crate) front: Front,
+    pub(crate) address: SocketAddr,
+}
+
+impl EndpointPort {
+    pub(crate) fn bind(&self) -> Result<TcpListener, StartError> {
+        let options = ServerOptions {
+            shared: true,
+            ..ServerOptions::new(self.address)
+        };
+        listen(&options).map_err(|error| self.unusable(error))
+    }
+
+    pub(crate) fn unusable(&self, source: io::Error) -> StartError {
+        bind_error(self.address, ENDPOINT_KEY, source)
+    }
+}
+
+fn bind_error(address: SocketAddr, key: &'static str, source: io::Error) -> StartError {
+    StartError::Bind {
+        address,
+        key,
+        below: 0,
+        source,
+    }
+}
