@@ -1,6 +1,7 @@
 //! What administrators ask of nameservers and brokers (RocketMQ: `DefaultMQAdminExt`).
 
 mod groups;
+mod pop;
 mod servers;
 
 use std::collections::BTreeMap;

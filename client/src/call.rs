@@ -181,6 +181,16 @@ impl Inner {
         plan: &Plan,
         request: &RemotingCommand,
     ) -> std::result::Result<Answer, Failure> {
+        self.call_with(target, plan, || request.clone()).await
+    }
+
+    /// As [`call`](Inner::call), for a request that is built for each attempt.
+    pub(crate) async fn call_with(
+        &self,
+        target: Target<'_>,
+        plan: &Plan,
+        request: impl Fn() -> RemotingCommand,
+    ) -> std::result::Result<Answer, Failure> {
         let mut attempts = Attempts::default();
         let topic = match self.routes.topic(target.topic) {
             Ok(topic) => topic,
@@ -206,7 +216,7 @@ impl Inner {
                 attempts.made += 1;
                 let invocation =
                     self.remoting
-                        .invoke(&address, request.clone(), plan.attempt.min(remaining));
+                        .invoke(&address, request(), plan.attempt.min(remaining));
                 let outcome = if plan.follow_leader {
                     let moved =
                         leader_moves(&mut route_changes, target.broker_name, leader.as_deref());

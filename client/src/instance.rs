@@ -91,7 +91,7 @@ struct LocalGroups {
     left: HashSet<String>,
 }
 
-/// What the instance needs to know about a push consumer that uses it.
+/// What the instance needs to know about a push or simple consumer that uses it.
 #[derive(Clone, Debug)]
 pub(crate) struct Consumer {
     pub(crate) data: ConsumerData,

@@ -1,12 +1,12 @@
-//! A client for RocketMQ-compatible brokers: producer, push and pull consumer, admin calls.
+//! A client for RocketMQ-compatible brokers: producer, push, pull and simple consumer, admin calls.
 //!
 //! Made for a cluster of Raft groups: when a broker fails, a call goes on to another member of its
 //! group at once (any member takes any request), until the call's time is over. Meanwhile the
 //! nameservers are asked for the new leader, every 50 ms at first.
 //!
 //! ```text
-//!  Producer   PushConsumer   PullConsumer   Admin
-//!       └──────────┴──────┬───────┴───────────┘
+//!  Producer   PushConsumer   PullConsumer   SimpleConsumer   Admin
+//!       └──────────┴──────┬───────┴───────────────┴─────────────┘
 //!                      Instance          one per process: connections, routes, heartbeats
 //!            ┌────────────┴────────────┐
 //!       routes ◀─ nameservers     members: whom to try, in which order
@@ -26,6 +26,8 @@ pub mod local_time;
 mod members;
 mod message;
 mod nameservers;
+mod pop;
+mod pop_source;
 mod prepare;
 mod producer;
 mod progress;
@@ -37,6 +39,7 @@ mod retry;
 pub mod route;
 mod routes;
 mod send_result;
+mod simple_consumer;
 mod subscription;
 mod unique_key;
 
@@ -46,6 +49,7 @@ pub use find::KeyQuery;
 pub use instance::{Instance, InstanceOptions};
 pub use message::{Message, MessageExt, decode_records};
 pub use nameservers::NameServers;
+pub use pop::{Receipt, Received};
 pub use producer::{Producer, ProducerOptions};
 pub use pull::{PullResult, PullStatus};
 pub use pull_consumer::PullConsumer;
@@ -54,4 +58,5 @@ pub use push_consumer::{
 };
 pub use raftmq_proto::body::{MessageModel, MessageQueue};
 pub use send_result::{SendResult, SendStatus};
+pub use simple_consumer::{SimpleConsumer, SimpleConsumerOptions};
 pub use subscription::Subscription;

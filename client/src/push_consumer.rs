@@ -328,7 +328,7 @@ impl Drop for Shared {
     }
 }
 
-fn keep_last_of_each_topic(subscriptions: &mut Vec<Subscription>) {
+pub(crate) fn keep_last_of_each_topic(subscriptions: &mut Vec<Subscription>) {
     let mut topics = HashSet::new();
     subscriptions.reverse();
     subscriptions.retain(|subscription| topics.insert(subscription.topic.clone()));
