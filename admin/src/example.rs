@@ -15,6 +15,10 @@ const SAID: &[(&str, &str)] = &[
         "resetOffsetByTime",
         "-g GroupTest -t TopicTest -s 2026-01-31#08:00:00:000",
     ),
+    (
+        "setConsumeMode",
+        "-c RaftCluster -t TopicTest -g GroupTest -m POP",
+    ),
     ("startMonitoring", ""),
     ("top", "-g GroupTest"),
     (

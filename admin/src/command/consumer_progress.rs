@@ -3,7 +3,7 @@
 use raftmq_client::Admin;
 use raftmq_client::local_time::LocalTime;
 use raftmq_proto::body::{
-    ConsumeStats, ConsumeType, ConsumerConnection, MessageQueue, OffsetWrapper,
+    ConsumeStats, ConsumeType, ConsumerConnection, MessageQueue, OffsetWrapper, PopLag,
 };
 use raftmq_proto::code::response;
 use raftmq_proto::message::name;
@@ -34,6 +34,8 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 type Clients = BTreeMap<MessageQueue, String>;
+/// By topic and broker group.
+type Popped = BTreeMap<(String, String), PopLag>;
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let Some(group) = call.given.value("g") else {
@@ -46,11 +48,57 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     } else {
         None
     };
-    if call.json(|| as_json(&stats, clients.as_ref()))? {
+    let popped = call.admin.pop_lag(cluster, group, topic).await?;
+    let with_pop = || {
+        let mut value = as_json(&stats, clients.as_ref());
+        if !popped.is_empty() {
+            value["pop"] = pop_json(&popped);
+        }
+        value
+    };
+    if call.json(with_pop)? {
         return Ok(());
     }
     write!(call.out, "{}", table(&stats, clients.as_ref()))?;
+    if !popped.is_empty() {
+        write!(call.out, "\n{}", pop_table(&popped))?;
+    }
     Ok(())
+}
+
+fn pop_json(popped: &Popped) -> Value {
+    let rows = popped.iter().map(|((topic, broker_name), lag)| {
+        json!({
+            "topic": topic,
+            "brokerName": broker_name,
+            "ready": lag.ready,
+            "open": lag.open,
+            "oldestTimestamp": lag.oldest_timestamp,
+        })
+    });
+    rows.collect()
+}
+
+/// The offsets overstate the lag of a group that pops: one open message holds its queue's offset.
+fn pop_table(popped: &Popped) -> String {
+    let row = |topic: &str, broker_name: &str, ready: &str, open: &str, oldest: &str| {
+        let (topic, broker_name) = (front(topic, 64), front(broker_name, 32));
+        format!("{topic:<64}  {broker_name:<32}  {ready:<20}  {open:<20}  {oldest}\n")
+    };
+    let mut text = row("#Topic", "#Broker Name", "#Ready", "#Open", "#Oldest");
+    for ((topic, broker_name), lag) in popped {
+        let (ready, open) = (lag.ready.to_string(), lag.open.to_string());
+        let oldest = time_text(lag.oldest_timestamp);
+        text.push_str(&row(topic, broker_name, &ready, &open, &oldest));
+    }
+    text
+}
+
+fn time_text(timestamp: i64) -> String {
+    if timestamp == 0 {
+        return "N/A".to_owned();
+    }
+    LocalTime::from_epoch_ms(timestamp).to_seconds_text()
 }
 
 /// Which client reads which queue, as far as the clients tell.
@@ -134,11 +182,7 @@ fn table(stats: &ConsumeStats, clients: Option<&Clients>) -> String {
         let (diff, in_flight) = (diff(offsets), in_flight(offsets));
         diff_total = diff_total.saturating_add(diff);
         in_flight_total = in_flight_total.saturating_add(in_flight);
-        let last_time = if offsets.last_timestamp == 0 {
-            "N/A".to_owned()
-        } else {
-            LocalTime::from_epoch_ms(offsets.last_timestamp).to_seconds_text()
-        };
+        let last_time = time_text(offsets.last_timestamp);
         let client = clients
             .and_then(|clients| clients.get(queue))
             .map_or("N/A", String::as_str);

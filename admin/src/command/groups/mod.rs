@@ -7,6 +7,7 @@ mod delete_sub_group;
 mod get_consumer_config;
 mod reset_offset;
 pub(super) mod running_info;
+mod set_consume_mode;
 mod update_sub_group;
 
 use super::{Call, Command, Running, clusters};
@@ -15,6 +16,7 @@ use super::{Call, Command, Running, clusters};
 pub(super) const COMMANDS: &[Command] = &[
     update_sub_group::ONE,
     update_sub_group::SEVERAL,
+    set_consume_mode::COMMAND,
     delete_sub_group::COMMAND,
     get_consumer_config::COMMAND,
     consumer_status::COMMAND,

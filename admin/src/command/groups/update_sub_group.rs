@@ -11,13 +11,13 @@ use super::{Call, Command, Running, clusters, config};
 use crate::command::list_file;
 use crate::options::{Given, Need, Opt};
 
-const BROKER: Opt = Opt::value(
+pub(super) const BROKER: Opt = Opt::value(
     "b",
     "brokerAddr",
     Need::OneOf,
     "create subscription group to which broker",
 );
-const CLUSTER: Opt = Opt::value(
+pub(super) const CLUSTER: Opt = Opt::value(
     "c",
     "clusterName",
     Need::OneOf,

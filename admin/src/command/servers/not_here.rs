@@ -61,7 +61,6 @@ not_here! {
     "updateColdDataFlowCtrGroupConfig" "UpdateColdDataFlowCtrGroupConfigSubCommand" (b brokerAddr, c clusterName, g consumerGroup, v threshold) NO_COLD_READS;
     "removeColdDataFlowCtrGroupConfig" "RemoveColdDataFlowCtrGroupConfigSubCommand" (b brokerAddr, c clusterName, g consumerGroup) NO_COLD_READS;
     "setCommitLogReadAheadMode" "CommitLogSetReadAheadSubCommand" (b brokerAddr, c clusterName, m commitLogReadAheadMode) "the kernel decides how far to read ahead: blockdev --setra sets it for a disk";
-    "setConsumeMode" "SetConsumeModeSubCommand" (b brokerAddr, c clusterName, t topicName, g groupName, m mode, q popShareQueueNum) "consumers pull their queues themselves, there is no POP: consumerStatus shows who has which queue";
     "switchTimerEngine" "SwitchTimerEngineSubCommand" (b brokerAddr, c clusterName, e engineType) "delayed messages wait in the replicated state, and there is no other engine to switch to";
     "getBrokerLiteInfo" "GetBrokerLiteInfoSubCommand" (b brokerAddr, c cluster; d showDetail) NO_LITE_TOPICS;
     "getParentTopicInfo" "GetParentTopicInfoSubCommand" (p parentTopic) NO_LITE_TOPICS;

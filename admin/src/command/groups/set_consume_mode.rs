@@ -1,0 +1,65 @@
+//! `setConsumeMode`: sets whether a group's push consumers pull or pop a topic.
+
+use anyhow::Context;
+use raftmq_proto::body::{MessageRequestMode, SetMessageRequestModeRequestBody};
+use serde_json::json;
+
+use super::update_sub_group::{BROKER, CLUSTER};
+use super::{Call, Command, Running, clusters};
+use crate::options::{Need, Opt};
+
+pub(super) const COMMAND: Command = Command {
+    name: "setConsumeMode",
+    class: "SetConsumeModeSubCommand",
+    description: "Set consume message mode. pull/pop etc.",
+    own_options: &[
+        BROKER,
+        CLUSTER,
+        Opt::value("t", "topicName", Need::Required, "topic name"),
+        Opt::value("g", "groupName", Need::Required, "consumer group name"),
+        Opt::value("m", "mode", Need::Required, "consume mode. PULL/POP"),
+        Opt::value(
+            "q",
+            "popShareQueueNum",
+            Need::Optional,
+            "with POP, each consumer also reads the queues of this many others; default 0: all",
+        ),
+    ],
+    run: |call| -> Running<'_> { Box::pin(run(call)) },
+};
+
+async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+    let (topic, group) = (call.given.required("t"), call.given.required("g"));
+    let mode = call.given.required("m");
+    let shared = call.given.number("q", 0)?;
+    let wanted = SetMessageRequestModeRequestBody {
+        topic: topic.to_owned(),
+        consumer_group: group.to_owned(),
+        mode: MessageRequestMode::from_name(mode)
+            .with_context(|| format!("-m is {mode:?}; allowed are PULL and POP"))?,
+        pop_share_queue_num: shared,
+    };
+    let leaders = clusters::chosen(call.admin, call.given).await?;
+    for address in &leaders.addresses {
+        call.admin.set_request_mode(address, &wanted).await?;
+        if !call.given.has("json") {
+            writeln!(call.out, "set consume mode to {address} success.")?;
+        }
+    }
+    let as_json = || {
+        json!({
+            "brokers": leaders.addresses,
+            "topic": topic,
+            "group": group,
+            "mode": mode,
+            "popShareQueueNum": shared,
+        })
+    };
+    if !call.json(as_json)? {
+        writeln!(
+            call.out,
+            "topic[{topic}] group[{group}] consume mode[{mode}] popShareQueueNum[{shared}]"
+        )?;
+    }
+    leaders.of_all_groups()
+}
