@@ -21,3 +21,4 @@ mod reads;
 mod recalls;
 mod registers;
 mod rewind;
+mod simple_consumer;

@@ -39,6 +39,7 @@ pub mod link;
 pub mod network;
 pub mod original;
 pub mod pending;
+pub mod pop;
 pub mod ports;
 pub mod preload;
 pub mod process;

@@ -5,6 +5,7 @@ mod consumers;
 mod earlier;
 mod format_2;
 mod pending;
+mod pop;
 mod rolling;
 mod store;
 mod tools;

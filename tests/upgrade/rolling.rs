@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::consumers::Consumers;
 use crate::earlier;
 use crate::pending::PendingLoad;
+use crate::pop;
 
 /// How long a step of an upgrade may take, also on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -24,7 +25,7 @@ const STEP: Duration = Duration::from_millis(20);
 const CLOSE: u64 = 100;
 
 /// The feature level of a group whose members are all of the current version.
-const NEWEST_LEVEL: u64 = 3;
+const NEWEST_LEVEL: u64 = 4;
 /// The key that keeps a group at the feature level of earlier versions, so that these can still be members.
 const LEVEL_MAX: &str = "raftFeatureLevelMax";
 
@@ -66,6 +67,7 @@ fn upgraded(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()> {
     upgrade.restart_members(current)?;
     upgrade.restart_nameserver(current)?;
     wait_level(&upgrade.trial.cluster, NEWEST_LEVEL)?;
+    pop::require_continued(&upgrade.trial.cluster, ABSENT, absent_offset)?;
     upgrade.finish()
 }
 
@@ -80,6 +82,7 @@ fn taken_back(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()>
     let mut upgrade = Upgrade::begin(format, options)?;
     upgrade.restart_members(current)?;
     wait_level(&upgrade.trial.cluster, format)?;
+    pop::require_rejected(&upgrade.trial.cluster, ABSENT)?;
     upgrade.restart_members(earlier)?;
     if upgrade.pending.is_some() {
         // The earlier version has to resolve what is pending; `upgraded` covers the way forward.
@@ -201,6 +204,10 @@ impl Upgrade {
             let damaged = cluster.said(member, "state database is damaged");
             ensure!(damaged == 0, "n{member} took its state for damaged");
             require_absent_offsets(cluster)?;
+            let mut members = cluster.members.iter();
+            if members.any(|member| member.programs.broker != programs.broker) {
+                pop::require_rejected(cluster, ABSENT)?;
+            }
             // Members of two versions carry the load together.
             self.trial.wait_everybody()?;
         }

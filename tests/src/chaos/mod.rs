@@ -5,7 +5,7 @@
 //! seed ─▶ schedule ─▶ run ─▶ faults ─▶ Subject (processes), Network (cuts), Links (proxy), Library (clock, flushes), disks
 //!                      │
 //!                      ├── clients: producers, producers in order, a consumer group, topics made, readers,
-//!                      │            and the clients of messages that come later
+//!                      │            the clients of messages that come later, and consumers that pop
 //!                      ├── liveness: on small disks, checks after each round
 //!                      └─▶ judge ─▶ findings
 //! ```
@@ -17,6 +17,7 @@ pub mod judge;
 pub mod later;
 pub mod liveness;
 pub mod ordered;
+pub mod pop;
 pub mod run;
 pub mod schedule;
 pub mod topics;

@@ -14,6 +14,7 @@ use super::judge::{Findings, Stream, Work, judge};
 use super::later::{self, Later};
 use super::liveness::{self, Liveness};
 use super::ordered::Ordered;
+use super::pop::Pop;
 use super::schedule::{Kind, Planned, Round, Schedule, ScheduleOptions};
 use super::topics::Topics;
 use crate::calls;
@@ -67,6 +68,15 @@ impl Length {
         match self {
             Length::Time(time) => time,
             Length::Rounds(count) => Length::ROUND * u32::try_from(count).unwrap_or(u32::MAX),
+        }
+    }
+
+    /// The pause between sends to the consumers that pop. Runs of fixed length are part of the
+    /// default tests, and have to be cheap.
+    fn pop_pace(self) -> Duration {
+        match self {
+            Length::Time(_) => Duration::from_millis(50),
+            Length::Rounds(_) => Duration::from_millis(250),
         }
     }
 
@@ -226,6 +236,8 @@ struct Run {
     topics: Topics,
     /// `None` with RocketMQ, whose followers do not forward these requests.
     later: Option<Later>,
+    /// `None` with RocketMQ.
+    pop: Option<Pop>,
     /// `None` unless the disks are small.
     liveness: Option<Liveness>,
     clocks: ClockHistory,
@@ -308,6 +320,9 @@ impl Run {
             true => None,
             false => Some(Later::start(ground.subject.as_mut(), trims)?),
         };
+        let pop = (!wanted.original)
+            .then(|| Pop::start(ground.subject.as_mut(), wanted.length.pop_pace()))
+            .transpose()?;
         let tails = [
             Tail::start_through(&members, TOPIC, &[0; QUEUES as usize]),
             Tail::start_through(&members, ORDERED, &[0; ORDERED_QUEUES as usize]),
@@ -317,6 +332,7 @@ impl Run {
         }
         Ok(Run {
             later,
+            pop,
             workload: Workload::start(&plan, &history)?,
             tails,
             liveness,
@@ -476,6 +492,9 @@ impl Run {
             "{:7.1} s  the faults are over, judging",
             begin.elapsed().as_secs_f64()
         ));
+        if let Some(pop) = self.pop.take() {
+            pop.finish(&self.clocks, &mut self.findings);
+        }
         let trims = self.liveness.is_some();
         if let Some(liveness) = &mut self.liveness {
             liveness.expire_log(self.ground.subject.as_ref(), &mut self.clocks)?;
