@@ -87,6 +87,8 @@ pub struct Plan {
     pub padding: u64,
     /// Whether some messages wait for their time.
     pub timers: bool,
+    /// Whether consumers pop.
+    pub pop: bool,
     /// The only fault is the loss of the leader.
     pub failover: bool,
 }
@@ -147,6 +149,7 @@ impl Plan {
             padding: *random.pick(&[50, 500, 4000]),
             failover: variant.failover || flaw == Some(Flaw::SilentKill),
             timers: !variant.messages_only,
+            pop: variant.pop || flaw.is_some_and(Flaw::is_in_pop),
             trim_every: (may_trim && random.percent(60)).then(|| random.range(200, 1500) * MS),
         };
         let loses_state = flaw.is_none() && !variant.messages_only && random.percent(40);
@@ -162,6 +165,11 @@ impl Plan {
             // Other faults often interrupt the sequence, and the test of this flaw has few seeds.
             plan.kinds = vec![Kind::LongPause];
             plan.every = plan.every.max(2 * SECOND);
+        }
+        if flaw.is_some_and(Flaw::is_in_pop) {
+            // The tests of these flaws have few seeds, and each needs changes of leader.
+            plan.kinds = vec![Kind::Isolate, Kind::Kill];
+            plan.at_leader_percent = 90;
         }
         if plan.failover {
             // A data centre's network and SSDs. The leader stays down until everything is healed.

@@ -6,6 +6,7 @@
 //!   raftmq-sim 0..2000    many, each in a process of its own
 //!   … --members-change    members come and go meanwhile
 //!   … --outages           all lose power at once although they flush late: messages may be lost, the group may not
+//!   … --pop               consumers pop and acknowledge meanwhile
 //!   … --messages-only     no message waits for its time, no trims, no lost stores or votes
 //! ```
 //!
@@ -19,6 +20,7 @@ mod lying;
 mod member;
 mod net;
 mod os;
+mod pop;
 mod random;
 mod replay;
 mod run;

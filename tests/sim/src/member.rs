@@ -11,11 +11,13 @@ use raftmq_raft::{ForwardHandler, Group, GroupOptions, Peer, RoleState};
 use raftmq_store::disk::{Disk, Fault, MemoryDisk, Operation};
 use raftmq_store::{FlushMode, StateOptions, Store, StoreOptions};
 use tokio::runtime::Runtime;
+use tokio::sync::mpsc::UnboundedSender;
 
 use crate::MEMBERS;
 use crate::lying::LyingDisk;
 use crate::net::address;
 use crate::os::{self, Nanos};
+use crate::pop::Job;
 use crate::random::Random;
 use crate::run::Flaw;
 
@@ -69,6 +71,7 @@ pub struct MemberProcess {
     /// Filled once the member has started.
     pub started: Arc<Mutex<Option<Result<Group, String>>>>,
     pub group: Option<Group>,
+    pub pop_jobs: Option<UnboundedSender<Job>>,
     /// False from the crash on: what the process still sends is dropped.
     pub alive: Arc<AtomicBool>,
     /// Something was written to the log since it was last flushed.
@@ -176,6 +179,7 @@ impl Member {
             runtime,
             started,
             group: None,
+            pop_jobs: None,
             alive: Arc::new(AtomicBool::new(true)),
             written,
             flush_due: false,

@@ -10,14 +10,16 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --failover, --flaw \
+    --outages, --messages-only, --failover, --pop, --flaw \
     lying-disk|forgetful|no-term-recovery|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
-    impatient|forgetting|halved|torn|trimming|silent-kill";
+    impatient|forgetting|halved|torn|trimming|silent-kill|\
+    pop-eager|pop-losing|pop-early|pop-unordered";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
 const FAILOVER: &str = "--failover";
+const POP: &str = "--pop";
 /// Failures after which no more seeds are tried.
 const FAILURES_MAX: usize = 20;
 /// Lines shown of a failure.
@@ -60,6 +62,14 @@ pub enum Flaw {
     Trimming,
     /// The followers do not notice that the leader was killed.
     SilentKill,
+    /// Leaders respond to pops and acks before their step is applied.
+    PopEager,
+    /// A new leader does not load the open messages.
+    PopLosing,
+    /// Leaders halve the invisible time.
+    PopEarly,
+    /// Leaders ignore message groups.
+    PopUnordered,
 }
 
 /// As on the command line.
@@ -77,6 +87,9 @@ impl fmt::Display for Variant {
         if self.failover {
             write!(f, " {FAILOVER}")?;
         }
+        if self.pop {
+            write!(f, " {POP}")?;
+        }
         match self.flaw {
             Some(flaw) => write!(f, " --flaw {}", flaw.word()),
             None => Ok(()),
@@ -85,7 +98,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 16] = [
+    const ALL: [Flaw; 20] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -102,6 +115,10 @@ impl Flaw {
         Flaw::Torn,
         Flaw::Trimming,
         Flaw::SilentKill,
+        Flaw::PopEager,
+        Flaw::PopLosing,
+        Flaw::PopEarly,
+        Flaw::PopUnordered,
     ];
 
     fn word(self) -> &'static str {
@@ -122,7 +139,19 @@ impl Flaw {
             Flaw::Torn => "torn",
             Flaw::Trimming => "trimming",
             Flaw::SilentKill => "silent-kill",
+            Flaw::PopEager => "pop-eager",
+            Flaw::PopLosing => "pop-losing",
+            Flaw::PopEarly => "pop-early",
+            Flaw::PopUnordered => "pop-unordered",
         }
+    }
+
+    /// Whether it needs consumers that pop.
+    pub fn is_in_pop(self) -> bool {
+        matches!(
+            self,
+            Flaw::PopEager | Flaw::PopLosing | Flaw::PopEarly | Flaw::PopUnordered
+        )
     }
 
     /// Whether members do wrong; they are then given the power cuts in which it shows.
@@ -154,6 +183,8 @@ pub struct Variant {
     pub messages_only: bool,
     /// The only fault is the loss of the leader, and its successor has a time limit.
     pub failover: bool,
+    /// Consumers pop. It is an option so that the other seeds keep their faults.
+    pub pop: bool,
 }
 
 pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
@@ -191,6 +222,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.failover = true;
             continue;
         }
+        if *option == POP {
+            command.variant.pop = true;
+            continue;
+        }
         let (value, rest) = options.split_first().ok_or(USAGE)?;
         options = rest;
         match *option {
@@ -200,6 +235,12 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             }
             _ => return Err(USAGE),
         }
+    }
+    let variant = command.variant;
+    if variant.pop && (variant.outages || variant.messages_only) {
+        return Err(
+            "--pop excludes --outages, which loses acks, and --messages-only, which has no rows",
+        );
     }
     Ok(command)
 }

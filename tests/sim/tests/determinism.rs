@@ -6,6 +6,7 @@ use std::process::Command;
 fn run(seed: u64) -> Vec<u8> {
     let output = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"))
         .arg(seed.to_string())
+        .args((seed >= 9).then_some("--pop"))
         .env("RUST_LOG", "debug,raftmq_sim=trace")
         .output()
         .expect("the simulation");

@@ -34,6 +34,11 @@ fn invariants_hold_after_outages() {
 }
 
 #[test]
+fn the_promises_of_pop_hold() {
+    run(15, &["--pop"]);
+}
+
+#[test]
 fn a_lost_leader_is_replaced_in_time() {
     run(15, &["--failover"]);
 }

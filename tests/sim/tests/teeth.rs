@@ -53,6 +53,14 @@ fn steps_that_are_none() {
     }
 }
 
+#[test]
+fn leaders_that_break_the_promises_of_pop() {
+    breaks("pop-eager", &["pop_ack_is_final"]);
+    breaks("pop-losing", &["pop_redelivery"]);
+    breaks("pop-early", &["pop_invisible_time"]);
+    breaks("pop-unordered", &["pop_order"]);
+}
+
 /// These do nothing to the members: the invariants are shown something else than what is.
 #[test]
 fn what_is_not_so_is_not_believed() {

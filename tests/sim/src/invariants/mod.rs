@@ -11,6 +11,7 @@
 //! | [`delivery`] | at the end | what the sender of a delayed message was told |
 //! | [`single_delivery`] | at the end | the same, through changes of leader |
 //! | [`delivery_by_row`] | at the end | the same |
+//! | [`pop_promises`] | with `--pop`, at the end | what consumers were told |
 //! | [`needed_records`] | when the log is trimmed, whenever a member begins to lead | rows that name records |
 //! | [`dense_offsets`] | at the end | RocketMQ's consume queues |
 //! | [`identical_segments`] | at the end | one log, byte for byte |
@@ -28,6 +29,7 @@ pub mod liveness;
 pub mod log_matching;
 pub mod needed_records;
 pub mod no_acknowledged_loss;
+pub mod pop_promises;
 pub mod single_delivery;
 pub mod state_machine_order;
 pub mod whole_steps;

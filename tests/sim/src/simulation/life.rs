@@ -12,6 +12,7 @@ use crate::invariants::{
 };
 use crate::member::DiskFault;
 use crate::os::{self, MS};
+use crate::pop;
 use crate::replay::mark;
 use crate::run::Flaw;
 use crate::timers;
@@ -53,6 +54,12 @@ impl Simulation {
                         let timers = timers::run(group.clone(), network, self.plan.flaw);
                         life.runtime.spawn(timers);
                         member.wakes = Some(os::now());
+                    }
+                    if self.plan.pop {
+                        let (jobs, inbox) = tokio::sync::mpsc::unbounded_channel();
+                        life.runtime
+                            .spawn(pop::run(group.clone(), inbox, self.plan.flaw));
+                        life.pop_jobs = Some(jobs);
                     }
                     life.group = Some(group);
                 }

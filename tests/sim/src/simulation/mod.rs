@@ -1,5 +1,6 @@
 //! The loop: each task that has something to do runs until it waits; then time jumps to the next event.
 
+mod consumers;
 mod failover;
 mod life;
 mod membership;
@@ -19,6 +20,7 @@ use raftmq_raft::{ProposeError, Stored};
 use raftmq_store::CommitLog;
 use raftmq_store::disk::{Disk, MemoryDisk, Open};
 
+use consumers::{CONSUMERS, Consumers};
 use process::Time;
 pub use process::run;
 
@@ -32,6 +34,7 @@ use crate::invariants::{
 use crate::member::{Member, Settings};
 use crate::net::{DiskLatency, Link, Network};
 use crate::os::{self, MS, Nanos, SECOND};
+use crate::pop::Response;
 use crate::random::Random;
 use crate::replay::mark;
 use crate::run::{Flaw, Variant};
@@ -56,6 +59,10 @@ enum Due {
         number: u64,
         attempt: u64,
     },
+    Consume {
+        consumer: usize,
+        turn: u64,
+    },
     Offsets,
     Read,
     Trim,
@@ -78,6 +85,8 @@ enum Said {
     Attempt(u64, Result<Stored, ProposeError>),
     Offsets([i64; QUEUES], Result<(), ProposeError>),
     Read(usize, [Option<u64>; QUEUES], [u64; QUEUES]),
+    /// To a consumer, in its turn.
+    Consumed(usize, u64, Response),
     Stopped(usize, u64),
     /// Something went well that is counted.
     Done(&'static str),
@@ -91,6 +100,7 @@ struct Simulation {
     network: Network,
     members: Vec<Member>,
     clients: Vec<Client>,
+    consumers: Consumers,
     agenda: BTreeMap<(Nanos, u64), Due>,
     sequence: u64,
     history: History,
@@ -132,6 +142,7 @@ impl Simulation {
             trace,
             digest: 0xCBF2_9CE4_8422_2325,
             clients: clients.collect(),
+            consumers: Consumers::default(),
             network,
             members: (0..plan.machines)
                 .map(|id| Member::new(id, settings))
@@ -186,6 +197,10 @@ impl Simulation {
         for client in 0..CLIENTS {
             let delay = self.random.below(500 * MS);
             self.after(delay, Due::Send(client));
+        }
+        let pops = self.plan.pop;
+        for consumer in (0..CONSUMERS).filter(|_| pops) {
+            self.after(500 * MS, Due::Consume { consumer, turn: 0 });
         }
         self.after(500 * MS, Due::Offsets);
         self.after(500 * MS, Due::Read);
@@ -280,6 +295,10 @@ impl Simulation {
                 number,
                 attempt,
             } => self.time_out(client, number, attempt),
+            Due::Consume { consumer, turn } => {
+                self.consume(consumer, turn);
+                Ok(())
+            }
             Due::Offsets => {
                 self.after(150 * MS, Due::Offsets);
                 self.save_offsets()
@@ -323,6 +342,9 @@ impl Simulation {
             return Ok(false);
         };
         if os::now() > healed + liveness::WITHIN {
+            if self.closing {
+                self.check_pops()?;
+            }
             let members: Vec<String> = self
                 .members
                 .iter()
@@ -372,12 +394,13 @@ impl Simulation {
             let state = &self.members[*id].group()?.store().state;
             Some(!state.rows(table::TIMERS, &[], 1).ok()?.is_empty())
         };
-        Ok(is_quiet && leader.and_then(waits) == Some(false))
+        Ok(is_quiet && leader.and_then(waits) == Some(false) && self.is_all_acked())
     }
 
     fn check_end(&mut self) -> Check {
         self.note(format_args!("all is quiet"));
         self.check_members(true)?;
+        self.check_pops()?;
         let replay = &mut self.history.replay;
         match self.plan.flaw {
             Some(Flaw::Gap) => drop(replay.queues[0].pop()),

@@ -32,6 +32,7 @@ impl Simulation {
                     self.history.reads += 1;
                     no_acknowledged_loss::read(member, &floor, &next)?;
                 }
+                Said::Consumed(consumer, turn, response) => self.consumed(consumer, turn, response),
                 Said::Done(what) => self.count(what),
                 Said::Stopped(member, life) => {
                     let now = self.members[member].life.as_ref().map(|life| life.number);
