@@ -230,6 +230,7 @@ impl KafkaClient {
             Work::Batch => ("batch", vec![16, BATCH as u64, seconds]),
             Work::Topics { .. } => ("topics", vec![64, seconds]),
             Work::Drain => ("drain", vec![BACKLOG as u64]),
+            Work::Pop(_) => anyhow::bail!("the Kafka driver does not acknowledge messages"),
             Work::Latency { rate } => ("latency", vec![rate, seconds]),
         };
         self.wait(what, numbers).await

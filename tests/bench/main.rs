@@ -14,6 +14,7 @@ mod cost;
 mod echo;
 mod kafka;
 mod nats;
+mod pop;
 mod report;
 mod rocket;
 mod side;
@@ -105,7 +106,7 @@ fn command() -> Command {
         ))
         .arg(list(
             "works",
-            "Only these: send, batch, drain, latency, topics",
+            "Only these: send, batch, drain, pop, latency, topics",
         ))
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(

@@ -9,7 +9,7 @@ use raftmq_tests::binaries::crate_dir;
 use raftmq_tests::ports::free_port;
 use raftmq_tests::process::{Process, bound_to_parent};
 
-use crate::work::{BACKLOG, Outcome, Work};
+use crate::work::{BACKLOG, BATCH, Outcome, RECEIVERS, Work};
 
 /// Three servers with their stores.
 pub(crate) struct Nats {
@@ -113,6 +113,11 @@ impl NatsClient {
                 self.wait("send", numbers).await
             }
             Work::Drain => self.wait("drain", vec![BACKLOG as u64]).await,
+            Work::Pop(acks) => {
+                let numbers = [acks.messages(), RECEIVERS, BATCH, acks as usize];
+                self.wait("pop", numbers.map(|number| number as u64).to_vec())
+                    .await
+            }
             Work::Latency { rate } => self.wait("latency", vec![rate, seconds]).await,
             Work::Batch | Work::Topics { .. } => Ok(Outcome::default()),
         }

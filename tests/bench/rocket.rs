@@ -120,6 +120,11 @@ impl RocketClient {
                 repeat(64, time, 1, send).await
             }
             Work::Drain => self.drain().await,
+            Work::Pop(acks) => {
+                self.groups += 1;
+                let group = format!("bench{}", self.groups);
+                crate::pop::receive(&self.nameservers, group, DRAINED, acks).await
+            }
             Work::Latency { rate } => self.latency(rate, time).await,
         }
     }

@@ -9,12 +9,37 @@ use crate::echo::EchoClient;
 use crate::kafka::KafkaClient;
 use crate::nats::NatsClient;
 use crate::rocket::RocketClient;
-use crate::side::{Servers, Side};
+use crate::side::{Kind, Servers, Side};
 
 /// Messages that wait for a consumer in [`Work::Drain`].
 pub(crate) const BACKLOG: usize = 200_000;
 /// Messages of one send in [`Work::Batch`].
 pub(crate) const BATCH: usize = 32;
+
+/// Concurrent receivers in [`Work::Pop`].
+pub(crate) const RECEIVERS: usize = 16;
+
+/// How a receiver acknowledges a batch. The NATS driver takes these numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Acks {
+    /// With one round trip for the batch.
+    Batch = 0,
+    /// With a request for each message, all at once.
+    Concurrent = 1,
+    /// With a request for each message, each after the response to the previous one.
+    Sequential = 2,
+}
+
+impl Acks {
+    /// Messages of one run. They are fewer than [`BACKLOG`], so that no receive waits.
+    pub(crate) fn messages(self) -> usize {
+        match self {
+            Acks::Batch => 192_000,
+            Acks::Concurrent => 64_000,
+            Acks::Sequential => 16_000,
+        }
+    }
+}
 
 /// One kind of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +52,9 @@ pub(crate) enum Work {
     Topics { count: usize },
     /// A new consumer reads [`BACKLOG`] messages of 1 KiB.
     Drain,
+    /// A new consumer receives a backlog of 1 KiB messages in batches of [`BATCH`], and
+    /// acknowledges them.
+    Pop(Acks),
     /// Messages of 1 KiB at a steady rate, from the time each was to be sent until the consumer has it.
     Latency { rate: u64 },
 }
@@ -48,6 +76,9 @@ impl Work {
             Work::Batch,
             Work::Topics { count: 200 },
             Work::Drain,
+            Work::Pop(Acks::Batch),
+            Work::Pop(Acks::Concurrent),
+            Work::Pop(Acks::Sequential),
             Work::Latency { rate: 1000 },
         ]);
         all
@@ -60,6 +91,7 @@ impl Work {
             Work::Batch => "batch",
             Work::Topics { .. } => "topics",
             Work::Drain => "drain",
+            Work::Pop(_) => "pop",
             Work::Latency { .. } => "latency",
         }
     }
@@ -71,6 +103,9 @@ impl Work {
             Work::Batch => format!("send {BATCH} × 1 KiB at once, 16 callers"),
             Work::Topics { count } => format!("send to {count} topics, 64 callers, 1 KiB"),
             Work::Drain => "drain a backlog, 1 KiB".to_owned(),
+            Work::Pop(Acks::Batch) => "receive 32 × 1 KiB, batch ack".to_owned(),
+            Work::Pop(Acks::Concurrent) => "receive 32 × 1 KiB, concurrent acks".to_owned(),
+            Work::Pop(Acks::Sequential) => "receive 32 × 1 KiB, sequential acks".to_owned(),
             Work::Latency { rate } => format!("end to end at {rate} a second, 1 KiB"),
         }
     }
@@ -113,6 +148,9 @@ pub(crate) struct Load {
     client: Client,
     time: Duration,
     warm_up: Duration,
+    /// Whether the side takes part in [`Work::Pop`].
+    pops: bool,
+    has_backlog: bool,
 }
 
 enum Client {
@@ -143,6 +181,8 @@ impl Load {
             client,
             time: Duration::from_secs(seconds),
             warm_up: Duration::from_secs(warm_up),
+            pops: matches!(side.kind, Kind::Ours | Kind::OursAsync | Kind::Nats),
+            has_backlog: false,
         })
     }
 
@@ -166,7 +206,14 @@ impl Load {
     }
 
     /// Does the part of the work that is not measured. False if this side does not know the work.
-    pub(crate) async fn prepare(&mut self, work: Work) -> Result<bool> {
+    pub(crate) async fn prepare(&mut self, mut work: Work) -> Result<bool> {
+        if matches!(work, Work::Pop(_)) {
+            if !self.pops || self.has_backlog {
+                return Ok(self.pops);
+            }
+            work = Work::Drain;
+        }
+        self.has_backlog |= work == Work::Drain;
         match &mut self.client {
             Client::Rocket(client) => client.prepare(work).await.map(|()| true),
             Client::Echo(_) => Ok(matches!(work, Work::Send { .. })),

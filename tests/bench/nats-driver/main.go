@@ -1,7 +1,7 @@
 // NATS JetStream for the benchmark: a server of a cluster of three, and the client that does the work.
 //
 //	driver server NAME PORT PEER_PORT ROUTES FOLDER
-//	driver prepare|fill|send|drain|latency URLS NUMBER…    prints one line of JSON
+//	driver prepare|fill|send|drain|pop|latency URLS NUMBER…    prints one line of JSON
 package main
 
 import (
@@ -96,6 +96,8 @@ func run(what, urls string, numbers []int) (outcome, error) {
 		return send(ctx, stream, numbers[0], numbers[1], time.Duration(numbers[2])*time.Second)
 	case "drain":
 		return drain(ctx, stream, numbers[0])
+	case "pop":
+		return pop(ctx, stream, numbers[0], numbers[1], numbers[2], numbers[3])
 	case "latency":
 		return latency(ctx, stream, numbers[0], numbers[0]*numbers[1])
 	}
