@@ -27,7 +27,8 @@ usage: fast-try.sh ACTION [OPTIONS]
   --port-base PORT  only with start: the nameserver listens on PORT, the brokers on PORT+11, +21, +31 and for their peers on
                     +41, +42, +43, so that several clusters run side by side; without it the ports of deploy/conf/dledger.
                     The leader also listens on PORT+5 (30905); each further group takes the ports 100 above. Metrics are exposed
-                    on PORT+50 (30950) by the nameserver, and on +51, +52 and +53 by the brokers; status names the addresses
+                    on PORT+50 (30950) by the nameserver, and on +51, +52 and +53 by the brokers; status names the addresses.
+                    5.x SDKs (gRPC) connect to PORT+7 (8081), which the leader of RaftNode00 serves for all groups
   --groups N        only with start: N groups (RaftNode00, RaftNode01, ...) with a member of each in every process; process i
                     prefers to lead group i (default 1, at most 9)
   --no-leader-endpoint
@@ -188,6 +189,9 @@ write_conf() {
     )
     # The members of a process share one metrics port, which the conf of its first member names.
     [ "$group" != 0 ] || lines+=("metricsPromExporterPort=$(metrics_port $((n + 1)))")
+    # One gRPC address for the cluster, which survives the death of any member.
+    lines+=("grpcServerPort=0")
+    [ "$group" != 0 ] || lines+=("leaderEndpointGrpcPort=$((BASE ? BASE + 7 : 8081))")
     [ "$ENDPOINT" = no ] || lines+=("leaderEndpoint=127.0.0.1:$((above + (BASE ? BASE + 5 : 30905)))")
     [ "$GROUP_COUNT" = 1 ] || lines+=("preferredLeaderId=n$((group % 3))")
     replace_keys "$CONF/dledger/broker-n$n.conf" "${lines[@]}" ${SETTINGS[@]+"${SETTINGS[@]}"}
@@ -332,6 +336,13 @@ leaders() {
     done
 }
 
+# Prints nothing for a directory that an earlier version has set up.
+grpc_endpoint() {
+    local port
+    port="$(port_in "$(conf_of n0)" leaderEndpointGrpcPort 2>/dev/null)"
+    [ -z "$port" ] || echo "gRPC endpoint for 5.x SDKs: 127.0.0.1:$port"
+}
+
 # n0, n1, n2, namesrv, or one of their ports → the name.
 resolve() {
     local name
@@ -376,6 +387,7 @@ start_all() {
     done
     [ "$GROUP_COUNT" = 1 ] || wait_preferred
     leaders
+    grpc_endpoint
     echo "serving after $(($(date +%s%3N) - started)) ms; export NAMESRV_ADDR=$NAMESRV_ADDR; logs are in $DIR/logs"
 }
 
@@ -390,6 +402,7 @@ status() {
             echo "$name: not running"
         fi
     done
+    grpc_endpoint
     cluster_list || die "nameserver $NAMESRV_ADDR cannot be asked"
 }
 

@@ -32,7 +32,7 @@ for program in "${BINARIES[@]}"; do
     ln -s raftmq "$ROOT/lib/$program"
     cp "$PROJECT/deploy/bin/$program" "$ROOT/bin"
 done
-cp -r "$PROJECT"/deploy/bin/{dledger,launch.sh,common.sh,fast-try.sh,mqshutdown,os.sh,tools.sh} "$ROOT/bin"
+cp -r "$PROJECT"/deploy/bin/{dledger,launch.sh,common.sh,fast-try.sh,mqproxy,mqshutdown,os.sh,tools.sh} "$ROOT/bin"
 cp -r "$PROJECT"/deploy/conf/. "$ROOT/conf"
 cp -r "$PROJECT"/deploy/{haproxy,observability} "$ROOT/conf"
 cp "$PROJECT"/docs/*.{md,svg} "$ROOT/docs"

@@ -1,9 +1,11 @@
 # Two nameservers and a group of three members on one machine:
 #   docker compose -f deploy/container/compose.yaml up --build --wait    # the first build takes long
 #   export NAMESRV_ADDR='127.0.0.1:9876;127.0.0.1:9877'                  # for clients on this machine
+# 5.x SDKs (gRPC) connect to 127.0.0.1:8081, 8082 or 8083: each member serves all topics. The Java
+# SDK takes all three addresses, separated by semicolons, and then survives the loss of a member.
 #
-# Clients connect to what the nameservers tell them: brokerIP1 and listenPort of each member's conf. So every member has a port of its
-# own, which is published under the same number, and brokerIP1 is this machine.
+# Remoting clients connect to what the nameservers tell them: brokerIP1 and listenPort of each member's conf. So every member has a
+# port of its own, which is published under the same number, and brokerIP1 is this machine.
 #
 # For clients on other machines: set brokerIP1 in the three confs to the address by which they reach this one, and take "127.0.0.1:"
 # out of all ports below. There is no access control: any client that reaches the ports may use the brokers.
@@ -56,19 +58,19 @@ services:
   n0:
     <<: *member
     command: ["mqbroker", "-c", "/etc/raftmq/broker-n0.conf"]
-    ports: ["127.0.0.1:30911:30911", "127.0.0.1:30909:30909"]
+    ports: ["127.0.0.1:30911:30911", "127.0.0.1:30909:30909", "127.0.0.1:8081:8081"]
     volumes: ["./conf:/etc/raftmq:ro", "n0:/var/lib/raftmq"]
 
   n1:
     <<: *member
     command: ["mqbroker", "-c", "/etc/raftmq/broker-n1.conf"]
-    ports: ["127.0.0.1:30921:30921", "127.0.0.1:30919:30919"]
+    ports: ["127.0.0.1:30921:30921", "127.0.0.1:30919:30919", "127.0.0.1:8082:8081"]
     volumes: ["./conf:/etc/raftmq:ro", "n1:/var/lib/raftmq"]
 
   n2:
     <<: *member
     command: ["mqbroker", "-c", "/etc/raftmq/broker-n2.conf"]
-    ports: ["127.0.0.1:30931:30931", "127.0.0.1:30929:30929"]
+    ports: ["127.0.0.1:30931:30931", "127.0.0.1:30929:30929", "127.0.0.1:8083:8081"]
     volumes: ["./conf:/etc/raftmq:ro", "n2:/var/lib/raftmq"]
 
 volumes:

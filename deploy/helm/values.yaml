@@ -64,9 +64,11 @@ spread:
 external:
   # None, NodePort or LoadBalancer.
   type: None
-  # NodePort: the name or address at which clients reach the nodes, and the nameservers' port.
+  # NodePort: the name or address at which clients reach the nodes, the nameservers' port, and the
+  # port for 5.x SDKs.
   host: ""
   namesrvNodePort: 30876
+  grpcNodePort: 30081
   # LoadBalancer: each Service is advertised as SERVICE.DOMAIN and annotated for ExternalDNS.
   domain: ""
   sourceRanges: []

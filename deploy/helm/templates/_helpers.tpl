@@ -32,6 +32,11 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{ contains ":" $host | ternary (printf "[%s]" $host) $host }}
 {{- end }}
 
+{{/* With --reuse-values, a release of an earlier chart lacks this value. */}}
+{{- define "raftmq.grpcNodePort" -}}
+{{ default 30081 .Values.external.grpcNodePort | int }}
+{{- end }}
+
 {{/* A map as lines of a properties file. toJson keeps large numbers from becoming 1e+09. */}}
 {{- define "raftmq.properties" -}}
 {{- range $key, $value := . -}}

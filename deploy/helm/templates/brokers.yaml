@@ -3,6 +3,7 @@ args: [mqbroker, -c, /etc/raftmq/$(POD_NAME).conf]
 ports:
   - {name: remoting, containerPort: 10911}
   - {name: fast, containerPort: 10909}
+  - {name: grpc, containerPort: 8081}
   - {name: raft, containerPort: 40911}
   - {name: metrics, containerPort: 5557}
 # Holds a rolling update until this member has caught up. It has no practical time limit: seeding
@@ -25,6 +26,19 @@ readinessProbe:
 {{- $domain := printf "%s.svc" .Release.Namespace }}
 {{- if eq $external.type "LoadBalancer" }}
 {{- $domain = $external.domain }}
+{{- end }}
+
+{{- /* Any member serves gRPC for all groups, so one Service selects them all. */}}
+{{- $brokers := include "raftmq.labels" $ | fromYaml }}
+{{- $_ := set $brokers "app.kubernetes.io/component" "broker" }}
+{{- $grpc := dict "root" $ "name" (print .Release.Name "-grpc") "selector" $brokers }}
+{{- $_ := set $grpc "ports" (dict "grpc" 8081) }}
+{{- include "raftmq.service" (set $grpc "internal" true) }}
+{{- if $byNode }}
+{{- $_ := set $grpc "ports" (dict "grpc" (include "raftmq.grpcNodePort" $)) }}
+{{- end }}
+{{- if ne $external.type "None" }}
+{{- include "raftmq.service" (set $grpc "internal" false) }}
 {{- end }}
 
 {{- range $group := .Values.groups }}

@@ -4,7 +4,7 @@
 {{- define "raftmq.checkConfig" }}
 {{- $reserved := list "broker(Name|ClusterName|IP1?)" "raftJoin" "storePath.*" "kvConfigPath"
   "(enable)?dLed?ger(Group|Peers|SelfId|CommitLog)" "(listen|advertised|metricsPromExporter)Port"
-  "leaderEndpoint" "namesrvAddr" "metricsExporterType" }}
+  "leaderEndpoint(GrpcPort)?" "grpcServerPort" "namesrvAddr" "metricsExporterType" }}
 {{- range $key, $_ := .config }}
 {{- if regexMatch (printf "(?i)^(%s)$" (join "|" $reserved)) $key }}
 {{- fail (printf "%s.%s is not allowed: the chart manages identity, ports and paths" $.path $key) }}
@@ -30,7 +30,10 @@
 {{- end }}
 
 {{- $sets := list (printf "%s-namesrv" .Release.Name) }}
-{{- $nodePorts := list (int $external.namesrvNodePort) }}
+{{- $nodePorts := list (int $external.namesrvNodePort) (include "raftmq.grpcNodePort" $ | int) }}
+{{- if and (eq $external.type "NodePort") (eq (first $nodePorts) (last $nodePorts)) }}
+{{- fail (printf "external.grpcNodePort: port %d is in use by the nameservers" (last $nodePorts)) }}
+{{- end }}
 {{- range $i, $group := .Values.groups }}
 {{- $sets = append $sets (printf "%s-%s" $.Release.Name $group.name) }}
 {{- $path := printf "groups[%d]" $i }}
@@ -50,7 +53,7 @@
 {{- end }}
 {{- end }}
 
-{{- $services := list }}
+{{- $services := list (print .Release.Name "-grpc") (print .Release.Name "-grpc-external") }}
 {{- range $set := $sets }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $set) }}
 {{- fail (printf "%q must be a letter and at most 51 more letters, digits or hyphens" $set) }}
