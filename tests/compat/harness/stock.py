@@ -8,6 +8,7 @@ from pathlib import Path
 from . import remoting
 from .clusters import GROUP, MEMBERS, StockCluster
 from .process import Failure
+from .proxy import PROXY, ProxiedCluster
 
 
 def main() -> int:
@@ -17,8 +18,11 @@ def main() -> int:
     parser.add_argument("--dir", type=Path, default=Path("/tmp/rmqstock"), help="stores, logs and pids (default %(default)s)")
     parser.add_argument("--port-base", type=int, default=22000, help="nameserver port (default %(default)s)")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a line for every broker conf")
+    parser.add_argument("--proxy", action="store_true", help="also start the gRPC proxy, at port base + 7")
     options = parser.parse_args()
-    cluster = StockCluster(options.dir.absolute(), options.port_base, tuple(options.set))
+    # The other actions cover a proxy if one runs.
+    kind = StockCluster if options.action == "start" and not options.proxy else ProxiedCluster
+    cluster = kind(options.dir.absolute(), options.port_base, tuple(options.set))
     # Benchmarks need the optimizing compiler.
     cluster.jvm_options = ("-XX:+UseSerialGC",)
     try:
@@ -37,10 +41,12 @@ def act(cluster: StockCluster, options: argparse.Namespace) -> None:
         case "start":
             cluster.start()
             print(f"NAMESRV_ADDR={cluster.namesrv}")
+            if options.proxy:
+                print(f"GRPC_ENDPOINT={cluster.grpc}")
         case "stop":
             cluster.stop()
         case "status":
-            for name in ("namesrv", *MEMBERS):
+            for name in ("namesrv", *MEMBERS, PROXY):
                 print(f"{name}\t{cluster.pid(name) or 'not running'}")
             for number, address in sorted(remoting.members(cluster.namesrv, GROUP).items()):
                 print(f"{GROUP}\t{number}\t{address}")
