@@ -4,6 +4,7 @@ import re
 from typing import NamedTuple
 
 from .observations import ABSENT, Difference
+from .paths import SERVER_VERSION
 
 
 class Rule(NamedTuple):
@@ -20,7 +21,15 @@ _DEPLOYMENT = (
     r"|flushDiskType|metricsExporterType|metricsPromExporterHost"
 )
 
-ENTRIES: dict[str, list[Rule]] = {
+Entries = dict[str, list[Rule]]
+
+
+def _rejected(code: int) -> str:
+    """What a Java client observes of an error response."""
+    return f"{code}|0|NO_EXIST|MQBrokerException|{ABSENT}"
+
+
+_REMOTING: Entries = {
     "A transaction ends once": [
         Rule(r"committedTwice\.delivered", "2", "1"),
         Rule(r"committedAfterRollback\.delivered", "1", "0"),
@@ -37,7 +46,7 @@ ENTRIES: dict[str, list[Rule]] = {
     ],
     "A new consumer group on an empty queue": [Rule(r"pulls\.newGroupEmpty\b.*")],
     "Invalid requests are rejected": [Rule(r"pulls\.(badSql|commitPastEnd)\b.*")],
-    "Priority and lite topics": [Rule(r"topic\.create(PRIORITY|LITE)\b.*")],
+    "Lite topics": [Rule(r"topic\.createLITE\b.*")],
     "Error texts": [
         # The remark of a pull is a status in capitals, which clients may parse.
         Rule(r".*\[remark\]", r".*[a-z].*", _PRESENT),
@@ -60,11 +69,117 @@ ENTRIES: dict[str, list[Rule]] = {
     ],
 }
 
+_POP_ERRORS = (
+    r"\w+\.(bad(Queue|Group|Sql|Tags|Type)|unknownTopic|batch33|disabledGroup|writeOnlyTopic)"
+)
+_POP: Entries = {
+    "A POP retry is the same record": [
+        Rule(r"popRetry\.second\..*\.(bornHost|msgId|queueOffset|storeSizeWithoutProperties)"),
+        Rule(r"popRetry\.second\..*\[(POP_CK|ORIGIN_GROUP|(msg|start)OffsetInfo)\]"),
+    ],
+    "Outdated receipt handles are rejected": [
+        Rule(r"pop(Expiry|Orderly)\.outdated\..*", raftmq=_rejected(208)),
+        Rule(r"badAck\.(ack\.forged|change\.acked)\b.*", raftmq=_rejected(208)),
+    ],
+    "Invalid requests are rejected": [
+        Rule(r"bad(Pop|Ack)\.range\..*\[remark\]"),
+        Rule(r"(bad(Pop|Ack)\.range|assignment\.badStrategy)\b.*", raftmq=_rejected(29)),
+        Rule(r"badAck\.\w+\.malformed\..*\[code\]", "1", "208"),
+        Rule(r"badAck\.change\.malformed\..*", ABSENT, "0|<revive queue>"),
+        Rule(r"badAck\.ack\.unknownGroup\..*", raftmq=_rejected(26)),
+        Rule(r"badAck\.batch\.unknownTopic\..*", raftmq=_rejected(17)),
+    ],
+    "Long polls ignore the client's clock": [Rule(r"badPop\.slowClock\b.*")],
+    "A pop compares tags as text": [
+        Rule(r"popFilter\.sameHash", raftmq=r"FOUND \[Aa#0\]"),
+        Rule(r"popFilter\.sameHash\..*\[msgOffsetInfo\]", raftmq="0 0 2"),
+    ],
+    "POP response headers": [
+        Rule(rf"{_POP_ERRORS}\.response\[0\]\[\w+\]", "0|false|<revive queue>", ABSENT),
+        Rule(r"popFilter\.\w+\.response\[0\]\[startOffsetInfo\]", "0 0 0", r"0 0 \d"),
+    ],
+    "Error texts": _REMOTING["Error texts"],
+}
 
-def entry_for(difference: Difference) -> str | None:
+_ECHO = "<as in the request>"
+_CLIENT_ERROR = r"BAD_REQUEST|FORBIDDEN|INVALID_RECEIPT_HANDLE|INVALID_TRANSACTION_ID|ILLEGAL_\w+"
+_GRPC: Entries = {
+    "A POP retry is the same record": [
+        Rule(r"retry\.second\[1\]\..*\.queue_offset", "0", "1"),
+        Rule(r"exhausted\.dead\..*(bornHost|\[(1ST_POP_TIME|ORIGIN_GROUP|RETRY_TOPIC)\])"),
+    ],
+    "Outdated receipt handles are rejected": [
+        Rule(r"badHandle\.(acked|foreign)\..*\.code", "OK", "INVALID_RECEIPT_HANDLE"),
+    ],
+    "Routes repeat the client's endpoints": [
+        Rule(r"route\.mapped\..*\.port", "<port>", "1"),
+        Rule(r"route\.brokerIds", raftmq=r"\[0\]"),
+        Rule(r"route\.noEndpoints\.(code|message)", "OK", "ILLEGAL_ACCESS_POINT|.* addresses.*"),
+    ],
+    "Routes have the true queue IDs": [
+        Rule(r"route\.read1write3perm6", raftmq="0:READ_WRITE 1:WRITE 2:WRITE"),
+        Rule(r"route\.read3write1perm6", raftmq="0:READ_WRITE 1:READ 2:READ"),
+        Rule(r"route\.read2write2perm0", raftmq="0:NONE"),
+    ],
+    "gRPC clients create topics": [
+        Rule(r"(route\.unknownTopic|badTopic\.unknownTopic\.status)\.(code|message)", raftmq="OK"),
+    ],
+    "A topic without a type accepts all": [
+        Rule(r"types\.untyped\.\w+", raftmq="OK"),
+        Rule(r"route\.accepts\.untyped", raftmq=r"\[NORMAL, FIFO, DELAY, TRANSACTION\]"),
+    ],
+    "No call needs earlier settings": [
+        Rule(r"client\.noSettings\..*", raftmq="OK|MESSAGE_NOT_FOUND time"),
+        Rule(r"transaction\.commitAgain\.status\.code", raftmq="OK"),
+    ],
+    "Client errors have client error codes": [
+        Rule(r".*", "INTERNAL_SERVER_ERROR( time)?", f"({_CLIENT_ERROR})( time)?"),
+        Rule(r"badReceive\.batch0", raftmq="BAD_REQUEST time"),
+    ],
+    "Short polls and long delays": [
+        Rule(r"badReceive\.shortDeadline", raftmq="OK a#1 time"),
+        Rule(r"badSend\.delay25h\.status\.code", raftmq="OK"),
+    ],
+    "FIFO order is per message group": [Rule(r"ordered\.otherGroup", raftmq="OK b1#1 time")],
+    "Bodies are delivered uncompressed": [Rule(r"\w+\.compressed\.\w+", raftmq="IDENTITY|true")],
+    "Dead letters keep their type and origin": [
+        Rule(r"\w+\.dead\..*(\[DLQ_ORIGIN_\w+\]|\.dead_letter_queue\.\w+)", ABSENT),
+        Rule(r"\w+\.dead\..*\.message_type", "DELAY", "NORMAL|FIFO"),
+        Rule(r"exhausted\.dead\.pulled\.reconsumeTimes", "2", "1"),
+        Rule(r"exhausted\.dead\..*\.delivery_attempt", "3", "2"),
+    ],
+    "gRPC response fields": [
+        Rule(r"batch\.send\.entries\[0\]\.message_id", raftmq="batch-a"),
+        Rule(r"batch\.send\.entries\[1\]\..*", ABSENT, "batch-b|1|OK"),
+        Rule(r"(?!transaction)\w+\.(send|defer)\..*\.transaction_id", raftmq=ABSENT),
+        Rule(r".*\.(change|change13h|changeNegative)\.receipt_handle", ABSENT, _ECHO),
+        Rule(r"badHandle\.acked\.change\.receipt_handle", raftmq=_ECHO),
+        Rule(r"bare\..*(bornTimestamp|born_timestamp|\[BORN_TIMESTAMP\])", "0", "<time>"),
+        Rule(r"orphan\.check\.status\.\w+", ABSENT, "OK"),
+        Rule(r"noClientId\.receive", raftmq="CLIENT_ID_REQUIRED time"),
+        Rule(r"noClientId\.settings\.\w+", raftmq=f"{ABSENT}|INVALID_ARGUMENT"),
+    ],
+    "Lite topics": [
+        Rule(r"badSend\.liteTopic\.status\.code", raftmq="UNSUPPORTED"),
+        Rule(r"settings\..*\.(lite_subscription_quota|max_lite_topic_size)", raftmq=ABSENT),
+    ],
+    "Error texts": [Rule(r".*\.status\.message", _PRESENT, _PRESENT)],
+}
+
+# The recordings in which each of their entries must occur. The others show a part of the first's.
+ENTRIES = {f"java-{SERVER_VERSION}": _REMOTING, "pop": _POP, "grpc": _GRPC}
+
+# Declarations of RocketMQ's API that are newer than the artifact rocketmq-proto.
+NEWER_DECLARATIONS = {
+    "apache.rocketmq.v2.Code.INVALID_CLIENT_PROPERTIES": "40021",
+    "apache.rocketmq.v2.Settings.client_properties": "map<string,string> = 9",
+}
+
+
+def entry_for(recording: str, difference: Difference) -> str | None:
     """The entry that allows a difference."""
     values = (difference.path, difference.rocketmq, difference.raftmq)
-    for entry, rules in ENTRIES.items():
+    for entry, rules in ENTRIES.get(recording, _REMOTING).items():
         if any(all(map(re.fullmatch, rule, values)) for rule in rules):
             return entry
     return None

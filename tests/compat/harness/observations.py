@@ -16,10 +16,16 @@ _SENT_ID = re.compile(r".*\.(send|defer|forward)\.(msgId|offsetMsgId|response\[0
 _POSITION = re.compile(r".*(commitLogOffset|preparedTransactionOffset|physicOffset|Phyoffset)\]?")
 # So is an offset in a system topic that parallel scenarios share.
 _SHARED_OFFSET = re.compile(r".*\.(defer|forward|check\d)\.(queueOffset|response.*queueOffset\])")
+_SHARED_GRPC_OFFSET = re.compile(r".*\.(defer\.entries.*offset|check\..*queue_offset)")
 # This size includes IDs, which are longer on a machine with an IPv6 address.
 _SIZE = re.compile(r".*\.physicSize")
 _DURATION = re.compile(r".*\.(delayTime|properties\[TTL\])")
 _HANDLE = re.compile(r".*recallHandle\]?")
+# RocketMQ takes turns over its revive queues. Only 999, for an orderly pop, means something.
+_REVIVE_QUEUE = re.compile(r".*\[reviveQid\]")
+_REVIVE_QUEUE_IN_HANDLE = re.compile(r"(?<= )\d(?= \d RaftNode)")
+# An MD5 digest looks like an ID.
+_VERBATIM = re.compile(r".*\.body_digest\.checksum")
 
 
 @dataclass(frozen=True)
@@ -61,7 +67,12 @@ def normalize(seen: list[tuple[str, str]], names: dict[str, str]) -> Observation
             value = "<size>"
         elif _HANDLE.fullmatch(path):
             value = "<id>"
-        path, value = clean(path), clean(value)
+        elif _REVIVE_QUEUE.fullmatch(path) and len(value) == 1:
+            value = "<revive queue>"
+        elif _SHARED_GRPC_OFFSET.fullmatch(path):
+            continue  # Protobuf omits an offset of 0.
+        value = _REVIVE_QUEUE_IN_HANDLE.sub("<revive queue>", value)
+        path, value = clean(path), value if _VERBATIM.fullmatch(path) else clean(value)
         # A message that is delivered twice must not hide behind its first delivery.
         earlier = f"{observations[path]}, then " if path in observations else ""
         observations[path] = earlier + value

@@ -5,7 +5,7 @@ import socket
 import threading
 from collections.abc import Callable
 
-from .. import allowed, golang, observations, remoting
+from .. import allowed, golang, observations, proxy, remoting, schema
 from ..clusters import GROUP, MEMBERS, UNHURRIED, Cluster, OurCluster, StockCluster
 from ..java import Jars
 from ..paths import COMPAT, JAVA_VERSIONS, PROJECT, SERVER_VERSION
@@ -26,6 +26,9 @@ SETTINGS = (
 )
 SUITES = ["TransactionSuite", "PathSuite", "OffsetSuite", "SendSuite"]
 NEWEST_SUITES = ["RecallSuite", *SUITES, "AdminSuite"]
+POP_SUITES = ["PopSuite", "PopQuerySuite", "PopErrorSuite"]
+GRPC_SUITES = ["GrpcMessageSuite", "GrpcReceiveSuite", "GrpcSendSuite", "GrpcClientSuite"]
+GRPC_SETTINGS = (*SETTINGS, "enableMixedMessageType=true")
 CREATE_TOPIC = 17
 # With several clusters of RocketMQ on one machine, clients time out and send again.
 _recording = threading.Lock()
@@ -35,13 +38,11 @@ def address(cluster: Cluster, member: str) -> str:
     return f"127.0.0.1:{cluster.ports.broker[member]}"
 
 
-def java(version: str) -> Driver:
+def java(jars: Jars, suites: list[str]) -> Driver:
     def start(ctx: Context, cluster: Cluster) -> Child:
-        jars = Jars(version)
         jars.fetch()
-        suites = ",".join(NEWEST_SUITES if version == SERVER_VERSION else SUITES)
-        leader, follower = address(cluster, "n0"), address(cluster, "n1")
-        options = ["Differential", "--suites", suites, "--leader", leader, "--follower", follower]
+        options = ["Differential", "--suites", ",".join(suites), "--grpc", cluster.grpc]
+        options += ["--leader", address(cluster, "n0"), "--follower", address(cluster, "n1")]
         return jars.start("Warm", options, ctx.work, cluster.namesrv, f"{cluster.kind}-client")
 
     return start
@@ -78,31 +79,55 @@ def observe(ctx: Context, cluster: Cluster, driver: Driver) -> observations.Obse
 def register(client: str, driver: Driver, tools: tuple[str, ...], is_long: bool) -> None:
     def compare(ctx: Context) -> None:
         recording = COMPAT / "recorded" / f"{client}.txt"
+        settings = GRPC_SETTINGS if client == "grpc" else SETTINGS
         if ctx.record:
-            stock = StockCluster(ctx.work / "stock", settings=SETTINGS)
+            kind = proxy.ProxiedCluster if client == "grpc" else StockCluster
+            stock = kind(ctx.work / "stock", settings=settings)
             with _recording:
                 observations.save(recording, observe(ctx, stock, driver))
-        ours = observe(ctx, OurCluster(ctx.work / "ours", settings=SETTINGS), driver)
+        ours = observe(ctx, OurCluster(ctx.work / "ours", settings=settings), driver)
         differences = observations.compare(observations.load(recording), ours)
-        unexpected = [str(one) for one in differences if not allowed.entry_for(one)]
+        unexpected = [str(one) for one in differences if not allowed.entry_for(client, one)]
         check(not unexpected, "\n".join([f"{len(unexpected)} differences:", *unexpected]))
-        if client == f"java-{SERVER_VERSION}":
-            check_allow_list(differences)
+        if client in allowed.ENTRIES:
+            check_allow_list(client, differences)
 
     name = f"differential/{client}"
     plain_case(name, tools, shared=False, only="ours", waits=25, is_long=is_long)(compare)
 
 
-def check_allow_list(differences: list[observations.Difference]) -> None:
+def check_allow_list(client: str, differences: list[observations.Difference]) -> None:
     """The manual lists exactly the allowed differences, and each of them still occurs."""
-    unused = allowed.ENTRIES.keys() - {allowed.entry_for(one) for one in differences}
+    used = {allowed.entry_for(client, one) for one in differences}
+    unused = allowed.ENTRIES[client].keys() - used
     check(not unused, f"allowed, but not observed: {sorted(unused)}")
     manual = (PROJECT / "docs" / "compatibility.md").read_text(encoding="utf-8")
     section = manual.partition("## Differences from RocketMQ")[2].partition("\n## ")[0]
     listed = re.findall(r"^\| \*\*(.+?)\*\* \|", section, flags=re.M)
-    check(listed == list(allowed.ENTRIES), f"docs/compatibility.md lists {listed}")
+    entries = {entry for of_client in allowed.ENTRIES.values() for entry in of_client}
+    check(set(listed) == entries, f"docs/compatibility.md differs in {entries ^ set(listed)}")
 
 
 for _version in JAVA_VERSIONS:
-    register(f"java-{_version}", java(_version), JAVA, is_long=_version != SERVER_VERSION)
+    _is_old = _version != SERVER_VERSION
+    _driver = java(Jars(_version), SUITES if _is_old else NEWEST_SUITES)
+    register(f"java-{_version}", _driver, JAVA, is_long=_is_old)
 register("go", go, (*JAVA, "go"), is_long=False)
+register("pop", java(Jars(SERVER_VERSION), POP_SUITES), JAVA, is_long=False)
+register("grpc", java(proxy.JARS, GRPC_SUITES), JAVA, is_long=False)
+
+
+@plain_case("differential/schema", JAVA, shared=False, only="ours")
+def same_schema(ctx: Context) -> None:
+    """Our .proto files agree with the artifact rocketmq-proto in each name, number and type."""
+    proxy.JARS.fetch()
+    with proxy.JARS.start("Schema", [], ctx.work, "") as printer:
+        check(printer.wait(120) == 0, f"Schema failed (log: {printer.log})")
+    published = {record["name"]: record["value"] for record in printer.of("declared")}
+    published |= allowed.NEWER_DECLARATIONS
+    ours: dict[str, str] = {}
+    for path in (PROJECT / "grpc" / "proto").rglob("*.proto"):
+        ours |= schema.declarations(path.read_text(encoding="utf-8"))
+    check(ours, "grpc/proto declares nothing")
+    differences = [str(one) for one in observations.compare(published, ours)]
+    check(not differences, "\n".join([f"{len(differences)} differences:", *differences]))

@@ -22,7 +22,7 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 /** The clients of one scenario, which share a connection, and what they observe. */
 final class Scenario implements AutoCloseable {
     static final int TIMEOUT_MILLIS = 20_000;
-    private static final String BROKER = "RaftNode00";
+    static final String BROKER = "RaftNode00";
     private static final long WAIT_MILLIS = 60_000;
 
     /** A call without a result. */
@@ -33,6 +33,7 @@ final class Scenario implements AutoCloseable {
     final String name;
     final String leader;
     final String follower;
+    final Wire wire;
     final Responses responses = new Responses();
     final DefaultMQAdminExt admin = new DefaultMQAdminExt(responses, TIMEOUT_MILLIS);
     /** The headers of the responses to the last call. */
@@ -43,6 +44,7 @@ final class Scenario implements AutoCloseable {
 
     Scenario(String name, Wire wire) throws MQClientException {
         this.name = name;
+        this.wire = wire;
         leader = wire.text("leader");
         follower = wire.text("follower");
         configure(admin).start();
@@ -100,7 +102,12 @@ final class Scenario implements AutoCloseable {
 
     /** Creates a topic with one queue, and waits for its route. */
     MessageQueue topic(String topic) throws Exception {
-        admin.createAndUpdateTopicConfig(leader, new TopicConfig(topic, 1, 1, 6));
+        return topic(new TopicConfig(topic, 1, 1, 6));
+    }
+
+    MessageQueue topic(TopicConfig config) throws Exception {
+        String topic = config.getTopicName();
+        admin.createAndUpdateTopicConfig(leader, config);
         await("a route", () -> admin.examineTopicRouteInfo(topic) != null);
         return queue(topic, 0);
     }
