@@ -24,7 +24,8 @@ use crate::features::stored::MessageCopy;
 const STEP_MESSAGES_MAX: usize = 64;
 const STEP_BYTES_MAX: usize = 128 * 1024;
 
-type Place = (i32, u64);
+/// Queue and offset.
+pub(super) type Place = (i32, u64);
 
 impl Owner {
     /// True if a message was closed. An error means that the rows are unknown.

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::acks::rejection;
+use super::dead_letters::Place;
 use super::job::{Job, Poll, Polled, Reply};
 use super::source::Stored;
 use super::{Mailbox, Pops, deposed};
@@ -65,9 +66,24 @@ pub(super) struct Round {
     acks: Vec<(Reply<()>, Result<(), Refusal>)>,
     changes: Vec<(Reply<i64>, Result<i64, Refusal>)>,
     /// Messages to store as dead letters, with the request that asks for it.
-    pub(super) dead: Vec<((i32, u64), Option<Reply<()>>)>,
+    pub(super) dead: Vec<(Place, Option<Reply<()>>)>,
     /// The next round may find more at once.
     pub(super) continues: bool,
+}
+
+impl Round {
+    fn reject(self, refusal: &Refusal) {
+        let dead = self.dead.into_iter().filter_map(|(_, reply)| reply);
+        for reply in self.acks.into_iter().map(|(reply, _)| reply).chain(dead) {
+            drop(reply.send(Err(refusal.clone())));
+        }
+        for (reply, _) in self.changes {
+            drop(reply.send(Err(refusal.clone())));
+        }
+        for (poll, _) in self.pops {
+            drop(poll.reply.send(Err(refusal.clone())));
+        }
+    }
 }
 
 impl Owner {
@@ -222,7 +238,10 @@ impl Owner {
         self.serve_polls(core, &mut round, now);
         let writes = core.take_writes(is_tick, now);
         if !writes.is_empty() {
-            self.apply(writes).await?;
+            if let Err(refusal) = self.apply(writes).await {
+                round.reject(&refusal);
+                return Err(refusal);
+            }
         } else if !round.acks.is_empty() || !round.changes.is_empty() {
             let confirmed = self.pops.group.confirm_leadership().await;
             if confirmed.is_err() {
@@ -341,7 +360,7 @@ impl Owner {
         Ok(())
     }
 
-    /// Rejects what waits. Requests that were decided have lost their replies, which redirects them.
+    /// Rejects what waits.
     fn fail(&mut self, jobs: &mut Vec<Job>, refusal: &Refusal) {
         if !refusal.ask_leader {
             let (group, topic) = (&*self.group, &*self.topic);
