@@ -34,6 +34,22 @@ impl TryLayout {
         format!("127.0.0.1:{}", self.base + 11 + 10 * number)
     }
 
+    /// The gRPC port that follows the leader. With the default ports it is that of RocketMQ's proxy.
+    pub(crate) fn grpc_port(&self) -> u16 {
+        if self.base == 9876 {
+            8081
+        } else {
+            self.base + 7
+        }
+    }
+
+    /// The gRPC address, unless a kept config file is from a version without one.
+    pub(crate) fn grpc(&self) -> Option<String> {
+        let conf = properties_file::parse(&fs::read(self.conf("n0")).ok()?);
+        let port = properties_file::clean_value(conf.value("leaderEndpointGrpcPort")?);
+        Some(format!("127.0.0.1:{port}"))
+    }
+
     fn peer(&self, number: u16) -> u16 {
         self.base + 41 + number
     }
@@ -73,8 +89,10 @@ impl TryLayout {
                 "brokerClusterName=RaftCluster\nbrokerName={GROUP}\ndLegerGroup={GROUP}\nenableDLegerCommitLog=true\n\
                  dLegerPeers={peers}\ndLegerSelfId=n{number}\nlistenPort={port}\nbrokerIP1=127.0.0.1\n\
                  leaderEndpoint=127.0.0.1:{endpoint}\nnamesrvAddr={}\nstorePathRootDir={folder}/n{number}\n\
-                 enablePropertyFilter=true\nshutdownForwardMs=0\nmetricsPromExporterPort={figures}\n",
+                 enablePropertyFilter=true\nshutdownForwardMs=0\nmetricsPromExporterPort={figures}\n\
+                 grpcServerPort=0\nleaderEndpointGrpcPort={}\n",
                 self.nameserver(),
+                self.grpc_port(),
             );
             write(&self.conf(&format!("n{number}")), &text)?;
         }

@@ -114,8 +114,12 @@ impl Screen {
             .next()
             .unwrap_or_else(|| "raftmq".to_owned());
         let (nameserver, folder) = (self.places.nameserver(), self.places.folder.display());
+        let grpc = self.places.grpc().map_or_else(String::new, |address| {
+            format!("The gRPC endpoint for 5.x SDKs is {address}.\n")
+        });
         format!(
-            "A nameserver and three members run. Any RocketMQ client finds them at {nameserver}. In another terminal:\n\n\
+            "A nameserver and three members run. Remoting clients find them at {nameserver}.\n\
+             {grpc}In another terminal:\n\n\
              \x20 export NAMESRV_ADDR={nameserver}\n\
              \x20 {program} quickstart producer       # sends 1,000 messages\n\
              \x20 {program} quickstart consumer       # receives them\n\

@@ -1,10 +1,10 @@
 //! A try as a new user has it: one program, from nothing to messages, a failover, and the end.
 
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_raftmq");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -51,10 +51,28 @@ fn port_base() -> Option<u16> {
     (21_000..22_900).step_by(60).find(free)
 }
 
+/// Waits until a server responds to the preface of HTTP/2 with its SETTINGS frame.
+fn wait_for_http2(address: &str) {
+    let frame_type = || -> std::io::Result<u8> {
+        let mut stream = TcpStream::connect(address)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")?;
+        let mut header = [0; 9];
+        stream.read_exact(&mut header)?;
+        Ok(header[3])
+    };
+    let deadline = Instant::now() + PATIENCE;
+    while !matches!(frame_type(), Ok(4)) {
+        assert!(Instant::now() < deadline, "{address}: {:?}", frame_type());
+        std::thread::park_timeout(Duration::from_millis(50));
+    }
+}
+
 #[test]
 fn one_program_from_nothing_to_a_failover() {
     let folder = tempfile::tempdir().unwrap();
-    let base = port_base().unwrap().to_string();
+    let port = port_base().unwrap();
+    let base = port.to_string();
     let mut process = Command::new(PROGRAM)
         .args(["try", "--port-base", &base, "--dir"])
         .arg(folder.path())
@@ -71,8 +89,12 @@ fn one_program_from_nothing_to_a_failover() {
     });
     let mut group = Try { process, lines };
     let nameserver = format!("127.0.0.1:{base}");
+    let grpc = group.line("gRPC endpoint");
+    let grpc = grpc.trim_end_matches('.').rsplit(' ').next().unwrap();
+    assert_eq!(grpc, format!("127.0.0.1:{}", port + 7));
     group.line(&format!("export NAMESRV_ADDR={nameserver}"));
     let leads = group.line("leads in term");
+    wait_for_http2(grpc);
 
     let run = |arguments: &[&str]| {
         let mut command = Command::new(PROGRAM);
@@ -91,6 +113,7 @@ fn one_program_from_nothing_to_a_failover() {
     group.signal(process, "-9");
     group.line(&format!("{leader} is down"));
     group.line("leads in term");
+    wait_for_http2(grpc);
     run(&["quickstart", "producer", "-c", "10"]);
     let received = run(&["quickstart", "consumer", "-c", "20"]);
     assert!(received.contains("Receive New Messages"), "{received}");
