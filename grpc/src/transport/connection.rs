@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::authority::LenientAuthority;
 use crate::cluster::plain_session;
 use crate::front::Shared;
 use crate::limits::{MIB, Quota};
@@ -127,7 +128,7 @@ pub(super) async fn serve(
             .max_header_list_size(HEADER_BYTES_MAX)
             .initial_connection_window_size(WINDOW_BYTES)
             .initial_stream_window_size(WINDOW_BYTES)
-            .serve_connection(TokioIo::new(stream), service)
+            .serve_connection(TokioIo::new(LenientAuthority::new(stream)), service)
     );
     tokio::select! {
         ended = &mut http => tracing::debug!(%peer, ?ended, "gRPC connection ended"),

@@ -1,6 +1,7 @@
 //! gRPC over HTTP/2: sockets, TLS, and the framing of messages.
 
 mod accept;
+mod authority;
 mod connection;
 mod greeting;
 mod request;
