@@ -29,6 +29,8 @@ const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 pub struct Options {
     /// The shortest invisible time of a receive.
     pub invisible_min: Duration,
+    /// How long a push consumer's message stays invisible after its last renewal.
+    pub renewed_invisible: Duration,
     /// A connection is closed if a response stays unsent for this long.
     pub write_timeout: Duration,
 }
@@ -37,6 +39,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             invisible_min: Duration::from_secs(10),
+            renewed_invisible: Duration::from_secs(60),
             write_timeout: Duration::from_secs(30),
         }
     }

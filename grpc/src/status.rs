@@ -39,6 +39,14 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("{:?}", text.chars().take(128).collect::<String>())
 }
 
+/// Whether a broker group or a nameserver failed, so that another one or a retry may succeed.
+pub(crate) fn is_transient(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::InternalServerError | Code::ProxyTimeout
+    )
+}
+
 /// The response if it reports success.
 pub(crate) fn check(response: RemotingCommand) -> Result<RemotingCommand> {
     if response.code == response::SUCCESS {

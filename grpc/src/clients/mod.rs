@@ -27,7 +27,6 @@ use crate::time::now_ms;
 use crate::transport::Connection;
 use crate::v2::Settings;
 use crate::v2::settings::PubSub;
-pub(crate) use renewal::RENEWED_INVISIBLE_MS;
 use renewal::Renewals;
 pub(crate) use roles::Roles;
 pub(crate) use stream::Stream;
@@ -146,7 +145,7 @@ impl Client {
     async fn run(self: Arc<Self>, front: Arc<Shared>) {
         tokio::select! {
             () = registration::maintain(&self, &front) => {}
-            () = renewal::renew_periodically(&self, &front.cluster) => {}
+            () = renewal::renew_periodically(&self, &front) => {}
             () = self.terminated.cancelled() => {}
         }
         // A lost connection releases nothing: its client may be working on through another front.

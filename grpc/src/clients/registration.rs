@@ -16,10 +16,9 @@ use super::{Client, Roles};
 use crate::cluster::{Cluster, Lookup, REQUEST_WITHIN, remoting_client};
 use crate::front::Shared;
 use crate::limits::Lease;
-use crate::rpc::polling_info;
-use crate::status::{self, Result};
+use crate::rpc::{defining_topic, polling_info};
+use crate::status::{self, Result, is_transient};
 use crate::time::now_ms;
-use crate::v2::{Code, MessageType};
 
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -160,23 +159,20 @@ impl Registration {
         Ok(())
     }
 
-    /// A heartbeat would create a missing consumer group too, but never as orderly.
+    /// Has the leader create the consumer groups, and the retry topics by whose routes tools find
+    /// them. A heartbeat does that only at the leader, and never creates an orderly group.
     async fn create_groups(&self, roles: &Roles) -> Result<()> {
         for (group, filters) in &roles.subscribed {
-            for topic in filters.keys() {
-                let route = self.cluster.route(topic, Lookup::Cached).await?;
-                if route.message_type != Some(MessageType::Fifo) {
-                    continue;
-                }
-                let created = self
-                    .cluster
-                    .request(&self.broker, polling_info(group, topic));
-                match created.await {
-                    Err(status) if status.code >= Code::TooManyRequests.into() => {
-                        return Err(status);
-                    }
-                    _ => break,
-                }
+            let Some((topic, _)) = defining_topic(&self.cluster, filters).await? else {
+                continue;
+            };
+            let created = self
+                .cluster
+                .request(&self.broker, polling_info(group, topic));
+            if let Err(status) = created.await
+                && is_transient(&status)
+            {
+                return Err(status);
             }
         }
         Ok(())

@@ -13,13 +13,13 @@ use tokio::time::sleep;
 
 use super::Client;
 use crate::cluster::Cluster;
+use crate::front::Shared;
 use crate::handle::Receipt;
 use crate::limits::Lease;
 use crate::rpc::{Origin, change_request};
 
-/// How long a message stays invisible after its last renewal.
-pub(crate) const RENEWED_INVISIBLE_MS: i64 = 60_000;
-const PERIOD: Duration = Duration::from_secs(5);
+/// Renewals per invisible time. Most may fail before a message is delivered again.
+const RENEWALS: u32 = 12;
 const RENEW_FOR: Duration = Duration::from_secs(3 * 3600);
 /// A terminating client may still be acknowledging its last messages.
 const RELEASE_AFTER_MS: i64 = 1000;
@@ -78,10 +78,10 @@ impl Renewals {
     }
 
     /// The messages to renew, by broker group. Most are acknowledged before they are due.
-    fn due(&self) -> BTreeMap<Arc<str>, Vec<BatchAck>> {
+    fn due(&self, period: Duration) -> BTreeMap<Arc<str>, Vec<BatchAck>> {
         let mut runs = HashMap::<_, (&Origin, Vec<u64>)>::new();
         for ((_, _, offset), (origin, queue_id)) in &self.held {
-            if origin.popped.elapsed() >= PERIOD {
+            if origin.popped.elapsed() >= period {
                 let run = runs.entry((Arc::as_ptr(origin), *queue_id, offset / SPAN));
                 run.or_insert_with(|| (origin, Vec::new())).1.push(*offset);
             }
@@ -107,12 +107,13 @@ impl Renewals {
 }
 
 /// Never returns.
-pub(super) async fn renew_periodically(client: &Client, cluster: &Cluster) {
+pub(super) async fn renew_periodically(client: &Client, front: &Shared) {
+    let (cluster, period) = (&front.cluster, front.options.renewed_invisible / RENEWALS);
     loop {
-        sleep(PERIOD).await;
+        sleep(period).await;
         client.renewals.lock().expire();
         if client.state.lock().is_alive() {
-            let due = client.renewals.lock().due();
+            let due = client.renewals.lock().due(period);
             join_all(
                 due.into_iter()
                     .map(|(to, batches)| renew(cluster, to, batches)),

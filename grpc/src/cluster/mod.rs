@@ -16,7 +16,7 @@ use raftmq_proto::code::response;
 use raftmq_proto::frame::{RemotingCommand, SerializeType};
 use raftmq_proto::header::FRONT_FIELD;
 use raftmq_remoting::{Client, ClientError, ClientOptions, Push, Pushed, Session};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::call::Call;
@@ -35,6 +35,7 @@ pub(crate) struct Cluster {
     members: RwLock<Vec<Arc<dyn Member>>>,
     directory: Directory,
     routes: RwLock<HashMap<String, Arc<routes::Entry>>>,
+    refreshes: Arc<Semaphore>,
     /// The index of the nameserver that responded last.
     nameserver: AtomicUsize,
     body_max: AtomicUsize,
@@ -83,6 +84,7 @@ impl Cluster {
             members: RwLock::default(),
             directory: Directory::default(),
             routes: RwLock::default(),
+            refreshes: Arc::new(Semaphore::new(routes::REFRESHES_MAX)),
             nameserver: AtomicUsize::new(0),
             body_max: AtomicUsize::new(4 * MIB),
             pool: remoting_client(),

@@ -164,6 +164,24 @@ mod tests {
         format!("{}{queue}", share.broker)
     }
 
+    /// The expected buckets were computed with Guava 32.
+    #[test]
+    fn the_hash_is_rocketmqs() {
+        for (key, expected) in [
+            ("a", [18, 346]),
+            ("order-1", [3, 489]),
+            ("order-2", [22, 184]),
+            ("polygenelubricants", [2, 185]),
+            ("订单", [7, 50]),
+        ] {
+            assert_eq!(
+                [24, 1000].map(|n| consistent_hash(key, n)),
+                expected,
+                "{key}"
+            );
+        }
+    }
+
     #[test]
     fn plain_sends_rotate_over_the_groups_that_are_up() {
         let route = route(&["c", "a", "b"]);

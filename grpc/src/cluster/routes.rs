@@ -16,6 +16,7 @@ const REFRESH_AFTER: Duration = Duration::from_secs(5);
 const STALE_AFTER: Duration = Duration::from_secs(60);
 /// How long a call waits for a refresh if it has a route to fall back on.
 const REFRESH_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const REFRESHES_MAX: usize = 256;
 const TOPICS_MAX: usize = 32_768;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,32 +51,44 @@ impl Cluster {
             }
         }
         let create = matches!(lookup, Lookup::CachedOrCreate | Lookup::FreshOrCreate);
-        let (cluster, topic, asked) = (Arc::clone(self), topic.to_owned(), Instant::now());
+        let refresh = Box::pin(self.refresh_and_wait(topic, entry, create));
+        match current {
+            Some((route, _)) => timeout(REFRESH_WITHIN, refresh).await.unwrap_or(Ok(route)),
+            None => refresh.await,
+        }
+    }
+
+    async fn refresh_and_wait(
+        self: &Arc<Self>,
+        topic: &str,
+        entry: Arc<Entry>,
+        create: bool,
+    ) -> Result<Arc<Route>> {
+        let asked = Instant::now();
+        let refreshing = Arc::clone(&entry.refreshing).lock_owned().await;
+        let current = entry.current.lock().clone();
+        if let Some((route, _)) = current.filter(|(_, at)| *at >= asked) {
+            return Ok(route);
+        }
+        let permit = Arc::clone(&self.refreshes).acquire_owned().await;
+        let (cluster, topic) = (Arc::clone(self), topic.to_owned());
         // In a task, so that a cancelled call does not leave a topic half created.
         let refresh = tokio::spawn(async move {
-            let _refreshing = entry.refreshing.lock().await;
-            let current = entry.current.lock().clone();
-            match current {
-                Some((route, at)) if at >= asked => Ok(route),
-                _ => cluster.refresh(&topic, &entry, create).await,
-            }
+            let _held = (refreshing, permit);
+            cluster.refresh(&topic, &entry, create).await
         });
-        let refreshed = match current {
-            Some((route, _)) => match timeout(REFRESH_WITHIN, refresh).await {
-                Ok(refreshed) => refreshed,
-                Err(_elapsed) => return Ok(route),
-            },
-            None => refresh.await,
-        };
+        let refreshed = refresh.await;
         refreshed.map_err(|error| Code::InternalServerError.because(error.to_string()))?
     }
 
     fn refresh_in_background(self: &Arc<Self>, topic: &str, entry: &Arc<Entry>) {
-        if let Ok(refreshing) = Arc::clone(&entry.refreshing).try_lock_owned() {
+        if let Ok(refreshing) = Arc::clone(&entry.refreshing).try_lock_owned()
+            && let Ok(permit) = Arc::clone(&self.refreshes).try_acquire_owned()
+        {
             let (cluster, topic, entry) = (Arc::clone(self), topic.to_owned(), Arc::clone(entry));
             tokio::spawn(async move {
                 drop(cluster.refresh(&topic, &entry, false).await);
-                drop(refreshing);
+                drop((refreshing, permit));
             });
         }
     }

@@ -12,9 +12,9 @@ use raftmq_proto::message::receipt::ReceiptHandle;
 use super::names;
 use super::receive::check_invisible_time;
 use crate::call::Call;
-use crate::clients::RENEWED_INVISIBLE_MS;
 use crate::handle::Receipt;
 use crate::status::{Result, malformed, ok};
+use crate::time::millis;
 use crate::v2::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
@@ -124,7 +124,7 @@ async fn settle(
     let (broker, invalid) = (&receipt.handle.broker_name, Code::InvalidReceiptHandle);
     let outcome = call.relay(topic, broker, request, invalid).await;
     // Also after a failure: a client that gives up must get the message again.
-    if receipt.handle.invisible_time == RENEWED_INVISIBLE_MS
+    if receipt.handle.invisible_time == millis(call.front.options.renewed_invisible)
         && let Some(client) = call.front.clients.get(&call.client_id)
     {
         client.renewals.lock().remove(receipt);

@@ -30,7 +30,7 @@ pub(crate) use attempts::Attempts;
 pub(crate) use delivery::{Delivery, Origin};
 pub(crate) use names::Filter;
 pub(crate) use notifications::Notifications;
-pub(crate) use settings::polling_info;
+pub(crate) use settings::{defining_topic, polling_info};
 
 const SERVICE: &str = "/apache.rocketmq.v2.MessagingService/";
 /// For every request except a send.
@@ -117,6 +117,8 @@ async fn respond(method: Method, call: Result<Call>, mut stream: RequestStream) 
         _ => (REQUEST_MAX, Code::PayloadTooLarge),
     };
     let (request, _lease) = stream.read(&call.front.limits, max, too_large).await?;
+    // HTTP/2 discards further bytes instead of buffering them during a long poll.
+    drop(stream);
     match method {
         Method::Send => Ok(Frames::of(&send::send(&call, request).await?)),
         Method::Ack => Ok(Frames::of(&ack::ack(&call, decode(request)?).await?)),

@@ -17,9 +17,8 @@ use super::attempts::Attempt;
 use super::notifications::{self, Key};
 use super::{Delivery, Filter, names};
 use crate::call::Call;
-use crate::clients::RENEWED_INVISIBLE_MS;
 use crate::cluster::{Lookup, REQUEST_WITHIN, Share, plain_session};
-use crate::status::{self, Result, exhausted, ok, quoted};
+use crate::status::{self, Result, exhausted, is_transient, ok, quoted};
 use crate::time::{duration_ms, millis, now_ms, timestamp};
 use crate::transport::Frames;
 use crate::v2::receive_message_response::Content;
@@ -103,7 +102,7 @@ impl<'a> Receive<'a> {
     ) -> Result<Self> {
         let (topic, group) = (names::topic(topic)?, names::group(&request.group)?);
         let invisible_ms = match request.auto_renew {
-            true => RENEWED_INVISIBLE_MS,
+            true => millis(call.front.options.renewed_invisible),
             false => {
                 let min_ms = millis(call.front.options.invisible_min).max(1);
                 check_invisible_time(request.invisible_duration, min_ms)?
@@ -286,12 +285,4 @@ impl<'a> Receive<'a> {
             ..PopMessageRequestHeader::default()
         })
     }
-}
-
-/// Whether the failure is one broker group's, so that another may succeed.
-fn is_transient(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::InternalServerError | Code::ProxyTimeout
-    )
 }

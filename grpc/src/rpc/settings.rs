@@ -1,6 +1,7 @@
 //! The server's part of a client's settings.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use raftmq_proto::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use raftmq_proto::code::request;
@@ -11,13 +12,13 @@ use super::{Filter, names};
 use crate::call::Call;
 use crate::clients::Roles;
 use crate::cluster::{Cluster, Lookup, Route};
-use crate::status::{Result, lite_topics, malformed};
+use crate::status::{Result, is_transient, lite_topics, malformed};
 use crate::time::duration;
 use crate::v2::retry_policy::Strategy;
 use crate::v2::settings::PubSub;
 use crate::v2::{
-    ClientType, Code, CustomizedBackoff, ExponentialBackoff, MessageType, Metric, RetryPolicy,
-    Settings,
+    ClientType, Code, CustomizedBackoff, ExponentialBackoff, Language, MessageType, Metric,
+    RetryPolicy, Settings,
 };
 
 const RECEIVE_BATCH: i32 = 32;
@@ -36,6 +37,8 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
     ) {
         return Err(lite_topics());
     }
+    let mut agents = settings.user_agent.iter();
+    let is_node = agents.any(|agent| agent.language() == Language::NodeJs);
     let mut roles = Roles::default();
     settings.metric = Some(Metric::default());
     match &mut settings.pub_sub {
@@ -59,11 +62,15 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
                 let topic = names::topic(&entry.topic)?.to_owned();
                 filters.insert(topic, Filter::new(entry.expression.clone())?);
             }
-            let config = subscribed_config(call, &group, &filters).await?;
+            let cluster = &call.front.cluster;
+            let config = match defining_topic(cluster, &filters).await? {
+                Some((topic, route)) => group_config(cluster, &group, topic, &route).await?,
+                None => SubscriptionGroupConfig::new(&group),
+            };
             subscription.fifo = Some(config.consume_message_orderly);
             subscription.receive_batch_size = Some(RECEIVE_BATCH);
             subscription.long_polling_timeout = Some(duration(POLL_MS));
-            settings.backoff_policy = Some(retry_policy(config));
+            settings.backoff_policy = Some(retry_policy(config, is_node));
             roles.subscribed.insert(group, filters);
         }
         None => {
@@ -74,13 +81,13 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
     Ok(roles)
 }
 
-/// A missing group is created for a FIFO topic if it has one, which makes it orderly.
-async fn subscribed_config(
-    call: &Call,
-    group: &str,
-    filters: &BTreeMap<String, Filter>,
-) -> Result<SubscriptionGroupConfig> {
-    let (cluster, mut chosen) = (&call.front.cluster, None);
+/// The subscribed topic for which a missing consumer group is created. A FIFO topic comes first,
+/// because it makes the group orderly.
+pub(crate) async fn defining_topic<'a>(
+    cluster: &Arc<Cluster>,
+    filters: &'a BTreeMap<String, Filter>,
+) -> Result<Option<(&'a String, Arc<Route>)>> {
+    let mut chosen = None;
     for topic in filters.keys() {
         match cluster.route(topic, Lookup::Cached).await {
             Ok(route) if chosen.is_none() || route.message_type == Some(MessageType::Fifo) => {
@@ -90,10 +97,7 @@ async fn subscribed_config(
             _ => {}
         }
     }
-    match chosen {
-        Some((topic, route)) => group_config(cluster, group, topic, &route).await,
-        None => Ok(SubscriptionGroupConfig::new(group)),
-    }
+    Ok(chosen)
 }
 
 /// A consumer group's configuration, from the first broker group that responds. If that rejects
@@ -116,14 +120,12 @@ pub(super) async fn group_config(
                 let config = SubscriptionGroupConfig::from_json(&response.body.into_bytes());
                 return config.map_err(malformed);
             }
-            Err(status) => {
-                if let Code::InternalServerError | Code::ProxyTimeout | Code::TooManyRequests =
-                    status.code()
-                {
-                    share.mark_failed();
-                    outcome = Err(status);
-                }
+            Err(status) if is_transient(&status) => {
+                share.mark_failed();
+                outcome = Err(status);
             }
+            Err(status) if status.code() == Code::TooManyRequests => outcome = Err(status),
+            Err(_) => {}
         }
     }
     outcome
@@ -138,7 +140,7 @@ pub(crate) fn polling_info(group: &str, topic: &str) -> RemotingCommand {
     })
 }
 
-fn retry_policy(config: SubscriptionGroupConfig) -> RetryPolicy {
+fn retry_policy(config: SubscriptionGroupConfig, is_node: bool) -> RetryPolicy {
     let policy = config.group_retry_policy;
     let strategy = match policy.type_ {
         GroupRetryPolicyType::Exponential => {
@@ -150,8 +152,13 @@ fn retry_policy(config: SubscriptionGroupConfig) -> RetryPolicy {
             if delays.is_empty() {
                 delays = RETRY_DELAYS.map(|seconds| seconds * 1000).to_vec();
             }
-            let next = delays.into_iter().map(duration).collect();
-            Strategy::CustomizedBackoff(CustomizedBackoff { next })
+            // The Node SDK ignores a list of delays, and with it the number of attempts.
+            if is_node {
+                exponential(delays[0], delays[delays.len() - 1], 2)
+            } else {
+                let next = delays.into_iter().map(duration).collect();
+                Strategy::CustomizedBackoff(CustomizedBackoff { next })
+            }
         }
     };
     RetryPolicy {

@@ -10,7 +10,7 @@ use super::{REQUEST_MAX, names, settings, transport_status};
 use crate::call::Call;
 use crate::clients::{Client, Stream};
 use crate::limits::{Lease, MIB};
-use crate::status::{Result, exhausted, ok};
+use crate::status::{Result, exhausted, is_transient, ok};
 use crate::transport::{Part, RequestStream, ResponseBody, decode, field_lengths};
 use crate::v2::telemetry_command::Command;
 use crate::v2::{
@@ -108,12 +108,7 @@ async fn apply_settings(call: &Call, client: &Client, mut settings: Settings) ->
     let mut attempts = 1;
     let roles = loop {
         match settings::complete(call, &mut settings).await {
-            Err(status)
-                if attempts < SETTINGS_ATTEMPTS
-                    && matches!(
-                        status.code(),
-                        Code::InternalServerError | Code::ProxyTimeout
-                    ) => {}
+            Err(status) if attempts < SETTINGS_ATTEMPTS && is_transient(&status) => {}
             roles => break roles?,
         }
         attempts += 1;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use raftmq_remoting::log_limited;
 use raftmq_remoting::preface::{self, Preface};
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -29,9 +30,12 @@ pub(crate) struct Greeter {
 impl Greeter {
     /// Generates a self-signed certificate. The SDKs that default to TLS do not verify it.
     pub(crate) fn new() -> io::Result<Self> {
-        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
-        let generated = generated.map_err(io::Error::other)?;
-        let key = PrivatePkcs8KeyDer::from(generated.signing_key.serialize_der());
+        // P-256 is the curve that every TLS implementation has.
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
+        let certificate = CertificateParams::new(["localhost".to_owned()])
+            .and_then(|parameters| parameters.self_signed(&key))
+            .map_err(io::Error::other)?;
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         #[allow(
             deprecated,
             reason = "the alternative provider needs a large C library"
@@ -41,7 +45,7 @@ impl Greeter {
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_no_client_auth()
-            .with_single_cert(vec![generated.cert.der().clone()], key.into())
+            .with_single_cert(vec![certificate.der().clone()], key.into())
             .map_err(io::Error::other)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self {
@@ -57,6 +61,9 @@ impl Greeter {
         peer: SocketAddr,
     ) -> io::Result<(Box<dyn Io>, SocketAddr)> {
         stream.set_nodelay(true)?;
+        // Otherwise the kernel takes megabytes for each client that does not read.
+        #[cfg(target_os = "linux")]
+        drop(socket2::SockRef::from(&stream).set_tcp_notsent_lowat(256 * 1024));
         let mut buffer = BytesMut::with_capacity(256);
         let mut client = None;
         let is_tls = loop {

@@ -110,11 +110,19 @@ impl Drop for Chunk {
 }
 
 /// An item of a streamed response.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation per response"
+)]
 pub(crate) enum Part {
     Data(Chunk),
     End(tonic::Status),
 }
 
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation per response"
+)]
 pub(crate) enum ResponseBody {
     Single(Chunk),
     /// Ends with UNAVAILABLE if the senders are dropped before [`Part::End`].
