@@ -27,7 +27,6 @@ pub(super) const OTHERS_WITHIN: Duration = Duration::from_millis(500);
 impl Admin {
     /// Handles requests 203, 204 and 328. A tool gets the clients of all members, because a gRPC
     /// client connects to only one. Another member gets this member's own.
-    #[allow(dead_code, reason = "the request table does not call it yet")]
     pub(crate) fn list_clients(self: &Arc<Self>, pending: PendingRequest) {
         let own = match pending.request.code {
             request::GET_CONSUMER_CONNECTION_LIST => self.consumer_connections(&pending),
