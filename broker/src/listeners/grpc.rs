@@ -131,3 +131,24 @@ fn bind_error(address: SocketAddr, key: &'static str, source: io::Error) -> Star
         source,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_in_use_stops_the_start_only_if_it_is_configured() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let config = |is_given| GrpcConfig {
+            address: taken.local_addr().ok(),
+            is_given,
+            endpoint: None,
+            invisible_min: Duration::ZERO,
+        };
+        assert!(start(&[&config(false)]).unwrap().1.is_none());
+        let error = start(&[&config(false), &config(true)]).err().unwrap();
+        assert!(error.to_string().contains("(grpcServerPort)"), "{error}");
+    }
+}

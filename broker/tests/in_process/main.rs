@@ -5,6 +5,7 @@ mod atomic;
 mod calls;
 mod deferred;
 mod group;
+mod grpc;
 mod layers;
 mod limits;
 mod lost_pulls;

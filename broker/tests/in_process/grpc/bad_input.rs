@@ -1,0 +1,264 @@
+//! Bad input gets a status with its cause, stays within the limits, and loses nothing.
+
+use std::time::{Duration, SystemTime};
+
+use raftmq_grpc::v2::*;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+
+use super::client::{
+    Client, code, consumer_settings, endpoint, message, millis, plain, poll, resource, system,
+};
+use super::messages::{BODY_MAX, gzipped};
+use super::nodes::{Node, until};
+
+#[tokio::test]
+async fn invalid_messages_are_rejected_with_their_code() {
+    let node = Node::single("").await;
+    let client = node.client("c").await;
+    let text = |text: &str| Some(text.to_owned());
+    let with = |change: &dyn Fn(&mut SystemProperties)| message("m", change);
+    let to = |topic| Message {
+        topic: resource(topic),
+        ..plain("m")
+    };
+    let sized = |bytes| Message {
+        body: vec![0; bytes].into(),
+        ..plain("m")
+    };
+    let user = |name: &str, value: &str| Message {
+        user_properties: [(name.to_owned(), value.to_owned())].into(),
+        ..plain("m")
+    };
+    let far = SystemTime::now() + Duration::from_secs(400 * 86_400);
+    let cases = [
+        (to("a b"), Code::IllegalTopic),
+        (to("TBW102"), Code::IllegalTopic),
+        (sized(0), Code::MessageBodyEmpty),
+        (sized(BODY_MAX + 1), Code::MessageBodyTooLarge),
+        (sized(2 * BODY_MAX), Code::MessageBodyTooLarge),
+        (gzipped(&vec![0; BODY_MAX + 1]), Code::MessageBodyTooLarge),
+        (
+            with(&|it| it.set_body_encoding(Encoding::Gzip)),
+            Code::MessageCorrupted,
+        ),
+        (user("DELAY", "3"), Code::IllegalMessagePropertyKey),
+        (
+            user("a", "b\u{2}DELAY\u{1}3"),
+            Code::IllegalMessagePropertyKey,
+        ),
+        (
+            user("a", &"b".repeat(16_384)),
+            Code::MessagePropertiesTooLarge,
+        ),
+        (with(&|it| it.tag = text("a|b")), Code::IllegalMessageTag),
+        (
+            with(&|it| it.keys = vec![" ".into()]),
+            Code::IllegalMessageKey,
+        ),
+        (with(&|it| it.message_id.clear()), Code::IllegalMessageId),
+        (
+            with(&|it| it.message_group = text(&"g".repeat(64))),
+            Code::IllegalMessageGroup,
+        ),
+        (
+            with(&|it| it.trace_context = text("\u{2}")),
+            Code::BadRequest,
+        ),
+        (with(&|it| it.priority = Some(-1)), Code::BadRequest),
+        (
+            with(&|it| it.delivery_timestamp = Some(far.into())),
+            Code::IllegalDeliveryTime,
+        ),
+        (with(&|it| it.lite_topic = text("lite")), Code::Unsupported),
+    ];
+    let cases = cases.map(|(message, code)| (vec![message], code));
+    let requests = [
+        (vec![], Code::MessageCorrupted),
+        (vec![plain("m"), to("U")], Code::MessageCorrupted),
+        (vec![plain("m"), sized(0)], Code::MessageBodyEmpty),
+        (vec![Message::default(); 100_000], Code::PayloadTooLarge),
+    ];
+    for (nth, (messages, expected)) in cases.into_iter().chain(requests).enumerate() {
+        let status = client.try_send(messages).await.status;
+        assert_eq!(code(&status), expected, "case {nth}: {status:?}");
+    }
+    client.send(plain("valid")).await;
+    assert_eq!(client.receive_all(1).await[0].body, "valid");
+    assert_eq!(client.receive(poll(0)).await, []);
+    assert_eq!(node.used("large_request_bytes"), 0);
+}
+
+#[tokio::test]
+async fn invalid_receives_are_rejected_with_their_code() {
+    let node = Node::single("enablePropertyFilter=true").await;
+    let client = node.client("c").await;
+    client.send(plain("m")).await;
+    let filter = |kind: FilterType, expression: &str| {
+        Some(FilterExpression {
+            r#type: kind.into(),
+            expression: expression.to_owned(),
+        })
+    };
+    let with = |change: &dyn Fn(&mut ReceiveMessageRequest)| {
+        let mut request = poll(0);
+        change(&mut request);
+        request
+    };
+    let (invisible, bad_filter) = (Code::IllegalInvisibleTime, Code::IllegalFilterExpression);
+    for (request, expected) in [
+        (with(&|it| it.invisible_duration = millis(99)), invisible),
+        (
+            with(&|it| it.invisible_duration = millis(43_200_001)),
+            invisible,
+        ),
+        (
+            with(&|it| it.invisible_duration = millis(i64::MIN)),
+            invisible,
+        ),
+        (with(&|it| it.batch_size = 0), Code::BadRequest),
+        (poll(-1), Code::IllegalPollingTime),
+        (with(&|it| it.group = None), Code::IllegalConsumerGroup),
+        (
+            with(&|it| it.filter_expression = filter(FilterType::Tag, "||")),
+            bad_filter,
+        ),
+        (
+            with(&|it| it.filter_expression = filter(FilterType::Sql, "a >")),
+            bad_filter,
+        ),
+        (
+            with(&|it| it.attempt_id = Some("a".repeat(1 << 20))),
+            Code::PayloadTooLarge,
+        ),
+    ] {
+        assert_eq!(
+            client.try_receive(client.request(request)).await.0,
+            expected
+        );
+    }
+    let received = client.receive(with(&|it| it.batch_size = i32::MAX)).await;
+    assert_eq!(system(&received[0]).delivery_attempt(), 1);
+}
+
+#[tokio::test]
+async fn forged_foreign_and_expired_handles_change_nothing() {
+    let node = Node::single("").await;
+    let client = node.client("c").await;
+    client.send(plain("m")).await;
+    let first = client.receive_all(1).await.remove(0);
+    let (handle, invalid) = (system(&first).receipt_handle(), Code::InvalidReceiptHandle);
+    let forged = handle.replacen("600000", "600001", 1);
+    for (group, handle) in [("g", ""), ("g", "junk"), ("g", &forged), ("other", handle)] {
+        assert_eq!(code(&client.ack_as(group, &[handle]).await.status), invalid);
+    }
+    let rejected = (Code::IllegalInvisibleTime, handle.to_owned());
+    assert_eq!(client.change(&first, 43_200_001).await, rejected);
+    assert_eq!(client.change(&first, 0).await.0, Code::Ok);
+    assert_eq!(client.ack(&first).await, invalid, "expired");
+    let second = client.receive_all(1).await.remove(0);
+    assert_eq!(client.ack(&first).await, invalid, "outdated");
+    let handles = [system(&second).receipt_handle(), "junk"];
+    let mixed = client.ack_as("g", &handles).await;
+    let codes = [
+        &mixed.status,
+        &mixed.entries[0].status,
+        &mixed.entries[1].status,
+    ];
+    assert_eq!(codes.map(code), [Code::MultipleResults, Code::Ok, invalid]);
+
+    let commit = TransactionResolution::Commit;
+    assert_eq!(
+        client.end("0 0 a 1", commit).await,
+        Code::InvalidTransactionId
+    );
+    assert_eq!(code(&client.recall("junk").await.status), Code::BadRequest);
+}
+
+#[tokio::test]
+async fn unsupported_calls_are_rejected_by_name() {
+    let node = Node::single("").await;
+    assert_eq!(
+        node.client("").await.heartbeat().await.unwrap(),
+        Code::ClientIdRequired
+    );
+    let client = node.client("c").await;
+    let request = client.request(SyncLiteSubscriptionRequest::default());
+    let response = client.api().sync_lite_subscription(request).await.unwrap();
+    let status = response.into_inner().status.unwrap();
+    assert!(status.message.contains("lite topics"), "{status:?}");
+    let mut lite = consumer_settings();
+    lite.set_client_type(ClientType::LitePushConsumer);
+    let ended = client.telemetry(lite).await.next().await.unwrap_err();
+    assert!(ended.message().contains("lite topics"), "{ended}");
+    let ended = client.telemetry(Settings::default()).await.next().await;
+    assert_eq!(ended.unwrap_err().code(), tonic::Code::InvalidArgument);
+    let request = client.request(PullMessageRequest::default());
+    let status = client.api().pull_message(request).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::Unimplemented);
+}
+
+#[tokio::test]
+async fn streams_that_never_read_are_closed_and_their_messages_released() {
+    let node = Node::single("").await;
+    let client = node.client("c").await;
+    for _ in 0..6 {
+        let body = vec![0; BODY_MAX].into();
+        client.send(Message { body, ..plain("m") }).await;
+    }
+    let narrow = endpoint(node.grpc_port).initial_stream_window_size(1024);
+    let deaf = Client::over(narrow.connect().await.unwrap(), "deaf");
+    let mut unread = Vec::new();
+    for _ in 0..6 {
+        let request = deaf.request(poll(0));
+        unread.push(deaf.api().receive_message(request).await.unwrap());
+    }
+    // Once 16 MiB are unsent, the connection gets no further messages.
+    assert!(node.used("response_bytes") < 5 * BODY_MAX);
+    for received in client.receive_all(6).await {
+        assert_eq!(system(&received).delivery_attempt(), 1);
+    }
+    until("free memory", async || node.used("response_bytes") == 0).await;
+    assert_eq!(node.used("connections"), 1);
+}
+
+/// An HTTP/2 frame.
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = &(payload.len() as u32).to_be_bytes()[1..];
+    [length, &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+#[tokio::test]
+async fn requests_that_never_arrive_are_bounded_and_spare_small_ones() {
+    let node = Node::single("").await;
+    let literal = |name: &str, value: &str| {
+        let (name, value) = (name.as_bytes(), value.as_bytes());
+        [&[0, name.len() as u8], name, &[value.len() as u8], value].concat()
+    };
+    let headers = [
+        literal(":method", "POST"),
+        literal(":scheme", "http"),
+        // As the Python SDK sends it when it has several addresses.
+        literal(":authority", "127.0.0.1:1,127.0.0.2:1"),
+        literal(":path", "/apache.rocketmq.v2.MessagingService/SendMessage"),
+        literal("x-mq-client-id", "slow"),
+    ];
+    let prefix = [&[0][..], &(BODY_MAX as u32).to_be_bytes()].concat();
+    let mut bytes = [
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+        frame(4, 0, 0, &[]),
+    ]
+    .concat();
+    for stream in (1..200).step_by(2) {
+        bytes.extend(frame(1, 4, stream, &headers.concat()));
+        bytes.extend(frame(0, 0, stream, &prefix));
+    }
+    let mut slow = TcpStream::connect(("127.0.0.1", node.grpc_port))
+        .await
+        .unwrap();
+    slow.write_all(&bytes).await.unwrap();
+    let used = || node.used("large_request_bytes");
+    until("a full quota", async || used() == 24 * BODY_MAX).await;
+    node.client("c").await.send(plain("small")).await;
+    until("the timeout", async || used() == 0).await;
+}

@@ -1,0 +1,135 @@
+//! Several broker groups behind one front, and one broker group behind several.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use raftmq_grpc::v2::*;
+
+use super::client::{code, mapped_endpoints, message, plain, poll, resource, system};
+use super::nodes::{Cluster, Node, until};
+use crate::support::within;
+
+fn keyed(key: u32) -> Message {
+    let key = key.to_string();
+    message(&key, |it| it.message_group = Some(key.clone()))
+}
+
+/// The broker group in a receipt handle.
+fn broker_of(message: &Message) -> &str {
+    system(message).receipt_handle().split(' ').nth(5).unwrap()
+}
+
+#[tokio::test]
+async fn a_route_query_creates_the_topic_in_all_groups_and_repeats_the_endpoints() {
+    let cluster = Cluster::start(1, "").await;
+    let client = cluster.a.client("c").await;
+    let queues = client.route("T").await.message_queues;
+    let brokers = Vec::from_iter(queues.iter().map(|it| it.broker.clone().unwrap()));
+    let names = Vec::from_iter(brokers.iter().map(|broker| &*broker.name));
+    assert_eq!(names, ["a", "a", "b", "b"]);
+    assert!(brokers.iter().all(|it| it.endpoints == mapped_endpoints()));
+    let other = cluster.b[0].client("c").await;
+    assert_eq!(other.route("T").await.message_queues, queues);
+
+    let request = client.request(QueryAssignmentRequest {
+        topic: resource("T"),
+        group: resource("g"),
+        endpoints: mapped_endpoints(),
+    });
+    let response = client.api().query_assignment(request).await.unwrap();
+    let assigned = response.into_inner().assignments.into_iter();
+    let assigned = assigned.flat_map(|it| it.message_queue);
+    let assigned = Vec::from_iter(assigned.map(|it| (it.id, it.broker.unwrap())));
+    assert_eq!(
+        assigned,
+        [(-1, brokers[0].clone()), (-1, brokers[2].clone())]
+    );
+}
+
+#[tokio::test]
+async fn topics_are_not_created_without_auto_create() {
+    let node = Node::single("autoCreateTopicEnable=false").await;
+    let client = node.client("c").await;
+    assert_eq!(code(&client.route("T").await.status), Code::TopicNotFound);
+    let sent = client.try_send(vec![plain("m")]).await;
+    assert_eq!(code(&sent.status), Code::TopicNotFound);
+    node.create_topic("T", "").await;
+    client.send(plain("m")).await;
+}
+
+#[tokio::test]
+async fn a_simple_consumer_waits_on_all_groups() {
+    let cluster = Cluster::start(1, "").await;
+    let client = cluster.a.client("c").await;
+    client.route("T").await;
+    let mut brokers = Vec::new();
+    // Plain sends rotate over the four queues, while every receive names group a.
+    for n in 0..4 {
+        let send = async {
+            until("two notifications", async || cluster.a.used("pops") >= 2).await;
+            client.send(plain(&n.to_string())).await
+        };
+        let (received, _) = tokio::join!(client.receive_all(1), send);
+        assert_eq!(client.ack(&received[0]).await, Code::Ok);
+        brokers.push(broker_of(&received[0]).to_owned());
+    }
+    assert_eq!(brokers, ["a", "a", "b", "b"]);
+    // Tools find a consumer group's lag by this route.
+    cluster.nameserver.until_listed("%RETRY%g", 2).await;
+}
+
+#[tokio::test]
+async fn message_groups_of_a_group_that_is_down_fail_and_plain_sends_avoid_it() {
+    let mut cluster = Cluster::start(1, "").await;
+    let client = cluster.a.client("c").await;
+    for key in 0..16 {
+        client.send(keyed(key)).await;
+    }
+    let received = client.receive_all(16).await;
+    let homes = received.iter();
+    let homes = BTreeMap::from_iter(homes.map(|it| (system(it).message_group(), broker_of(it))));
+    assert!(["a", "b"].iter().all(|b| homes.values().any(|it| it == b)));
+
+    cluster.b.remove(0).stop().await;
+    cluster.nameserver.until_listed("T", 1).await;
+    assert_eq!(client.route("T").await.message_queues.len(), 4);
+    for (key, home) in homes {
+        let sent = client.try_send(vec![keyed(key.parse().unwrap())]).await;
+        let expected = match home {
+            "a" => Code::Ok,
+            _ => Code::InternalServerError,
+        };
+        assert_eq!(code(&sent.status), expected, "{key}");
+        client.send(plain("any")).await;
+    }
+}
+
+#[tokio::test]
+async fn handles_and_ids_work_through_any_front_after_a_change_of_leader() {
+    let mut cluster = Cluster::start(3, "recallMessageEnable=true").await;
+    cluster.b[0].create_topic("T", "").await;
+    cluster.nameserver.until_listed("T", 1).await;
+    // Group a lacks the topic, so its front relays everything.
+    let relay = cluster.a.client("c").await;
+    let first = cluster.b[1].client("c").await;
+    first.send(plain("plain")).await;
+    let received = relay.receive_all(1).await.remove(0);
+    let half = message("half", |it| it.set_message_type(MessageType::Transaction));
+    let half = relay.send(half).await;
+    let due = SystemTime::now() + Duration::from_secs(600);
+    let delayed = message("delayed", |it| it.delivery_timestamp = Some(due.into()));
+    let delayed = first.send(delayed).await;
+
+    within("a failure", cluster.b.remove(0).broker.abandon()).await;
+    until("a leader", async || cluster.b.iter().any(Node::leads)).await;
+    let second = cluster.b[1].client("d").await;
+    for client in [&relay, &second] {
+        assert_eq!(client.ack(&received).await, Code::Ok);
+        let commit = TransactionResolution::Commit;
+        assert_eq!(client.end(&half.transaction_id, commit).await, Code::Ok);
+        let recalled = client.recall(&delayed.recall_handle).await;
+        assert_eq!(recalled.message_id, "delayed", "{recalled:?}");
+    }
+    assert_eq!(relay.receive_all(1).await[0].body, "half");
+    assert_eq!(second.receive(poll(0)).await, []);
+}

@@ -1,0 +1,10 @@
+//! The gRPC API, through the generated client.
+
+mod bad_input;
+mod client;
+mod cluster;
+mod consumers;
+mod messages;
+mod nodes;
+mod telemetry;
+mod transport;
