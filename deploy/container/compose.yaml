@@ -2,7 +2,7 @@
 #   docker compose -f deploy/container/compose.yaml up --build --wait    # the first build takes long
 #   export NAMESRV_ADDR='127.0.0.1:9876;127.0.0.1:9877'                  # for clients on this machine
 # 5.x SDKs (gRPC) connect to 127.0.0.1:8081, 8082 or 8083: each member serves all topics. The Java
-# SDK takes all three addresses, separated by semicolons, and then survives the loss of a member.
+# and Python SDKs take all three, separated by semicolons, and then survive the loss of a member.
 #
 # Remoting clients connect to what the nameservers tell them: brokerIP1 and listenPort of each member's conf. So every member has a
 # port of its own, which is published under the same number, and brokerIP1 is this machine.

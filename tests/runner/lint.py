@@ -17,6 +17,9 @@ from .paths import CACHE, PROJECT
 CONFIG = PROJECT / "tests/lint"
 PYTHON_TOOLS = ["ruff==0.17.8", "mypy==2.5.0"]
 NODE_TOOLS = ["eslint@9.39.1", "@eslint/js@9.39.1", "typescript@5.9.3"]
+# What `.cjs` files, which run in Node, may require.
+NODE_TOOLS += ["@types/node@20.19.9", "@types/google-protobuf@3.15.12"]
+NODE_TOOLS += ["rocketmq-client-nodejs@1.0.8"]
 
 Command = Sequence[str | Path]
 
@@ -63,9 +66,14 @@ def _javascript(files: list[Path]) -> Iterator[Command]:
     # ESLint ignores files outside its working directory.
     eslint = ["env", "-C", "/", f"NODE_PATH={modules}", f"{modules}/.bin/eslint"]
     yield [*eslint, "--max-warnings=0", "--config", CONFIG / "eslint.config.cjs", *files]
-    if sources := [file for file in files if not {".test", ".config"} & set(file.suffixes)]:
-        options = ["--noEmit", "--checkJs", "--strict", "--skipLibCheck", "--target", "es2022"]
-        yield [modules / ".bin/tsc", *options, *sources]
+    sources = [file for file in files if not {".test", ".config"} & set(file.suffixes)]
+    options = ["--noEmit", "--checkJs", "--strict", "--skipLibCheck", "--target", "es2022"]
+    if for_browser := [file for file in sources if file.suffix != ".cjs"]:
+        yield [modules / ".bin/tsc", *options, *for_browser]
+    if for_node := [file for file in sources if file.suffix == ".cjs"]:
+        options += ["--module", "commonjs", "--baseUrl", str(modules)]
+        options += ["--typeRoots", f"{modules}/@types", "--types", "node"]
+        yield [modules / ".bin/tsc", *options, *for_node]
 
 
 # File suffixes and interpreter names.

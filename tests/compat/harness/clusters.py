@@ -113,17 +113,19 @@ class OurCluster(Cluster):
         settings: tuple[str, ...] = (),
         namesrv: str | None = None,
         endpoint: bool = False,
+        groups: int = 1,
     ):
         super().__init__(folder, base)
         self.settings = settings
         self.endpoint = endpoint
+        self.groups = groups
         self.other_namesrv = namesrv
         self.env: dict[str, str] = {}
         if namesrv:
             self.namesrv = namesrv
 
     def start(self) -> None:
-        options = ["--port-base", self.ports.base]
+        options = ["--port-base", self.ports.base, "--groups", self.groups]
         if not self.endpoint:
             # As RocketMQ's: clients are told the address of the member that leads.
             options.append("--no-leader-endpoint")
@@ -155,8 +157,8 @@ class OurCluster(Cluster):
     def kill(self, member: str) -> str:
         return self._fast_try("kill", member)
 
-    def kill_leader(self) -> str:
-        return self._fast_try("kill-leader")
+    def kill_leader(self, group: str = GROUP) -> str:
+        return self._fast_try("kill-leader", group)
 
     def restart(self, member: str) -> str:
         return self._fast_try("restart", member)

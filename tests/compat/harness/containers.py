@@ -20,6 +20,7 @@ from . import remoting
 from .clusters import GROUP
 from .paths import PROJECT, binaries
 from .process import Child, Failure, check, run, wait_until
+from .v5.probe import probe
 
 CONTAINER = PROJECT / "deploy" / "container"
 NETWORK = "10.89.0"
@@ -226,11 +227,14 @@ def serve(work: Path, services: dict, image: Image) -> None:
     check(call("quickstart", "producer", namesrv=both).count("SEND_OK") == 1000, "the producer did not send 1,000 messages")
     received = call("quickstart", "consumer", "-c", "1000", namesrv=both).count("Receive New Messages")
     check(received >= 1000, f"the consumer received {received} messages")
+    grpc = [services[name]["ports"][-1].rpartition(":")[0] for name in MEMBERS]
+    probe(work, *grpc)
     leader = published[members(nameservers[0])[0]]
     seconds = running[leader].stop()
     successor = published[wait_until(lambda: members(nameservers[0]).get(0), 1, "a leader, at once")]
     check(successor != leader, f"{leader} has stopped and is still named as the leader")
     check("SEND_OK" in call("mqadmin", "sendMessage", "-t", "TopicTest", "-p", "one", namesrv=both), "no message after the stop")
+    probe(work, ";".join(grpc))
     log = running[leader].child.log.read_text(encoding="utf-8")
     check("boot success" in log and " INFO " in log, f"{leader} has not logged to its output:\n{log}")
     print(f"{leader} handed over to {successor} and ended after {seconds:.1f} s")

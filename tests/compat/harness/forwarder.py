@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 
 class Forwarder(socketserver.ThreadingTCPServer):
-    """Relays connections to `target` and counts them."""
+    """Relays connections to `target` and counts them and their bytes."""
 
     allow_reuse_address = True
     daemon_threads = True
@@ -18,6 +18,7 @@ class Forwarder(socketserver.ThreadingTCPServer):
         super().__init__(address, socketserver.BaseRequestHandler)
         self.target = target
         self.connections = 0
+        self.bytes = 0
 
     def finish_request(self, request: object, client_address: object) -> None:
         assert isinstance(request, socket.socket)
@@ -28,6 +29,7 @@ class Forwarder(socketserver.ThreadingTCPServer):
                 for ready in select.select(list(other), [], [])[0]:
                     if not (data := ready.recv(65536)):
                         return
+                    self.bytes += len(data)
                     other[ready].sendall(data)
 
 

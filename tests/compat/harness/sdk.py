@@ -10,13 +10,15 @@ NEWEST_JAVA = "5.2.2"
 
 
 class SdkJars(Jars):
-    """rocketmq-client-java as `java/pom-sdk-VERSION.xml` names it, with `sources` and Wire.java.
+    """The jars that `java/pom-{prefix}{version}.xml` names, with `sources` and Wire.java.
 
     Call `fetch()`, then `start(main, arguments, work, namesrv="")` or `command(...)`.
     """
 
-    def __init__(self, sources: list[Path], version: str = NEWEST_JAVA) -> None:
-        super().__init__(f"sdk-{version}")
+    def __init__(
+        self, sources: list[Path], version: str = NEWEST_JAVA, prefix: str = "sdk-"
+    ) -> None:
+        super().__init__(prefix + version)
         self.sources = [SOURCES / "Wire.java", *sources]
         self.classes = self.folder / f"drivers-{digest([self.pom, *self.sources])}"
 

@@ -11,9 +11,10 @@ from pathlib import Path
 from .. import python, remoting
 from ..clusters import GROUP, MEMBERS, OurCluster
 from ..java import all_versions
-from ..paths import COMPAT, PROJECT, binaries, missing_tools
+from ..paths import CACHE, COMPAT, PROJECT, binaries, missing_tools
 from ..process import Child, Failure, Skip, check, free_port_base, run, wait_until
 from ..registry import JAVA, Context, plain_case
+from ..v5.clients import fetch_python_sdk
 
 BIN = PROJECT / "deploy" / "bin"
 # The member that prefers to lead each group, of as many groups as members.
@@ -43,6 +44,7 @@ def fast_try(ctx: Context) -> None:
         check("runs already" in call(cluster, "start"), "a second start did not see that all runs")
         status = call(cluster, "status")
         check(len(re.findall(rf"^RaftCluster +{GROUP} +\d", status, re.M)) == 3, f"status printed:\n{status}")
+        check(f"5.x SDKs: {cluster.grpc}" in status, f"status does not name the gRPC endpoint:\n{status}")
         check(call(cluster, "quickstart").count("SEND_OK") == 1000, "quickstart did not send 1,000 messages")
         leader = cluster.leader()
         killed = call(cluster, "kill-leader")
@@ -300,12 +302,19 @@ def mqshutdown(ctx: Context) -> None:
 TUTORIAL = """
     cd "$1"
     nohup sh bin/mqnamesrv >"$HOME/namesrv.log" 2>&1 &
-    nohup sh bin/mqbroker -n localhost:9876 >"$HOME/broker.log" 2>&1 &
+    nohup sh bin/mqbroker -n localhost:9876 --enable-proxy >"$HOME/broker.log" 2>&1 &
     export NAMESRV_ADDR=localhost:9876
     for n in $(seq 100); do sh bin/mqadmin clusterList 2>/dev/null | grep -q true && break; sleep 0.1; done
     sh bin/tools.sh org.apache.rocketmq.example.quickstart.Producer
     sh bin/tools.sh org.apache.rocketmq.example.quickstart.Consumer -c 1000
+    sh bin/mqproxy -n localhost:9876 || exit 1
+    "$2" -B -m harness.v5.probe "$HOME" localhost:8081 || exit 1
+    sh bin/mqshutdown proxy || exit 1
     sh bin/mqshutdown broker nobody.conf
+    sh bin/mqshutdown broker
+    for n in $(seq 200); do pgrep -x mqbroker >/dev/null || break; sleep 0.1; done
+    nohup sh bin/mqproxy -pm local -n localhost:9876 >"$HOME/proxy.log" 2>&1 &
+    sh bin/mqproxy || exit 1
     sh bin/mqshutdown broker
     sh bin/mqshutdown namesrv
     for n in $(seq 200); do pgrep -x 'mqbroker|mqnamesrv' >/dev/null || exit 0; sleep 0.1; done
@@ -338,6 +347,7 @@ def package(ctx: Context) -> None:
         finally:
             call(cluster, "stop")
     require_namespaces("the packages, not the tutorials' commands")
+    fetch_python_sdk()
     for folder in (unpacked, PROJECT / "deploy"):
         home = ctx.work / f"home-{folder.name}"
         home.mkdir()
@@ -345,7 +355,8 @@ def package(ctx: Context) -> None:
         script = f"ip link set lo up\n{TUTORIAL}"
         # The checkout's launchers take the programs under test.
         env = {"HOME": str(home)} if folder != unpacked else {**alone, "HOME": str(home)}
-        done = run([*space, "sh", "-c", script, "sh", folder], seconds=300, env=env)
+        env |= {"PYTHONPATH": str(COMPAT), "RAFTMQ_CACHE": str(CACHE)}
+        done = run([*space, "sh", "-c", script, "sh", folder, sys.executable], seconds=300, env=env)
         check(done.returncode == 0, f"{folder}:\n{done.stdout[-3000:]}")
         for line in ("SEND_OK", "Receive New Messages", r"No mqbroker with nobody\.conf running", r"request to mqbroker\(\d+\) OK"):
             check(re.search(line, done.stdout), f"no {line} in:\n{done.stdout[-3000:]}")
@@ -381,6 +392,7 @@ def containers(ctx: Context) -> None:
     done = run(command, env=env)
     check(done.returncode == 0, done.stdout)
     require_namespaces("the files")
+    fetch_python_sdk()
     done = run(["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", *command, ctx.work], seconds=600, env=env)
     check(done.returncode == 0, done.stdout)
     print(f"      deploy/containers: {done.stdout.strip()}", flush=True)

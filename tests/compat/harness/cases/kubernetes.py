@@ -10,6 +10,7 @@ from ..kubernetes import tools
 from ..paths import COMPAT
 from ..process import check, run
 from ..registry import JAVA, Context, plain_case
+from ..v5.clients import fetch_python_sdk
 from .deploy import require_namespaces
 
 NODE = ("pip3", "nft", "openssl", "nsenter", "setpriv", "mawk")
@@ -22,6 +23,7 @@ def scenario(name: str, ctx: Context) -> None:
         require_namespaces("the rendered chart (kubernetes/chart)")
         command = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", *command]
         needed += ["kubectl", *tools.SERVERS]
+        fetch_python_sdk()
     if ctx.jars:
         for jars in all_versions():
             jars.fetch()

@@ -10,6 +10,7 @@ from ..matrix.rows import ROWS
 from ..paths import COMPAT, JAVA_VERSIONS
 from ..process import check, run
 from ..registry import JAVA, Context, plain_case
+from ..v5.clients import fetch_python_sdk
 from .deploy import require_namespaces
 
 TOOLS = (*JAVA, "go", "haproxy", "ss")
@@ -20,6 +21,7 @@ def measure(row: str, faults: int, clients: list[str], ctx: Context) -> None:
     # The namespace has no network to fetch them from.
     golang.build()
     python.fetch()
+    fetch_python_sdk()
     for version in JAVA_VERSIONS:
         Jars(version).fetch()
     isolated = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]

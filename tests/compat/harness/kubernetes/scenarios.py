@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import sys
 import time
 from collections.abc import Iterator
 from signal import SIGKILL
@@ -41,6 +42,10 @@ def require_no_failure(producers: list[Child]) -> None:
         check(not failed, f"{producer.name}: {len(failed)} sends failed: {failed[:3]}")
 
 
+def probe_grpc(release: Release, endpoint: str, *enter: object) -> None:
+    must(*enter, sys.executable, "-B", "-m", "harness.v5.probe", release.work, endpoint)
+
+
 def install(release: Release) -> None:
     """Validation, first start, placement, metrics, `helm test` and the disruption budget."""
     helm, manifest = release.tools.helm, release.work / "manifest.yaml"
@@ -69,6 +74,7 @@ def install(release: Release) -> None:
     endpoint = NAMESRV.replace("namesrv", "a").replace("9876", "10900")
     release.wait(lambda: remoting.members(NAMESRV, "a").get(0) == endpoint, "the leader endpoint")
     must(*helm, "test", NAME, seconds=330)
+    probe_grpc(release, NAMESRV.replace("namesrv", "grpc").replace("9876", "8081"))
     rejected("missing from groups", *release.upgrade_command(groups=[{"name": "b"}]))
 
     def evicts(name: str) -> bool:

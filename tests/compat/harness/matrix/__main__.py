@@ -11,9 +11,10 @@ from statistics import median
 
 from ..clusters import CLUSTER
 from ..process import Failure, check, wait_until
+from ..v5.probe import probe
 from .application import MODES, QUEUES, Application
 from .rows import ROWS, Row
-from .setups import Setup, Supervised, must
+from .setups import FRONT, Balanced, Setup, Supervised, must
 
 # A lost pull times out after 30 s. Single faults may take that long; a median must not come near.
 RECOVERY_SECONDS = 45
@@ -50,6 +51,8 @@ def one_fault(setup: Setup, row: Row, gaps: dict[Application, Gaps]) -> None:
         seen.sends.append(app.send_gap(fault - 1))
         for mode in MODES:
             seen.consumers[mode].append(app.consumer_gap(mode, fault - 1))
+    if isinstance(setup, Balanced):
+        probe(setup.work, f"{FRONT}:8081")
     setup.repair(row.fault, victim)
 
 
