@@ -43,6 +43,9 @@ pub(crate) struct Plan {
     /// Whether an attempt is given up when the route names another leader. A pull needs this: the
     /// old leader may hold it for long.
     pub(crate) follow_leader: bool,
+    /// Exempts attempts at other members than the old leader from `follow_leader`. They reach the
+    /// new leader anyway, where an abandoned pop would still take messages.
+    pub(crate) waits_for_followers: bool,
     /// Which response codes are an answer rather than a failure.
     pub(crate) accepts: fn(i32) -> bool,
 }
@@ -56,6 +59,7 @@ impl Plan {
             failures_max: 3,
             rounds_max: u32::MAX,
             follow_leader: false,
+            waits_for_followers: false,
             accepts: |code| code == response::SUCCESS,
         }
     }
@@ -217,7 +221,9 @@ impl Inner {
                 let invocation =
                     self.remoting
                         .invoke(&address, request(), plan.attempt.min(remaining));
-                let outcome = if plan.follow_leader {
+                let asked_leader = leader.as_ref() == Some(&address);
+                let follows = plan.follow_leader && (asked_leader || !plan.waits_for_followers);
+                let outcome = if follows {
                     let moved =
                         leader_moves(&mut route_changes, target.broker_name, leader.as_deref());
                     tokio::select! {
@@ -229,7 +235,6 @@ impl Inner {
                 };
                 let (error, verdict) = match self.judge(&address, outcome, plan.accepts) {
                     Ok(reply) => {
-                        let asked_leader = leader.as_ref() == Some(&address);
                         if asked_leader && reply.ext_fields.get(FORWARDED_FIELD).is_some() {
                             // The member that the route names as leader has forwarded the request:
                             // the route is out of date, and that member may be about to stop.

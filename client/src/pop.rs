@@ -84,6 +84,7 @@ fn leader<'a>(topic: &'a str, broker_name: &'a str) -> Target<'a> {
 fn plan(hold: Duration) -> Plan {
     Plan {
         follow_leader: true,
+        waits_for_followers: true,
         ..Plan::new(hold + TIMEOUT, hold + ATTEMPT)
     }
 }

@@ -19,7 +19,8 @@ const REJECTED_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Source {
     pop: Pop,
-    /// Attempt ids of pops that failed or were cancelled. The broker may have given them messages.
+    /// Attempt ids that have not returned messages, but may have been given some: the pop failed or
+    /// was cancelled, or an abandoned try of it still waits at the broker.
     unknown: Mutex<Vec<String>>,
     /// Why the last pop failed.
     failure: Mutex<Option<Error>>,
@@ -63,7 +64,7 @@ impl Source {
         };
         let id = attempt.id.get_or_insert_with(|| inner.unique_keys.next());
         let outcome = inner.pop(&self.pop, batch, id, hold).await;
-        if outcome.is_ok() {
+        if outcome.as_ref().is_ok_and(|messages| !messages.is_empty()) {
             attempt.id = None;
         }
         *self.failure.lock() = outcome.as_ref().err().cloned();

@@ -287,7 +287,9 @@ impl Shared {
                 return Err(Error::Closed);
             }
             let sources = self.sources()?;
-            let long_polls = sources.len() == 1 && self.options.subscriptions.len() == 1;
+            // A broker group that has left the route may return at any moment.
+            let is_only = self.sources.lock().len() == 1 && self.options.subscriptions.len() == 1;
+            let long_polls = is_only && !sources.is_empty();
             for source in &sources {
                 let hold = if long_polls {
                     end.saturating_duration_since(Instant::now()).min(HOLD)
