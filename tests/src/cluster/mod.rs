@@ -233,6 +233,8 @@ impl Cluster {
         if let Some(endpoint) = &self.endpoint {
             line("leaderEndpoint", endpoint);
         }
+        // Otherwise the first member to start takes this machine's port 8081.
+        line("grpcServerPort", &0);
         line("shutdownForwardMs", &1_000);
         // Otherwise members remove segments early when the machine's disk is fuller than 85 %. Above 90 % they refuse sends anyway.
         line("cleanFileForciblyEnable", &false);
