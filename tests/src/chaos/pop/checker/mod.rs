@@ -124,13 +124,18 @@ impl Delivery {
 
 impl Message {
     /// When the first ack was known to have succeeded.
-    pub fn acked(&self) -> Option<Time> {
+    fn acked(&self) -> Option<Time> {
         let acks = self.deliveries.iter().flat_map(|one| &one.acks);
         let done = acks.filter_map(|ack| match ack.outcome {
             Outcome::Done(at) => Some(at),
             _ => None,
         });
         done.min()
+    }
+
+    fn last_maybe_acked(&self) -> Option<Time> {
+        let last = self.deliveries.iter().max_by_key(|one| one.attempt);
+        last.and_then(Delivery::maybe_acked)
     }
 
     fn maybe_acked(&self) -> Option<Time> {
@@ -148,7 +153,14 @@ impl History {
     /// Messages that still have to be delivered and acknowledged.
     pub fn open(&self) -> impl Iterator<Item = (&Place, &Message)> {
         let messages = self.messages.iter();
-        messages.filter(|(place, message)| message.acked().is_none() && self.is_retained(**place))
+        messages.filter(|(place, message)| {
+            // An ack without a response may take effect even after its repetition was rejected.
+            let is_closed = message
+                .acked()
+                .or_else(|| message.last_maybe_acked())
+                .is_some();
+            !is_closed && self.is_retained(**place)
+        })
     }
 }
 
@@ -202,9 +214,8 @@ impl Checker<'_> {
         let Some(acked) = message.acked() else { return };
         let deliveries = &message.deliveries;
         // An ack with an outdated handle succeeds only if the last delivery was acknowledged.
-        let last = deliveries.iter().max_by_key(|one| one.attempt);
-        let outlived = last.and_then(Delivery::maybe_acked);
-        let outlived = outlived.is_none_or(|sent| sent > acked) && self.history.is_retained(place);
+        let outlived = message.last_maybe_acked().is_none_or(|sent| sent > acked)
+            && self.history.is_retained(place);
         if outlived || deliveries.iter().any(|one| one.sent > acked) {
             self.report(Violation::Returned, place, deliveries);
         }

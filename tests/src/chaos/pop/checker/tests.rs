@@ -105,6 +105,13 @@ fn an_outdated_handle_succeeds_only_after_the_real_ack() {
 #[test]
 fn a_message_that_does_not_return_is_found_unless_it_was_trimmed() {
     assert_eq!(unordered(|all| all[1].truncate(1)), [Missing]);
+    let rejected = ending(Outcome::Rejected, 1400);
+    assert_eq!(unordered(|all| all[2][0].acks = vec![rejected]), [Missing]);
+    let unknown = ending(Outcome::Unknown, 1300);
+    assert_eq!(
+        unordered(|all| all[2][0].acks = vec![unknown, rejected]),
+        []
+    );
     let mut never = history(None, |all| all[1].clear());
     for (first, expected) in [(1, vec![Missing]), (2, vec![])] {
         never.retained_from.insert(0, first);
