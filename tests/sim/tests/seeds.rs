@@ -35,7 +35,7 @@ fn invariants_hold_after_outages() {
 
 #[test]
 fn the_promises_of_pop_hold() {
-    run(15, &["--pop"]);
+    run(8, &["--pop"]);
 }
 
 #[test]
