@@ -82,6 +82,8 @@ mod tests {
             unsafe { libc::atexit(drop_late) };
             let db = Database::open(|| Ok(DB::open_default(&path).unwrap())).unwrap();
             *LATE.lock() = Some(db);
+            // RocksDB's timer thread works right after the open, and must not race with the exit.
+            std::thread::sleep(std::time::Duration::from_millis(200));
             return;
         }
         let directory = tempfile::tempdir().unwrap();
