@@ -68,6 +68,7 @@ pub(crate) fn run(options: &Options, out: &mut Output) -> anyhow::Result<()> {
         options.committed_only,
     )?;
     check_apart(&source, &target)?;
+    popped::check_exported(&source.root)?;
     // Reading a large source takes hours, so a target that cannot be used is refused before.
     NewStore::check(&target)?;
 

@@ -4,6 +4,7 @@
 //! log. The import moves the offset back to the lowest unacknowledged message instead.
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
 
 use raftmq_proto::body::from_json;
 use raftmq_proto::message::record::RecordRef;
@@ -14,6 +15,19 @@ use super::tables::Tables;
 
 /// Its offset is the last checkpoint whose messages RocketMQ has copied to a retry topic.
 const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
+
+/// Rejects a source that may keep unacknowledged pops in its RocksDB, which is not read.
+pub(super) fn check_exported(root: &Path) -> anyhow::Result<()> {
+    let database = root.join("kvStore");
+    anyhow::ensure!(
+        !database.exists(),
+        "{} may hold popped messages without an ack, which the import would skip: stop the \
+         consumers, run RocketMQ's mqadmin exportPopRecord, shut the broker down, and move that \
+         directory away",
+        database.display()
+    );
+    Ok(())
+}
 
 /// A checkpoint, an ack or a batch of acks.
 #[derive(Default, Deserialize)]

@@ -445,6 +445,10 @@ fn groups_continue_at_their_first_unacknowledged_pop() {
         java.special(REVIVE, 0, offset, &timers[nth].1, 0, "TAGS=ck;");
     }
     java.save();
+    let database = java.root().join("kvStore");
+    std::fs::create_dir(&database).unwrap();
+    assert!(error(&java, "").contains("exportPopRecord"));
+    std::fs::remove_dir(&database).unwrap();
     java.import("").unwrap();
     let state = java.open().state;
     let offsets = ["open", "acked", "revived"].map(|group| state.consumer_offset(group, "T", 0));
