@@ -83,6 +83,7 @@ mod tests {
             let db = Database::open(|| Ok(DB::open_default(&path).unwrap())).unwrap();
             *LATE.lock() = Some(db);
             // RocksDB's timer thread works right after the open, and must not race with the exit.
+            #[allow(clippy::disallowed_methods, reason = "that work cannot be observed")]
             std::thread::sleep(std::time::Duration::from_millis(200));
             return;
         }
