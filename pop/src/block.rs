@@ -1,7 +1,7 @@
 //! The open messages among 32 consecutive offsets: one row.
 //!
-//! Messages with the same state form a run. The row's value is a byte that says whether keys follow,
-//! the 32 key hashes if so, and the runs. All integers are big-endian.
+//! Messages with the same state form a run. The row's value is a byte that says whether keys
+//! follow, the 32 key hashes if so, and the runs. All integers are big-endian.
 //!
 //! | bytes | field of a run |
 //! |---|---|

@@ -34,7 +34,8 @@ impl Order {
             self.chains.remove(&key);
             return;
         };
-        // A pop takes messages from the front of a free chain, so only these can be with a consumer.
+        // A pop takes messages from the front of a free chain, so only these can be with a
+        // consumer.
         let front = chain.offsets.iter().take(BATCH_MAX);
         chain.free_at = front.filter_map(|it| deadline(*it)).max().unwrap_or(0);
         self.free.insert((chain.free_at, first, key));

@@ -14,7 +14,8 @@ use super::access::{Access, Principal};
 use super::counters::Requests;
 use super::runtime::spawn;
 
-/// Marks the refusal of a forwarded request by a member that does not lead (any more). Nothing was done; or, with the code
+/// Marks the refusal of a forwarded request by a member that does not lead (any more). Nothing was
+/// done; or, with the code
 /// `SYSTEM_ERROR`, something may have been done that does no harm when it is done again.
 pub(crate) const NOT_LEADER_FIELD: &str = "raftmqNotLeader";
 

@@ -1,7 +1,8 @@
 //! Every request that a broker answers, one row for each code: its action and resources,
 //! which member answers, and its handler.
 //!
-//! A new request code is a new row of [`find`]; the dispatch and the forwarder know no codes. RocketMQ: what
+//! A new request code is a new row of [`find`]; the dispatch and the forwarder know no codes.
+//! RocketMQ: what
 //! `BrokerController.registerProcessor` registers, and the switch in `AdminBrokerProcessor`.
 
 use std::pin::Pin;
@@ -36,10 +37,11 @@ pub(crate) struct Row {
     pub(crate) answered_by: AnsweredBy,
     pub(crate) handler: Handler,
     pub(crate) hold: Hold,
-    /// If there is one, a follower calls it before it forwards the request: it answers the request if the
-    /// follower has what is asked for, or adds something to it.
+    /// If there is one, a follower calls it before it forwards the request: it answers the request
+    /// if the follower has what is asked for, or adds something to it.
     pub(crate) follower_first: Option<FollowerFirst>,
-    /// If there is one, the member that was asked answers with it while there is no leader, as well as it can.
+    /// If there is one, the member that was asked answers with it while there is no leader, as well
+    /// as it can.
     pub(crate) without_leader: Option<WithoutLeader>,
 }
 
@@ -64,8 +66,9 @@ pub(crate) type FollowerFirst = fn(&Arc<Dispatch>, PendingRequest) -> Option<Pen
 pub(crate) enum AnsweredBy {
     /// The member that takes itself for the leader: whether it still leads shows when it proposes.
     Leader(Repeated),
-    /// The leader, once a quorum has confirmed that no other member has been elected. For answers that must be fresh, and for changes that
-    /// may turn out to change nothing: they are not proposed then, so no proposal shows whether the member still leads.
+    /// The leader, once a quorum has confirmed that no other member has been elected. For answers
+    /// that must be fresh, and for changes that may turn out to change nothing: they are not
+    /// proposed then, so no proposal shows whether the member still leads.
     ConfirmedLeader(Repeated),
     /// The leader, or without one the member that was asked.
     LeaderElseHere,
@@ -84,27 +87,31 @@ impl AnsweredBy {
     }
 }
 
-/// Whether a request may be sent to a leader again although an earlier attempt may have carried it out.
+/// Whether a request may be sent to a leader again although an earlier attempt may have carried it
+/// out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeated {
     /// It may: the request only reads.
     Reads,
     /// It may: carried out twice, the request has the same result as carried out once.
     Idempotent,
-    /// It may not: the request would be done twice, or would overwrite what another client has changed since.
+    /// It may not: the request would be done twice, or would overwrite what another client has
+    /// changed since.
     Never,
 }
 
 /// How a member answers a request itself.
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
-    /// At once, as the handler waits for nothing: on the connection's task, unless leadership has to be confirmed.
+    /// At once, as the handler waits for nothing: on the connection's task, unless leadership has
+    /// to be confirmed.
     Now(fn(&Dispatch, &PendingRequest) -> Outcome),
-    /// On a task of its own, as the handler waits for the group, the disk or a client. If it refuses because another member leads
-    /// (`Refusal::ask_leader`), the request goes to that member.
+    /// On a task of its own, as the handler waits for the group, the disk or a client. If it
+    /// refuses because another member leads (`Refusal::ask_leader`), the request goes to that
+    /// member.
     Later(for<'a> fn(&'a Dispatch, &'a RemotingCommand) -> Answering<'a>),
-    /// The handler takes the request over, and answers it at any time. For requests that must not cost a
-    /// task: sends, pulls and saved offsets.
+    /// The handler takes the request over, and answers it at any time. For requests that must not
+    /// cost a task: sends, pulls and saved offsets.
     Take(fn(&Arc<Dispatch>, PendingRequest, Role)),
 }
 
@@ -125,7 +132,8 @@ pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
 #[rustfmt::skip]
 #[deny(unreachable_patterns, reason = "a code has one row")]
 pub(crate) fn find(code: i32) -> Option<Row> {
-    // A misspelt name would be a pattern that matches every code. The rows below it would be unreachable, which does not compile either.
+    // A misspelt name would be a pattern that matches every code. The rows below it would be
+    // unreachable, which does not compile either.
     use request::*;
     Some(match code {
         // Messages
@@ -305,7 +313,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
     })
 }
 
-/// For requests of tools that have no meaning here: the refusal says why, and what there is instead.
+/// For requests of tools that have no meaning here: the refusal says why, and what there is
+/// instead.
 const NOT_HERE: Row = row(
     Get,
     cluster,
@@ -313,7 +322,8 @@ const NOT_HERE: Row = row(
     Now(|_, r| Err(unsupported::refusal(r.request.code))),
 );
 
-/// For sends: if the message asks for a reply, the member that has the client's connection notes that the reply goes there.
+/// For sends: if the message asks for a reply, the member that has the client's connection notes
+/// that the reply goes there.
 const SEND: Row = Row {
     follower_first: Some(|d, r| {
         d.clients.note_asker(&r);
@@ -416,8 +426,8 @@ mod tests {
             .collect()
     }
 
-    /// A wrong policy costs clients something that no other test may notice: a message stored twice, an old offset, an answer
-    /// that there is no leader where none is needed.
+    /// A wrong policy costs clients something that no other test may notice: a message stored
+    /// twice, an old offset, an answer that there is no leader where none is needed.
     #[test]
     fn each_code_has_its_policy() {
         let by_policy = [

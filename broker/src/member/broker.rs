@@ -77,7 +77,8 @@ impl Grpc {
 impl Broker {
     /// Waits until `brokerIP1` resolves, opens the store, joins the group and listens for clients,
     /// on the current tokio runtime. Requests that need a leader wait until there is one; see
-    /// [`role_known`](Self::role_known). `grpcServerPort` belongs to the process, and is not opened.
+    /// [`role_known`](Self::role_known). `grpcServerPort` belongs to the process, and is not
+    /// opened.
     ///
     /// # Errors
     /// See [`StartError`].

@@ -1,7 +1,8 @@
 //! A process that runs a member of a broker group, or one of each of several groups: what `mqbroker` is.
 //!
-//! Members of one process share its tokio runtime, block cache and gRPC port. Everything else is their own: threads and port of
-//! their Raft group, store, client ports; each can be taken down and started again while the others go on.
+//! Members of one process share its tokio runtime, block cache and gRPC port. Everything else is
+//! their own: threads and port of their Raft group, store, client ports; each can be taken down and
+//! started again while the others go on.
 
 use std::ffi::OsString;
 use std::io::Write as _;

@@ -421,3 +421,33 @@ async fn bad_requests_name_their_cause_and_change_nothing() {
     let banned = member.ask(pop_request(&wanted(1, 1, 0))).await;
     assert_eq!(banned.code, response::NO_PERMISSION);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_ban_reaches_retries_and_held_pops() {
+    let member = single(&[]).await;
+    put_group(&member, |_| {}).await;
+    let ban = |topic| {
+        let fields = [("group", "g"), ("topic", topic), ("readable", "false")];
+        command(request::UPDATE_AND_GET_GROUP_FORBIDDEN, &fields)
+    };
+    send_with(
+        &member,
+        "%RETRY%g",
+        "retry",
+        &[(properties::RETRY_TOPIC, "T")],
+    )
+    .await;
+    succeeds(&member, ban("%RETRY%g")).await;
+    let held = pop_request(&wanted(1, 60_000, 25_000)).with_field(FRONT_FIELD, "true");
+    let (response, ()) = tokio::join!(member.ask(held), async {
+        let fields = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "-1")];
+        let info = || member.ask(command(request::POLLING_INFO, &fields));
+        within("a held pop", async {
+            while info().await.ext_fields.get("pollingNum") != Some("1") {}
+        })
+        .await;
+        succeeds(&member, ban("T")).await;
+        send_with(&member, "T", "new", &[]).await;
+    });
+    assert_eq!(response.code, response::NO_PERMISSION);
+}

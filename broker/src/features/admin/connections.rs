@@ -93,7 +93,8 @@ impl Admin {
                 client_id: client.client_id.clone(),
                 language: client.language,
                 last_update_timestamp: now_ms - i64::try_from(silent).unwrap_or(i64::MAX),
-                // Java prints an address with a slash before it, and tools show this text unchanged.
+                // Java prints an address with a slash before it, and tools show this text
+                // unchanged.
                 remote_ip: format!("/{}", client.connection.peer()),
                 version: client.version,
             }
@@ -168,7 +169,8 @@ fn rows<'c>(clients: impl Iterator<Item = &'c Client<Session>>) -> Vec<Connectio
     newest(clients).into_values().map(row).collect()
 }
 
-/// Each client once, by its newest connection. A client has several connections to a leader whose route names several addresses.
+/// Each client once, by its newest connection. A client has several connections to a leader whose
+/// route names several addresses.
 fn newest<'c>(
     clients: impl Iterator<Item = &'c Client<Session>>,
 ) -> BTreeMap<&'c str, &'c Client<Session>> {

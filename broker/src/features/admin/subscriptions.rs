@@ -16,7 +16,7 @@ use raftmq_store::State;
 
 use super::Admin;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
-use crate::features::metadata_writer::{Change, FORBIDDEN};
+use crate::features::metadata_writer::{Change, FORBIDDEN, ban_key, is_forbidden};
 
 /// The bit that marks a forbidden topic in the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201). RocketMQ:
 /// `PermName.INDEX_PERM_READ`.
@@ -73,7 +73,7 @@ impl Admin {
         {
             name::check_group(&group).map_err(|error| Refusal::invalid(error.to_string()))?;
             name::check_topic(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-            let (namespace, key) = (FORBIDDEN.to_owned(), key(&group, &topic));
+            let (namespace, key) = (FORBIDDEN.to_owned(), ban_key(&group, &topic));
             let op = match readable {
                 true => Op::DeleteKv(DeleteKv { namespace, key }),
                 false => Op::PutKv(PutKv {
@@ -93,15 +93,6 @@ impl Admin {
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
-}
-
-fn key(group: &str, topic: &str) -> String {
-    format!("{topic}@{group}")
-}
-
-/// Whether a group must not read a topic.
-fn is_forbidden(state: &State, group: &str, topic: &str) -> bool {
-    state.kv(FORBIDDEN, &key(group, topic)).is_some()
 }
 
 /// The changes by which a group that is deleted may read all topics again, should it be created anew.

@@ -69,7 +69,8 @@ pub(crate) struct Clients {
     pub(crate) runtime: Runtime,
 }
 
-/// What the heartbeats of a consumer group say about its message model and its subscription to one topic.
+/// What the heartbeats of a consumer group say about its message model and its subscription to one
+/// topic.
 #[derive(Debug, Clone)]
 pub(crate) struct GroupSubscription {
     pub(crate) message_model: MessageModel,

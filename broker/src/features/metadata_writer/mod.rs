@@ -16,6 +16,7 @@ use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::code::response;
 use raftmq_proto::command::{Op, PutGroup, PutTopic};
 use raftmq_raft::{Group, ProposeError, Submission};
+use raftmq_store::State;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -23,7 +24,8 @@ use crate::base::request::Refusal;
 use crate::base::runtime::spawn;
 use plan::{Plan, Totals};
 
-/// KV namespace with a key `topic@group` for each topic that a group must not read. Neither name may have an `@`.
+/// KV namespace with a key `topic@group` for each topic that a group must not read. Neither name
+/// may have an `@`.
 pub(crate) const FORBIDDEN: &str = "forbidden";
 /// Most requests that wait for their changes. Each of them is a client's request in flight.
 const QUEUE_MAX: usize = 8192;
@@ -221,6 +223,15 @@ pub(crate) async fn propose_in_term(
         .await
         .unwrap_or(Err(ProposeError::Unknown))
         .map(drop)
+}
+
+pub(crate) fn ban_key(group: &str, topic: &str) -> String {
+    format!("{topic}@{group}")
+}
+
+/// Whether a group must not read a topic.
+pub(crate) fn is_forbidden(state: &State, group: &str, topic: &str) -> bool {
+    state.kv(FORBIDDEN, &ban_key(group, topic)).is_some()
 }
 
 /// The operation that stores a topic.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use raftmq_pop::rows::RETRY_QUEUES;
 use raftmq_pop::{Now, Pop, Subscription};
-use raftmq_proto::body::TopicConfig;
+use raftmq_proto::body::{TopicConfig, perm};
 use raftmq_proto::code::response;
 use raftmq_remoting::log_limited;
 
@@ -15,6 +15,7 @@ use super::owner::{Owner, Round};
 use super::source::Stored;
 use crate::base::names::is_of_type;
 use crate::base::request::Refusal;
+use crate::features::metadata_writer::is_forbidden;
 use crate::features::send::checks::group_not_exist;
 
 /// Open messages of one subscription, and of all. Beyond them only retries are delivered.
@@ -30,7 +31,16 @@ impl Owner {
         }
         let state = self.pops.state();
         let topic = match (state.topic(&self.topic), state.group(&self.group)) {
-            (Some(topic), Some(_)) => Ok(topic),
+            (Some(topic), Some(group)) if group.consume_enable && self.may_read(&self.topic) => {
+                Ok(topic)
+            }
+            (Some(_), Some(_)) => {
+                let text = format!(
+                    "group {} may no longer read topic {}",
+                    self.group, self.topic
+                );
+                Err(Refusal::new(response::NO_PERMISSION, text))
+            }
             (None, _) => Err(Refusal::no_topic(&self.topic)),
             (_, None) => Err(group_not_exist(&self.group)),
         };
@@ -126,6 +136,16 @@ impl Owner {
         Ok(polled)
     }
 
+    /// Checked for each delivery, as a permission may be revoked while a poll is held.
+    fn may_read(&self, topic: &str) -> bool {
+        let state = self.pops.state();
+        perm::is_readable(self.pops.pulls.rules.send.get().permission)
+            && state
+                .topic(topic)
+                .is_some_and(|it| perm::is_readable(it.perm))
+            && !is_forbidden(state, &self.group, topic)
+    }
+
     /// The queues of a poll, the preferred one first.
     fn queue_order(&mut self, core: &Subscription, topic: &TopicConfig, poll: &Poll) -> Vec<i32> {
         if poll.queue_id >= 0 {
@@ -134,6 +154,7 @@ impl Owner {
         // Remoting consumers pull the first retry topic themselves.
         let is_pulled = |id: &i32| !poll.is_from_front && id / RETRY_QUEUES == 1;
         let mut ids: Vec<_> = core.queue_ids().filter(|id| !is_pulled(id)).collect();
+        ids.retain(|id| *id < RETRY_QUEUES || self.stored().with(*id, |it, _| self.may_read(it)));
         if is_of_type(topic, "PRIORITY") && !poll.pop.is_orderly {
             ids.reverse();
         } else if !ids.is_empty() {

@@ -2,8 +2,8 @@
 //!
 //! Clients address queues by broker name. If two logs took turns under one name, consumers would
 //! miss the messages of whichever is not in the route. So a nameserver's KV config maps each name
-//! to the [ID of its log](crate::features::leader::broker_name::log_id), and a member checks that entry
-//! before every registration. The KV config survives restarts, and RocketMQ's nameservers and
+//! to the [ID of its log](crate::features::leader::broker_name::log_id), and a member checks that
+//! entry before every registration. The KV config survives restarts, and RocketMQ's nameservers and
 //! tools support it too.
 //!
 //! Invariant: a member registers only at a nameserver that binds its name to its own log, or to

@@ -5,8 +5,8 @@
 //! pulls, and the client pulls again. A pull that was not reported yet stays lost.
 //!
 //! Invariant: the response goes only to the client that sent the pull. In another client the same
-//! `opaque` may belong to a send-back or an offset query, where an error can lose messages. Client IDs
-//! are not unique, so a pull is failed only over a connection that
+//! `opaque` may belong to a send-back or an offset query, where an error can lose messages. Client
+//! IDs are not unique, so a pull is failed only over a connection that
 //!
 //! - was the only one of its client ID and consumer group when the report arrived, and
 //! - has carried a heartbeat with the same signature as the pull's connection.
