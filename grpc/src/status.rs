@@ -55,6 +55,7 @@ pub(crate) fn check(response: RemotingCommand) -> Result<RemotingCommand> {
     let code = match Reason::of(&response) {
         Reason::Busy => Code::TooManyRequests,
         Reason::Forbidden => Code::Forbidden,
+        Reason::Unauthorized => Code::Unauthorized,
         Reason::Unsupported => Code::NotImplemented,
         Reason::InvalidArgument => Code::BadRequest,
         Reason::TopicName => Code::IllegalTopic,

@@ -211,6 +211,12 @@ codes! {
         RAFT_POP_STATS = 41_005,
         /// RaftMQ's own request: creates a missing topic as its first send would.
         RAFT_ENSURE_TOPIC = 41_006,
+        /// RaftMQ's own request: succeeds if its sender may produce to or consume from a topic.
+        RAFT_CHECK_ACCESS = 41_007,
+        /// RaftMQ's own request: how a broker or nameserver is protected.
+        RAFT_SECURITY_STATUS = 41_008,
+        /// RaftMQ's own request between members: waits until a change of the rules is in force.
+        RAFT_AWAIT_RULES = 41_009,
     }
 }
 

@@ -24,4 +24,5 @@ pub mod message;
 pub mod properties_file;
 mod read;
 pub mod reason;
+pub mod signature;
 pub mod table;

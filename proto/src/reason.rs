@@ -42,6 +42,8 @@ reasons! {
     Busy,
     /// A permission or a limit.
     Forbidden,
+    /// Access control: wrong or missing credentials, or no policy allows it.
+    Unauthorized,
     /// The request or the feature does not exist here, or not at the group's feature level.
     Unsupported,
     /// Bad input without a more specific reason.

@@ -43,6 +43,13 @@ tables! {
     POP_OPEN = 5 "popOpen";
     /// Request modes. Key: consumer group, a zero byte, topic. Value: the JSON of request 401.
     POP_MODES = 6 "popModes";
+    /// Users of ACL 2.0, by name. The value holds the password: tools must not print it.
+    USERS = 7 "users";
+    /// Policy entries of ACL 2.0. `raftmq_access` describes key and value.
+    POLICIES = 8 "policies";
+    /// Changes to the ACL 1.0 files by requests 50, 51 and 53. The value can hold a secret key:
+    /// tools must not print it.
+    ACCOUNTS = 9 "accounts";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -74,13 +81,21 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 2 | steps, and with them rows |
 /// | 3 | relocation of pending records; apply maintains [`TIMER_TIME`] |
 /// | 4 | the tables of POP; an older leader would ignore them in resets and deletions |
-pub const FEATURE_LEVEL_NEWEST: u32 = 4;
+/// | 5 | users, policies and accounts; an older member would enforce none of them |
+pub const FEATURE_LEVEL_NEWEST: u32 = 5;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
 pub const FEATURE_LEVEL_RELOCATION: u32 = 3;
 /// The level from which consumers may pop.
 pub const FEATURE_LEVEL_POP: u32 = 4;
+/// The level from which users, policies and accounts may be stored.
+pub const FEATURE_LEVEL_ACCESS: u32 = 5;
+
+/// Whether the values of a table can hold passwords.
+pub fn holds_secrets(table: u16) -> bool {
+    matches!(table, USERS | ACCOUNTS)
+}
 
 /// The key of a row that belongs to a record: `prefix`, then the record's physical offset.
 pub fn record_key(prefix: &[u8], physical_offset: u64) -> Vec<u8> {

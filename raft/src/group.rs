@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::clock::GroupClock;
 use crate::members::{MemberChange, MemberError, MemberStatus};
-use crate::network::{ForwardError, ForwardHandler, cause};
+use crate::network::{ForwardError, ForwardHandler, Origin, cause};
 use crate::options::{GroupOptions, Peer, StartError};
 use crate::parts::Parts;
 use crate::progress::{MemberProgress, progress};
@@ -283,7 +283,8 @@ impl Group {
         })
     }
 
-    /// [`forward_as`](Self::forward_as) for a request that the leader answers at once.
+    /// [`forward_as`](Self::forward_as) for a request that the leader answers at once, on this
+    /// member's authority: the leader checks no permission.
     ///
     /// # Errors
     /// See [`ForwardError`].
@@ -293,7 +294,8 @@ impl Group {
         client: SocketAddr,
         timeout: Duration,
     ) -> Result<RemotingCommand, ForwardError> {
-        self.forward_as(request, client, timeout, false).await
+        self.forward_as(request, Origin::member(client), timeout, false)
+            .await
     }
 
     /// Sends a client's request to the leader and returns its answer. With `held`, the leader may hold the request for a
@@ -305,7 +307,7 @@ impl Group {
     pub fn forward_as(
         &self,
         request: RemotingCommand,
-        client: SocketAddr,
+        origin: Origin,
         timeout: Duration,
         held: bool,
     ) -> BoxFuture<'_, Result<RemotingCommand, ForwardError>> {
@@ -323,7 +325,7 @@ impl Group {
             }
             self.inner
                 .forwarder
-                .send(leader, &request, client, timeout, held)
+                .send(leader, &request, origin, timeout, held)
                 .await
         })
     }
@@ -366,7 +368,7 @@ impl Group {
                 true => timeout.min(SILENT_MEMBER_WAIT),
                 false => timeout,
             };
-            forwarder.send(member, request, own, timeout, false)
+            forwarder.send(member, request, Origin::member(own), timeout, false)
         });
         let answers = futures::future::join_all(asked).await;
         answers.into_iter().filter_map(Result::ok).collect()

@@ -80,7 +80,7 @@ pub const LOG_FILTER: &str = "openraft=error,openraft::raft=off,openraft::core::
 pub use clock::{GroupClock, is_future, now_ms};
 pub use group::{Group, Watermarks};
 pub use members::{MemberChange, MemberError, MemberRole, MemberStatus};
-pub use network::{ForwardError, ForwardHandler};
+pub use network::{ForwardError, ForwardHandler, Origin};
 pub use options::{GroupOptions, Peer, StartError};
 pub use progress::MemberProgress;
 pub use proposer::{

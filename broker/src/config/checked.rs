@@ -85,6 +85,8 @@ fn check(
     let mut taken = vec![listen.port, listen.port - 2, me.port];
     taken.extend(endpoint.iter().flat_map(|it| [it.port, it.port - 2]));
     let grpc = grpc(values, &listen, &taken)?;
+    let access = super::access::access(values, environment)?;
+    let tls = super::tls::tls(values, environment)?;
     let changeable = changeable(values)?;
     let group = GroupConfig {
         cluster: values.text("brokerClusterName").to_owned(),
@@ -126,6 +128,8 @@ fn check(
         resolved_host: Arc::default(),
         endpoint,
         grpc,
+        access,
+        tls,
         raft,
         store,
         retention: Live::new(&running, |settings| &settings.retention),

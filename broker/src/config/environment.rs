@@ -20,6 +20,10 @@ pub struct Environment {
     pub address: Option<IpAddr>,
     /// What is wrong with the time zone, which `deleteWhen` counts in.
     pub time_zone: Option<String>,
+    /// `$ROCKETMQ_HOME`, below which the ACL files are.
+    pub rocketmq_home: Option<PathBuf>,
+    /// Java's `-D` options, from `$JAVA_OPT` and `$JAVA_OPT_EXT`; later ones win.
+    pub java_properties: Vec<(String, String)>,
 }
 
 impl Environment {
@@ -39,6 +43,10 @@ impl Environment {
                 .filter(|name| !name.is_empty()),
             address: routed_address(),
             time_zone: crate::base::time::unknown_zone(),
+            rocketmq_home: std::env::var_os("ROCKETMQ_HOME")
+                .filter(|home| !home.is_empty())
+                .map(PathBuf::from),
+            java_properties: Vec::new(),
         }
     }
 }

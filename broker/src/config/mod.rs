@@ -3,6 +3,7 @@
 //! [`GroupConfig`] must be equal on all members of a group; [`NodeConfig`] is this member's own. Reading the file is
 //! [`values`], its key table [`keys`], the command line [`cli`]. What may change later is [`running`].
 
+pub mod access;
 pub mod advertised;
 pub mod agreement;
 pub mod checked;
@@ -17,6 +18,7 @@ mod membership;
 pub mod peers;
 pub mod retention;
 pub mod running;
+pub mod tls;
 pub mod together;
 pub mod values;
 
@@ -83,6 +85,10 @@ pub struct NodeConfig {
     pub endpoint: Option<EndpointConfig>,
     /// Where gRPC clients connect.
     pub grpc: GrpcConfig,
+    /// Who may do what.
+    pub access: access::AccessConfig,
+    /// TLS on client ports, towards nameservers and between members.
+    pub tls: tls::TlsConfig,
     /// Raft port and timing.
     pub raft: RaftConfig,
     /// Where and how the store keeps its files.

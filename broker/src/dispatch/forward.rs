@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::FORWARDED_FIELD;
-use raftmq_raft::{ForwardError, Group, QuorumLoss, QuorumState, Role, RoleState};
+use raftmq_raft::{ForwardError, Group, Origin, QuorumLoss, QuorumState, Role, RoleState};
 use raftmq_remoting::{Budget, weight};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -269,7 +269,15 @@ impl Forwarder {
             hold != Hold::No,
         );
         let replaced = self.replaced();
-        let answer = self.group.forward_as(request, client, timeout, held);
+        let answer = self.group.forward_as(
+            request,
+            Origin {
+                client,
+                principal: String::new(),
+            },
+            timeout,
+            held,
+        );
         let mut contact = self.group.quorum_state();
         let gone = async {
             let is_gone = |contact: &QuorumState| match contact {

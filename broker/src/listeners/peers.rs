@@ -1,10 +1,9 @@
 //! Requests from other members of the group.
 
-use std::net::SocketAddr;
 use std::sync::{OnceLock, Weak};
 
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_raft::ForwardHandler;
+use raftmq_raft::{ForwardHandler, Origin};
 
 use crate::base::request::{PendingRequest, Refusal, Reply};
 use crate::dispatch::Dispatch;
@@ -17,8 +16,8 @@ pub(crate) struct FromPeers {
 }
 
 impl ForwardHandler for FromPeers {
-    fn handle(&self, request: RemotingCommand, from_client: SocketAddr, reply: Reply) {
-        let pending = PendingRequest::from_peer(request, from_client, reply);
+    fn handle(&self, request: RemotingCommand, origin: Origin, reply: Reply) {
+        let pending = PendingRequest::from_peer(request, origin.client, reply);
         match self.dispatch.get().and_then(Weak::upgrade) {
             Some(dispatch) => dispatch.handle(pending),
             None => pending.refuse(Refusal::busy("this member is starting or stopping")),

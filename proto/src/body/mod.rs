@@ -6,6 +6,7 @@
 //! Numbers in parentheses, as in "subscription groups (201)", are the codes of the requests that
 //! use a body.
 
+mod access;
 mod client;
 mod connection;
 mod group;
@@ -20,6 +21,7 @@ mod topic;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use access::*;
 pub use client::*;
 pub use connection::*;
 pub use group::*;

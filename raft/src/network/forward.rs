@@ -33,6 +33,26 @@ const LENGTH_WORD: usize = 4;
 /// Longest time a forwarded request may be held, whatever its sender says.
 const HOLD_MAX: Duration = Duration::from_secs(300);
 
+/// For whom a member forwards a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    /// The client's address.
+    pub client: SocketAddr,
+    /// Who the member has authenticated: [`Origin::MEMBER`], or whatever the broker encodes.
+    /// Members of earlier versions leave it empty.
+    pub principal: String,
+}
+
+impl Origin {
+    /// The principal of requests that a member makes on its own authority.
+    pub const MEMBER: &str = "member";
+
+    pub(crate) fn member(client: SocketAddr) -> Self {
+        let principal = Self::MEMBER.to_owned();
+        Self { client, principal }
+    }
+}
+
 /// Answers requests that other members forward here.
 pub trait ForwardHandler: Send + Sync + 'static {
     /// Takes a request that a client sent to another member.
@@ -42,7 +62,7 @@ pub trait ForwardHandler: Send + Sync + 'static {
     fn handle(
         &self,
         request: RemotingCommand,
-        from_client: SocketAddr,
+        origin: Origin,
         reply: Box<dyn FnOnce(RemotingCommand) + Send>,
     );
 
@@ -154,7 +174,7 @@ impl Forwarder {
         &self,
         leader: u64,
         request: &RemotingCommand,
-        client: SocketAddr,
+        origin: Origin,
         timeout: Duration,
         held: bool,
     ) -> Result<RemotingCommand, ForwardError> {
@@ -171,7 +191,8 @@ impl Forwarder {
         };
         let message = pb::ForwardRequest {
             hello: Some(self.identity.hello(leader)),
-            client: client.to_string(),
+            client: origin.client.to_string(),
+            principal: origin.principal,
             frame: request.encode().slice(LENGTH_WORD..),
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
             held,
@@ -242,7 +263,7 @@ impl Forwarder {
         let (reply, answered) = oneshot::channel();
         let handler = self.handler.clone();
         let response_bytes = self.response_bytes.clone();
-        let frame = request.frame;
+        let (frame, principal) = (request.frame, request.principal);
         let mut abandoned = Abandoned {
             handler: &*self.handler,
             frame: held.then(|| frame.clone()),
@@ -265,7 +286,7 @@ impl Forwarder {
                         // This fails if the other member has given up or is gone.
                         drop(reply.send(outcome));
                     };
-                    handler.handle(command, client, Box::new(reply));
+                    handler.handle(command, Origin { client, principal }, Box::new(reply));
                 }
                 Err(error) => {
                     drop(reply.send(Err(Status::invalid_argument(error.to_string()))));

@@ -28,7 +28,7 @@ mod tcp;
 pub(crate) mod wire;
 
 pub(crate) use client::Network;
-pub use forward::{ForwardError, ForwardHandler};
+pub use forward::{ForwardError, ForwardHandler, Origin};
 pub(crate) use forward::{Forwarder, cause};
 pub(crate) use identity::{Identity, random};
 pub(crate) use link::{Lane, Links, PeerAddress};

@@ -70,7 +70,11 @@ async fn held_requests_leave_room_for_others() {
     cluster.start_all().await;
     let (leader, follower) = follower(&cluster).await;
     let timeout = Duration::from_secs(20);
-    let hold = || follower.forward_as(RemotingCommand::request(HOLD), client(), timeout, true);
+    let origin = || raftmq_raft::Origin {
+        client: client(),
+        principal: String::new(),
+    };
+    let hold = || follower.forward_as(RemotingCommand::request(HOLD), origin(), timeout, true);
     let others = async {
         until("two are held", || {
             (cluster.echoes[&leader].held.lock().len() == 2).then_some(())

@@ -1,13 +1,12 @@
 //! One member: its machine, its disk, and the life of its present process.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_raft::{ForwardHandler, Group, GroupOptions, Peer, RoleState};
+use raftmq_raft::{ForwardHandler, Group, GroupOptions, Origin, Peer, RoleState};
 use raftmq_store::disk::{Disk, Fault, MemoryDisk, Operation};
 use raftmq_store::{FlushMode, StateOptions, Store, StoreOptions};
 use tokio::runtime::Runtime;
@@ -88,13 +87,7 @@ pub struct MemberProcess {
 struct Deaf;
 
 impl ForwardHandler for Deaf {
-    fn handle(
-        &self,
-        _: RemotingCommand,
-        _: SocketAddr,
-        _: Box<dyn FnOnce(RemotingCommand) + Send>,
-    ) {
-    }
+    fn handle(&self, _: RemotingCommand, _: Origin, _: Box<dyn FnOnce(RemotingCommand) + Send>) {}
 }
 
 impl Member {

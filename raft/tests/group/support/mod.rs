@@ -41,12 +41,12 @@ pub struct Echo {
 pub const HOLD: i32 = 11;
 
 impl ForwardHandler for Echo {
-    fn handle(&self, request: RemotingCommand, from_client: SocketAddr, reply: Reply) {
+    fn handle(&self, request: RemotingCommand, origin: raftmq_raft::Origin, reply: Reply) {
         if request.code == HOLD {
             self.held.lock().push(reply);
             return;
         }
-        let remark = format!("member {} answers {from_client}", self.member);
+        let remark = format!("member {} answers {}", self.member, origin.client);
         let mut answer =
             RemotingCommand::response(0, Some(remark)).with_body(request.body.to_bytes());
         answer.opaque = request.opaque;

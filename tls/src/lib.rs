@@ -1,0 +1,1 @@
+//! TLS for all ports: settings, certificates that reload, and bounded handshakes.
