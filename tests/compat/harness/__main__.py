@@ -16,6 +16,7 @@ from pathlib import Path
 
 from . import cases as _registered  # noqa: F401
 from . import golang, resident
+from .admission import Admission
 from .clusters import SOON, Cluster, OurCluster, StockCluster
 from .java import all_versions
 from .paths import PROJECT, binaries, missing_tools
@@ -23,7 +24,7 @@ from .process import Failure, Skip, check, run
 from .registry import Case, Context, cases
 
 LONG_SCALE = 20
-# Cases that run at the same time. With more, clients on two cores run into their own timeouts.
+# The most cases that run at the same time; `Admission` lets fewer run on a busy machine.
 WAITING_WORKERS = 6
 BUSY_WORKERS = 2
 
@@ -122,11 +123,14 @@ class Run:
         # Cases that start their own servers take longest.
         busy = deque(sorted((case for case in chosen if not case.waits), key=lambda case: case.shared))
 
+        admission = Admission()
+
         def work(*queues: deque[Case]):
             for queue in queues:
                 with contextlib.suppress(IndexError):
-                    while not self.interrupted:
-                        self.one(queue.popleft())
+                    while queue and not self.interrupted:
+                        with admission.admitted():
+                            self.one(queue.popleft())
 
         workers = [(waiting,)] * WAITING_WORKERS + [(busy, waiting)] * BUSY_WORKERS
         if self.options.target == "stock":

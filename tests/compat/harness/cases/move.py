@@ -171,6 +171,9 @@ def clients(ctx: Context, is_new: bool) -> dict:
             # The drivers begin with a message that makes their topic.
             sent = {f"{kind}-0" for kind in WAITING[name][0].split(",")}
             got = sorted(record["body"] for record in client.of("got") if record["body"] in sent)
+            if not is_new:
+                # A busy RocketMQ checks a committed transaction, and delivers it twice.
+                got = sorted(set(got))
             check(got == sorted(expected[name]), f"{name} received {got} instead of {sorted(expected[name])}")
     return running
 
