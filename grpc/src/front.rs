@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use raftmq_remoting::{ClientOptions, Proxies};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -16,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::limits::Limits;
 use crate::member::Member;
 use crate::rpc::{Attempts, Notifications};
-use crate::transport::{Acceptor, Greeter};
+use crate::transport::Acceptor;
 
 const HEALTH_PERIOD: Duration = Duration::from_millis(250);
 /// Shorter partitions do not close connections: some SDKs take minutes to reopen Telemetry.
@@ -33,6 +34,12 @@ pub struct Options {
     pub renewed_invisible: Duration,
     /// A connection is closed if a response stays unsent for this long.
     pub write_timeout: Duration,
+    /// Which clients may or must use TLS. `None` admits all, with a self-signed certificate.
+    pub tls: Option<raftmq_tls::Acceptor>,
+    /// Whose PROXY headers count for address rules and the audit.
+    pub proxies: Proxies,
+    /// TLS and the broker's own credentials, for connections to nameservers and other brokers.
+    pub client: ClientOptions,
 }
 
 impl Default for Options {
@@ -41,6 +48,9 @@ impl Default for Options {
             invisible_min: Duration::from_secs(10),
             renewed_invisible: Duration::from_secs(60),
             write_timeout: Duration::from_secs(30),
+            tls: None,
+            proxies: Proxies::default(),
+            client: ClientOptions::default(),
         }
     }
 }
@@ -52,7 +62,7 @@ pub struct Front(Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) limits: Limits,
-    pub(crate) greeter: Greeter,
+    pub(crate) tls: raftmq_tls::Acceptor,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) clients: Clients,
     pub(crate) notifications: Notifications,
@@ -78,12 +88,17 @@ impl Front {
     /// # Errors
     /// When the TLS certificate cannot be generated.
     pub fn new(options: Options) -> io::Result<Self> {
+        let tls = options
+            .tls
+            .clone()
+            .map_or_else(raftmq_tls::Acceptor::self_signed, Ok);
+        let tls = tls.map_err(io::Error::other)?;
         let serving = CancellationToken::new();
         serving.cancel();
         let shared = Arc::new(Shared {
             options,
             limits: Limits::new(),
-            greeter: Greeter::new()?,
+            tls,
             cluster: Arc::new(Cluster::new()),
             clients: Clients::default(),
             notifications: Notifications::default(),

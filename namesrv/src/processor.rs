@@ -206,7 +206,13 @@ fn reply(responder: Responder, request: &RemotingCommand, answer: Answer) {
             | code::UPDATE_NAMESRV_CONFIG
     );
     if is_change {
-        audit(responder.connection().peer(), request, None, &answer);
+        audit(
+            responder.connection().source(),
+            None,
+            request,
+            None,
+            &answer,
+        );
     }
     responder.reply(answer);
 }

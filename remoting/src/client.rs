@@ -7,26 +7,28 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use parking_lot::Mutex;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::{FRAME_MAX, RemotingCommand};
+use raftmq_proto::signature::Credentials;
+use raftmq_tls::{Connector, Stream};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::Handler;
 use crate::connection::{Connection, Limits};
 use crate::error::ClientError;
+use crate::greeting::Remote;
 use crate::responder::Responder;
 use crate::server::Stop;
+use crate::{Handler, transport};
 
 /// How a [`Client`] connects and what it allows on one connection.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
-    /// Longest time for name resolution and connecting together. The addresses of a host share it.
+    /// Longest time for name resolution, connecting and the TLS handshake together. The addresses of a host share it.
     pub connect_timeout: Duration,
     /// A connection without a byte in either direction for this long is closed.
     pub idle: Duration,
@@ -41,6 +43,10 @@ pub struct ClientOptions {
     pub frame_max: usize,
     /// Addresses connected at a time.
     pub connections_max: usize,
+    /// Signs every request, replacing any signature that it has.
+    pub credentials: Option<Credentials>,
+    /// Makes all connections use TLS.
+    pub tls: Option<Connector>,
 }
 
 impl Default for ClientOptions {
@@ -53,6 +59,8 @@ impl Default for ClientOptions {
             write_stall: Duration::from_secs(30),
             frame_max: FRAME_MAX,
             connections_max: 4096,
+            credentials: None,
+            tls: None,
         }
     }
 }
@@ -278,14 +286,22 @@ fn is_current(
 
 /// Connects, tells all callers that wait, and runs the connection.
 async fn connect(pool: Weak<Pool>, address: String, attempt: watch::Sender<Attempt>) {
-    let Some((within, write_stall, stop)) = pool.upgrade().map(|p| {
-        let options = &p.options;
-        (options.connect_timeout, options.write_stall, p.stop.clone())
-    }) else {
+    let Some((options, stop)) = pool.upgrade().map(|p| (p.options.clone(), p.stop.clone())) else {
         return;
     };
+    let within = options.connect_timeout;
+    let opening = async {
+        let socket = open(&address, within, options.write_stall).await?;
+        let (peer, local) = (socket.peer_addr()?, socket.local_addr()?);
+        let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
+        let stream = match &options.tls {
+            Some(tls) => tls.connect(socket, host, peer).await?,
+            None => Stream::plain(socket, Vec::new()),
+        };
+        io::Result::Ok((stream, Remote::direct(peer), local))
+    };
     let opened = tokio::select! {
-        opened = timeout(within, open(&address, within, write_stall)) => opened,
+        opened = timeout(within, opening) => opened,
         () = stop.cancelled() => return,
     };
     let opened = opened.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
@@ -293,11 +309,11 @@ async fn connect(pool: Weak<Pool>, address: String, attempt: watch::Sender<Attem
     let Some(owner) = pool.upgrade() else {
         return;
     };
-    let (stream, connection) = match opened.and_then(|stream| {
-        let connection = Connection::new(stream.peer_addr()?, stream.local_addr()?, owner.limits());
-        Ok((stream, connection))
-    }) {
-        Ok(made) => made,
+    let (stream, connection) = match opened {
+        Ok((stream, remote, local)) => {
+            let connection = Connection::new(remote, local, owner.limits(), options.credentials);
+            (stream, connection)
+        }
         Err(error) => {
             debug!(%address, %error, "connect failed");
             let mut peers = owner.peers.lock();
@@ -321,11 +337,11 @@ async fn connect(pool: Weak<Pool>, address: String, attempt: watch::Sender<Attem
     drop(owner);
     attempt.send_replace(Some(Ok(connection.clone())));
     drop(attempt);
-    let (mut read, write) = stream.into_split();
+    let (mut read, write, buffer) = transport::split(stream);
     connection
         .run(
             (&mut read, write),
-            BytesMut::new(),
+            buffer,
             handler,
             Stop::never(),
             Duration::ZERO,

@@ -12,8 +12,8 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand, RequestMeta};
+use raftmq_proto::signature::Credentials;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,12 +22,14 @@ use tracing::{debug, warn};
 use crate::budget::Budget;
 use crate::error::ClientError;
 use crate::frames::Next;
+use crate::greeting::Remote;
 use crate::input::{Input, READ_MIN};
 use crate::pace::TooSlow;
 use crate::pending::{self, Pending};
 use crate::pool::Lease;
 use crate::responder::Responder;
 use crate::server::Stop;
+use crate::transport::{Reader, Writer};
 use crate::write_queue::{self, InFlightShare, WriteQueue, weight};
 use crate::{Handler, log_limited};
 
@@ -84,8 +86,10 @@ pub struct Connection {
 
 struct Shared {
     id: u64,
-    peer: SocketAddr,
+    remote: Remote,
     local: SocketAddr,
+    /// Signs the requests of this side.
+    credentials: Option<Credentials>,
     limits: Limits,
     queue: WriteQueue,
     pending: Pending,
@@ -127,11 +131,16 @@ struct InFlight {
 }
 
 impl Connection {
-    pub(crate) fn new(peer: SocketAddr, local: SocketAddr, limits: Limits) -> Self {
+    pub(crate) fn new(
+        remote: Remote,
+        local: SocketAddr,
+        limits: Limits,
+        credentials: Option<Credentials>,
+    ) -> Self {
         let shared = Shared {
             id: crate::session::next_id(),
-            // An IPv4 client of an IPv6 socket shows up as ::ffff:a.b.c.d, which tools and their users do not know it by.
-            peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
+            remote,
+            credentials,
             local,
             queue: WriteQueue::new(limits.write_queue_bytes_max),
             limits,
@@ -156,7 +165,17 @@ impl Connection {
 
     /// The peer's address. Behind a proxy that sends a PROXY header, it is the client's address from that header.
     pub fn peer(&self) -> SocketAddr {
-        self.shared.peer
+        self.shared.remote.peer
+    }
+
+    /// The address for access rules and the audit: a PROXY header counts only from a trusted proxy.
+    pub fn source(&self) -> SocketAddr {
+        self.shared.remote.source
+    }
+
+    /// Whether the socket's peer is a trusted proxy that sent no PROXY header.
+    pub fn is_trusted_proxy(&self) -> bool {
+        self.shared.remote.is_trusted_proxy
     }
 
     /// This side's address.
@@ -244,7 +263,12 @@ impl Connection {
         ClientError::Closed { peer: self.peer() }
     }
 
-    fn push_request(&self, command: RemotingCommand) -> Result<(), ClientError> {
+    fn push_request(&self, mut command: RemotingCommand) -> Result<(), ClientError> {
+        if let Some(credentials) = &self.shared.credentials
+            && !command.is_response()
+        {
+            credentials.sign(&mut command);
+        }
         let bytes = weight(&command);
         let limit = self.shared.limits.frame_max;
         if bytes > limit {
@@ -472,7 +496,7 @@ impl Connection {
     /// more is read, requests in flight get `drain` to be answered, and the connection closes.
     pub(crate) async fn run(
         &self,
-        (read, mut write): (&mut OwnedReadHalf, OwnedWriteHalf),
+        (read, mut write): (&mut Reader, Writer),
         buffer: BytesMut,
         handler: Arc<dyn Handler>,
         stop: Stop,
@@ -529,7 +553,7 @@ impl Connection {
 
     async fn read_frames(
         &self,
-        read: &mut OwnedReadHalf,
+        read: &mut Reader,
         buffer: BytesMut,
         handler: &Arc<dyn Handler>,
         stop: Stop,

@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raftmq_proto::frame::RemotingCommand;
 use tokio::io::AsyncReadExt;
-use tokio::net::tcp::OwnedReadHalf;
 
 use crate::budget::{Budget, REQUEST_OVERHEAD, SMALL_FRAME};
 use crate::frames::{self, BadLength, Next};
 use crate::pace::Pace;
 use crate::pool::Lease;
+use crate::transport::Reader;
 
 /// Smallest read buffer in bytes. It needs no lease, so small requests can always be read.
 pub(crate) const READ_MIN: usize = 4 * 1024;
@@ -100,11 +100,7 @@ impl Input {
     }
 
     /// Reads once. The next frame lacks `missing` bytes. Returns 0 at the end of the stream.
-    pub(crate) async fn read(
-        &mut self,
-        socket: &mut OwnedReadHalf,
-        missing: usize,
-    ) -> io::Result<usize> {
+    pub(crate) async fn read(&mut self, socket: &mut Reader, missing: usize) -> io::Result<usize> {
         let count = if self.buffer.is_empty() {
             self.read_between_frames(socket).await?
         } else {
@@ -123,10 +119,10 @@ impl Input {
         Ok(count)
     }
 
-    async fn read_between_frames(&mut self, socket: &mut OwnedReadHalf) -> io::Result<usize> {
+    async fn read_between_frames(&mut self, socket: &mut Reader) -> io::Result<usize> {
         self.release();
         poll_fn(|context| {
-            ready!(socket.as_ref().poll_read_ready(context))?;
+            ready!(socket.poll_ready(context))?;
             self.renew();
             let read = pin!(socket.read_buf(&mut self.buffer)).poll(context);
             if read.is_pending() {

@@ -11,7 +11,7 @@
 //!
 //! Two tasks per connection and none per request. The reader takes as many frames as a read brought; the writer takes
 //! as many commands as are queued and puts them into one vectored write. Large bodies are never
-//! copied.
+//! copied, except by TLS.
 //!
 //! Everything a peer can make grow has a bound: the frame, the number and bytes of requests being worked on (the reader
 //! pauses), held requests, unsent answers (the connection is closed), silence (idle close) and the number of
@@ -25,24 +25,29 @@ mod connection;
 mod descriptors;
 mod error;
 mod frames;
+mod greeting;
 mod input;
 mod log_limit;
 mod pace;
 mod pending;
 mod pool;
-pub mod preface;
+mod preface;
+mod proxies;
 mod responder;
 mod server;
 mod session;
+mod transport;
 mod write_queue;
 
-pub use audit::audit;
+pub use audit::{audit, mentions_secret};
 pub use budget::Budget;
 pub use client::{Client, ClientOptions};
 pub use connection::Connection;
 pub use descriptors::raise_limit;
 pub use error::ClientError;
+pub use greeting::{Greeted, Protocol, Remote, greet};
 pub use log_limit::LogLimit;
+pub use proxies::{BadProxy, Proxies};
 pub use responder::Responder;
 pub use server::{Server, ServerOptions, StopNotice, listen};
 pub use session::{Push, Pushed, Session};

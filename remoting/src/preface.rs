@@ -17,7 +17,7 @@ const HTTP2_START: &[u8] = b"PRI * HTTP/2.0";
 
 /// What the first bytes of a connection are.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Preface {
+pub(crate) enum Preface {
     /// Too few bytes to tell.
     NeedMore,
     /// Frames, from the first byte on.
@@ -39,7 +39,7 @@ pub enum Preface {
 }
 
 /// Looks at the first bytes of a connection.
-pub fn detect(bytes: &[u8]) -> Preface {
+pub(crate) fn detect(bytes: &[u8]) -> Preface {
     match bytes.first() {
         None => Preface::NeedMore,
         Some(&TLS_HANDSHAKE) => Preface::Tls,

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
 use raftmq_proto::frame::FRAME_MAX;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use raftmq_tls::{Acceptor, Mode};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -17,10 +16,9 @@ use tracing::{Instrument as _, debug};
 use crate::budget::{Budget, CONNECTIONS_MAX};
 use crate::connection::{Connection, Limits, QUIET};
 use crate::descriptors::DescriptorLimit;
-use crate::input::READ_MIN;
+use crate::greeting::{Protocol, canonical, greet};
 use crate::pool::Lease;
-use crate::preface::{self, Preface};
-use crate::{Handler, log_limited};
+use crate::{Handler, Proxies, log_limited, transport};
 
 /// How long to wait after a failed accept: the usual reason is that the process, or the machine, has no file descriptor left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -60,6 +58,10 @@ pub struct ServerOptions {
     /// Whether other processes accept from the same socket too. If so, a server that stops leaves the connections that wait in
     /// the socket's queue to them.
     pub shared: bool,
+    /// Which clients may or must use TLS. With `None`, only plain ones are served.
+    pub tls: Option<Acceptor>,
+    /// Whose PROXY headers count for [`Connection::source`].
+    pub proxies: Proxies,
 }
 
 impl ServerOptions {
@@ -82,6 +84,8 @@ impl ServerOptions {
             connections_max: CONNECTIONS_MAX,
             drain: Duration::from_secs(3),
             shared: false,
+            tls: None,
+            proxies: Proxies::default(),
         }
     }
 
@@ -150,6 +154,7 @@ pub struct Server {
 
 struct Shared {
     options: ServerOptions,
+    tls: Acceptor,
     handler: Arc<dyn Handler>,
     /// `None` until the server is to stop.
     stop: watch::Sender<Option<StopNotice>>,
@@ -200,6 +205,7 @@ impl Server {
         let listener = TcpListener::from_std(listener)?;
         let local_addr = listener.local_addr()?;
         let shared = Arc::new(Shared {
+            tls: options.tls.clone().unwrap_or_else(Acceptor::disabled),
             options,
             handler,
             stop: watch::Sender::new(None),
@@ -299,12 +305,6 @@ pub fn listen(options: &ServerOptions) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// A dual-stack socket reports an IPv4 peer as `::ffff:a.b.c.d`.
-fn canonical(mut address: SocketAddr) -> SocketAddr {
-    address.set_ip(address.ip().to_canonical());
-    address
-}
-
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     let limit = shared.options.connections_max;
     let room = DescriptorLimit::now();
@@ -371,33 +371,35 @@ impl Drop for ConnectionSlot {
 
 async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
     let shared = &place.shared;
-    let local = match stream.set_nodelay(true).and_then(|()| stream.local_addr()) {
+    let local = match stream.local_addr() {
         Ok(local) => canonical(local),
         Err(error) => return debug!(%peer, %error, "connection broke before it began"),
     };
-    #[cfg(target_os = "linux")]
-    limit_unsent(&stream);
-    let (mut read, write) = stream.into_split();
-    // The client has to send its whole preface within the idle limit, so that a half-open connection does not stay.
-    let greeting = tokio::time::timeout(shared.options.idle, greet(&mut read));
+    // A plain client may be silent until its first request; a TLS client starts at once.
+    let within = match shared.tls.mode() {
+        Mode::Enforcing => shared.options.idle.min(Acceptor::HANDSHAKE_WITHIN),
+        Mode::Disabled | Mode::Permissive => shared.options.idle,
+    };
+    let proxies = &shared.options.proxies;
+    let greeting = greet(stream, peer, Protocol::Remoting, &shared.tls, proxies);
     let stopping = async {
         shared.stopped().await;
         tokio::time::sleep(QUIET.min(shared.options.drain)).await;
     };
     let greeted = tokio::select! {
-        greeted = greeting => greeted.unwrap_or(Err("nothing was sent")),
-        () = stopping => Err("the server stops"),
+        greeted = tokio::time::timeout(within, greeting) => greeted.unwrap_or_else(|it| Err(it.into())),
+        () = stopping => Err(io::Error::other("the server stops")),
     };
-    let (source, buffer) = match greeted {
+    let greeted = match greeted {
         Ok(greeted) => greeted,
-        Err(WRONG_PORT) => return log_limited!(warn, %peer, %local, "{WRONG_PORT}"),
-        Err(reason) => return debug!(%peer, reason, "closing a connection before its first frame"),
+        Err(reason) => return debug!(%peer, %reason, "closing a connection before its first frame"),
     };
-    let connection = Connection::new(source.unwrap_or(peer), local, shared.options.limits());
+    let (mut read, write, buffer) = transport::split(greeted.stream);
+    let connection = Connection::new(greeted.remote, local, shared.options.limits(), None);
     let handler = Arc::clone(&shared.handler);
     // If this process dies, the kernel resets the connection. Java clients before 5.1.3 fail their
     // requests on a reset, but wait for the timeout after an orderly close.
-    set_linger(read.as_ref(), Some(Duration::ZERO));
+    read.set_linger(Some(Duration::ZERO));
     connection
         .run(
             (&mut read, write),
@@ -408,57 +410,6 @@ async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
         )
         .await;
     // A reset would discard the responses that the kernel has not sent yet.
-    set_linger(read.as_ref(), None);
-}
-
-fn set_linger(stream: &TcpStream, linger: Option<Duration>) {
-    if let Err(error) = socket2::SockRef::from(stream).set_linger(linger) {
-        debug!(%error, "cannot set SO_LINGER");
-    }
-}
-
-/// Without this the kernel copies and keeps megabytes for each peer that does not read, which count
-/// against a container's memory limit. Bytes in transit are not limited, so long links stay fast.
-#[cfg(target_os = "linux")]
-fn limit_unsent(stream: &TcpStream) {
-    const UNSENT_MAX: u32 = 256 * 1024;
-    if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_MAX) {
-        debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
-    }
-}
-
-const WRONG_PORT: &str = "a client speaks gRPC or TLS on a remoting port, which has neither: \
-     gRPC clients connect to a broker's grpcServerPort (default 8081)";
-
-/// Reads what may stand before the first frame. Returns the address a proxy gave, and the first bytes of the frames.
-async fn greet<R: AsyncRead + Unpin>(
-    read: &mut R,
-) -> Result<(Option<SocketAddr>, BytesMut), &'static str> {
-    let mut buffer = BytesMut::with_capacity(1024);
-    let mut source = None;
-    let mut proxied = false;
-    loop {
-        match preface::detect(&buffer) {
-            Preface::Plain => return Ok((source, buffer)),
-            Preface::Tls | Preface::Http2 => return Err(WRONG_PORT),
-            Preface::Bad(reason) => return Err(reason),
-            Preface::Proxied { .. } if proxied => return Err("a second PROXY header"),
-            Preface::Proxied {
-                source: named,
-                length,
-            } => {
-                source = named;
-                proxied = true;
-                buffer.advance(length);
-            }
-            Preface::NeedMore if buffer.len() >= READ_MIN => {
-                return Err("a PROXY header above 4 KiB");
-            }
-            Preface::NeedMore => match read.read_buf(&mut buffer).await {
-                Ok(0) => return Err("it was closed by the peer"),
-                Ok(_) => {}
-                Err(_broken) => return Err("it broke"),
-            },
-        }
-    }
+    read.set_linger(None);
+    drop(greeted.plain);
 }

@@ -46,6 +46,7 @@ enum Kind {
 struct Translated {
     id: u64,
     peer: SocketAddr,
+    source: SocketAddr,
     push: Box<dyn Push>,
     closed: CancellationToken,
 }
@@ -58,10 +59,11 @@ impl From<Connection> for Session {
 
 impl Session {
     /// The session of a client of another protocol. It lasts until [`close`](Self::close).
-    pub fn translated(peer: SocketAddr, push: impl Push) -> Self {
+    pub fn translated(peer: SocketAddr, source: SocketAddr, push: impl Push) -> Self {
         Self(Kind::Translated(Arc::new(Translated {
             id: next_id(),
             peer,
+            source,
             push: Box::new(push),
             closed: CancellationToken::new(),
         })))
@@ -89,6 +91,19 @@ impl Session {
             Kind::Remoting(connection) => connection.peer(),
             Kind::Translated(session) => session.peer,
         }
+    }
+
+    /// See [`Connection::source`].
+    pub fn source(&self) -> SocketAddr {
+        match &self.0 {
+            Kind::Remoting(connection) => connection.source(),
+            Kind::Translated(session) => session.source,
+        }
+    }
+
+    /// See [`Connection::is_trusted_proxy`]. False for other protocols.
+    pub fn is_trusted_proxy(&self) -> bool {
+        self.connection().is_some_and(Connection::is_trusted_proxy)
     }
 
     /// Whether the session has not ended.

@@ -313,7 +313,9 @@ impl Batch {
                 progress();
             }
         }
-        Ok(())
+        // TLS may hold the last records. The batch keeps its lease until they have left too.
+        let flush = async { socket.flush().await.map(|()| 0) };
+        pace.transfer(flush, &is_scarce).await.map(drop)
     }
 }
 

@@ -264,7 +264,7 @@ impl PendingRequest {
             let took = (!self.held).then(|| self.arrived.elapsed());
             counters.answered(self.request.code, answer.code, took);
             if let Some(changed) = self.access.and_then(|it| it.changed(&self.request)) {
-                audit(self.client, &self.request, Some(&changed), &answer);
+                audit(self.client, None, &self.request, Some(&changed), &answer);
             }
         }
         match self.sink {

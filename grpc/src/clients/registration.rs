@@ -128,7 +128,7 @@ impl Registration {
             broker: Arc::clone(broker),
             is_disconnected: Arc::clone(&translator.is_disconnected),
             pool: remoting_client().with_handler(Arc::new(translator.clone())),
-            session: Session::translated(peer, translator),
+            session: Session::translated(peer, of.source(), translator),
             _remote_slot: remote_slot,
             roles: Roles::default(),
             version: 0,

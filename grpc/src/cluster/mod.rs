@@ -68,6 +68,8 @@ impl Failure {
     }
 }
 
+const NOBODY: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+
 pub(crate) type Response = std::result::Result<RemotingCommand, Failure>;
 
 pub(crate) fn remoting_client() -> Client {
@@ -88,7 +90,7 @@ impl Cluster {
             nameserver: AtomicUsize::new(0),
             body_max: AtomicUsize::new(4 * MIB),
             pool: remoting_client(),
-            session: plain_session((Ipv4Addr::UNSPECIFIED, 0).into()),
+            session: plain_session(NOBODY, NOBODY),
         }
     }
 
@@ -203,8 +205,8 @@ impl Call {
 }
 
 /// A session that receives no pushed requests.
-pub(crate) fn plain_session(peer: SocketAddr) -> Session {
-    Session::translated(peer, NoPush(peer))
+pub(crate) fn plain_session(peer: SocketAddr, source: SocketAddr) -> Session {
+    Session::translated(peer, source, NoPush(peer))
 }
 
 struct NoPush(SocketAddr);

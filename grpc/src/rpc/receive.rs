@@ -224,7 +224,7 @@ impl<'a> Receive<'a> {
         let request = self.pop_request(poll_time);
         let broker = Arc::clone(&share.broker);
         let origin = (self.group.into(), self.topic.into(), Arc::clone(&broker));
-        let session = plain_session(self.call.session().peer());
+        let session = plain_session(self.call.session().peer(), self.call.session().source());
         let attempt = self
             .attempt_id
             .map(|id| Attempt::begin(&front.attempts, id, session.id()));

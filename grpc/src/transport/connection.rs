@@ -13,7 +13,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use raftmq_remoting::{Session, log_limited};
+use raftmq_remoting::{Protocol, Session, greet, log_limited};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -99,14 +99,22 @@ pub(super) async fn serve(
     peer: SocketAddr,
     draining: CancellationToken,
 ) {
-    let greeting = timeout(GREETING_WITHIN, front.greeter.greet(stream, peer));
-    let (stream, peer) = match draining.run_until_cancelled(greeting).await {
+    let greeting = greet(
+        stream,
+        peer,
+        Protocol::Grpc,
+        &front.tls,
+        &front.options.proxies,
+    );
+    let greeting = timeout(GREETING_WITHIN, greeting);
+    let greeted = match draining.run_until_cancelled(greeting).await {
         Some(Ok(Ok(greeted))) => greeted,
         Some(Ok(Err(error))) => return tracing::debug!(%peer, %error, "gRPC greeting failed"),
         Some(Err(_)) | None => return,
     };
+    let (stream, peer) = (greeted.stream, greeted.remote.peer);
     let connection = Arc::new(Connection {
-        session: plain_session(peer),
+        session: plain_session(peer, greeted.remote.source),
         draining,
         telemetry_streams: Quota::new(TELEMETRY_STREAMS_MAX),
         unsent_bytes: Quota::new(UNSENT_BYTES_MAX),
@@ -140,6 +148,7 @@ pub(super) async fn serve(
             drop(timeout(DRAIN_WITHIN, http).await);
         }
     }
+    drop(greeted.plain);
     connection.session.close();
     connection.draining.cancel();
 }

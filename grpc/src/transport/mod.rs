@@ -3,12 +3,10 @@
 mod accept;
 mod authority;
 mod connection;
-mod greeting;
 mod request;
 mod response;
 
 pub use accept::Acceptor;
 pub(crate) use connection::{Connection, DRAIN_WITHIN};
-pub(crate) use greeting::Greeter;
 pub(crate) use request::{RequestStream, decode, field_lengths};
 pub(crate) use response::{Chunk, Frames, Part, ResponseBody};

@@ -112,6 +112,7 @@ async fn start(config: String, grpc_port: u16) -> Node {
         invisible_min: Duration::from_millis(100),
         renewed_invisible: RENEWED_INVISIBLE,
         write_timeout: Duration::from_secs(5),
+        ..Options::default()
     })
     .unwrap();
     let listener = TcpListener::bind(("127.0.0.1", grpc_port)).unwrap();
