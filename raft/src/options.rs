@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 use raftmq_proto::table;
+use raftmq_tls::MemberTls;
 
 use crate::types::Node;
 
@@ -58,6 +59,8 @@ pub struct GroupOptions {
     pub peers: Vec<Peer>,
     /// Where this member listens for the others.
     pub bind: SocketAddr,
+    /// Mutual TLS with the others (`raftTlsMode`). Default: disabled.
+    pub tls: MemberTls,
     /// Time between heartbeats of the leader. Default 60 ms.
     pub heartbeat: Duration,
     /// Shortest time without a leader before a member stands for election. Default 200 ms; more
@@ -120,6 +123,7 @@ impl GroupOptions {
             self_id,
             peers,
             bind,
+            tls: MemberTls::default(),
             heartbeat: Duration::from_millis(60),
             election_min: Duration::from_millis(200),
             election_max: Duration::from_millis(350),

@@ -107,7 +107,7 @@ impl PromptElection {
         for pause in PROBES_MS {
             sleep(Duration::from_millis(pause)).await;
             let refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-            if link.connect().await.is_err_and(refused) {
+            if link.probe().await.is_err_and(refused) {
                 return true;
             }
         }

@@ -98,6 +98,14 @@ impl Connected for Connection {
     }
 }
 
+pub(crate) type Socket = Connection;
+
+impl Connection {
+    pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.remote)
+    }
+}
+
 /// A port of a member.
 pub(crate) struct Listener {
     address: SocketAddr,

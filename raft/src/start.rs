@@ -67,7 +67,7 @@ pub(crate) async fn start(
         .iter()
         .map(|peer| (peer.id, peer.address()))
         .collect();
-    let links = Arc::new(Links::new(options.self_id, configured));
+    let links = Arc::new(Links::new(options.self_id, configured, options.tls.clone()));
     if let Some((_, body)) = store.state.membership() {
         // This membership is as old as the last saved state; newer ones follow when the log is applied.
         let membership = decode_membership(&body).map_err(|error| storage(&error))?;
@@ -130,6 +130,7 @@ pub(crate) async fn start(
         newest,
         stream_ended: stream_ended.clone(),
         streams_max,
+        tls: options.tls.clone(),
     };
     let server = tokio::spawn(async move {
         if let Err(error) = serve(listener, server).await {

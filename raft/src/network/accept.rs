@@ -1,25 +1,30 @@
 //! Accepts the connections of other members: gRPC connections, and plain ones for entries.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt, stream};
+use raftmq_tls::{Handshakes, MemberTls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use super::Connection;
 use super::forward::ForwardServer;
 use super::frames::PREFACE;
 use super::link::FORWARD_WINDOW_BYTES;
 use super::server::{HELLO_TIMEOUT, Service};
-use super::tcp::{Connection, Listener, incoming};
+use super::tcp::{Listener, Socket, incoming};
 
 /// Connections at once; each member needs five.
 const CONNECTIONS_MAX: usize = 256;
+/// Connections that have not completed their handshake and preface. They are counted apart, so that
+/// strangers cannot take the places of members.
+const GREETINGS_MAX: usize = 128;
 
 /// What an HTTP/2 client sends first. A SETTINGS frame follows: a header of 9 bytes, which starts
 /// with a 24-bit length, and 6 bytes per setting.
@@ -31,22 +36,24 @@ const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
 /// `forwards` or `calls`.
 pub(super) async fn accept(
     listener: Listener,
+    tls: MemberTls,
     service: Arc<Service>,
     calls: mpsc::Sender<io::Result<Accepted>>,
     forwards: ForwardServer,
 ) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let gate = Arc::new(Gate {
+        tls,
+        greetings: Handshakes::new(GREETINGS_MAX, HELLO_TIMEOUT),
+        places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+    });
     let mut accepted = std::pin::pin!(incoming(listener));
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             connection = accepted.next() => match connection {
-                Some(Ok(stream)) => {
-                    // One too many is closed at once.
-                    if let Ok(place) = places.clone().try_acquire_owned() {
-                        let (service, calls) = (service.clone(), calls.clone());
-                        connections.spawn(sort(stream, place, service, calls, forwards.clone()));
-                    }
+                Some(Ok(socket)) => {
+                    let (gate, service, calls) = (gate.clone(), service.clone(), calls.clone());
+                    connections.spawn(sort(socket, gate, service, calls, forwards.clone()));
                 }
                 Some(Err(error)) => {
                     // The receiver logs it; it is gone when this member stops.
@@ -72,24 +79,55 @@ pub(super) fn calls(
     })
 }
 
+/// What a connection has to pass.
+struct Gate {
+    tls: MemberTls,
+    greetings: Handshakes,
+    places: Arc<Semaphore>,
+}
+
+impl Gate {
+    async fn admit(&self, socket: Socket) -> io::Result<Accepted> {
+        let mut peer = socket.peer_addr()?;
+        peer.set_ip(peer.ip().to_canonical());
+        let greeting = greet(socket, peer, &self.tls);
+        let (stream, first) = self.greetings.run(peer.ip(), greeting).await?;
+        // One too many is closed.
+        let place = self.places.clone().try_acquire_owned();
+        Ok(Accepted {
+            stream,
+            first,
+            taken: 0,
+            _place: place.map_err(io::Error::other)?,
+        })
+    }
+}
+
+/// Completes the TLS handshake, if there is one, and reads the preface.
+async fn greet(
+    mut socket: Socket,
+    peer: SocketAddr,
+    tls: &MemberTls,
+) -> io::Result<(Connection, Vec<u8>)> {
+    let mut first = vec![0; PREFACE.len()];
+    socket.read_exact(&mut first).await?;
+    let mut stream = tls.accept(socket, first, peer).await?;
+    let preface = read_preface(&mut stream).await?;
+    Ok((stream, preface))
+}
+
 /// Serves a plain connection, or hands a gRPC connection on; the first bytes tell which one it is.
 async fn sort(
-    mut stream: Connection,
-    place: OwnedSemaphorePermit,
+    socket: Socket,
+    gate: Arc<Gate>,
     service: Arc<Service>,
     calls: mpsc::Sender<io::Result<Accepted>>,
     forwards: ForwardServer,
 ) {
-    let Ok(Ok(first)) = timeout(HELLO_TIMEOUT, read_preface(&mut stream)).await else {
+    let Ok(accepted) = gate.admit(socket).await else {
         return;
     };
-    if first != PREFACE {
-        let accepted = Accepted {
-            stream,
-            first,
-            taken: 0,
-            _place: place,
-        };
+    if accepted.first != PREFACE {
         if is_forwarding(&accepted.first) {
             return forwards.spawn(accepted);
         }
@@ -97,7 +135,7 @@ async fn sort(
         let _stopping = calls.send(Ok(accepted)).await;
         return;
     }
-    if let Err(error) = service.entries(stream).await {
+    if let Err(error) = service.entries(accepted.stream).await {
         tracing::debug!(%error, "a connection with entries ended");
     }
 }
@@ -137,7 +175,7 @@ impl Connected for Accepted {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
-        self.stream.connect_info()
+        self.stream.socket().connect_info()
     }
 }
 
@@ -190,6 +228,8 @@ impl AsyncWrite for Accepted {
 
 #[cfg(all(test, not(feature = "sim")))]
 mod tests {
+    use tokio::time::timeout;
+
     use super::*;
     use crate::network::{Lane, Links};
     use crate::pb;
@@ -199,11 +239,14 @@ mod tests {
         for lane in [Lane::Forward, Lane::Heartbeat, Lane::Control, Lane::Bulk] {
             let listener = Listener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            let links = Links::new(0, [(1, address)].into());
+            let links = Links::new(0, [(1, address)].into(), MemberTls::default());
             let mut client = links.link(1, lane).client().unwrap();
             tokio::spawn(async move { client.forward(pb::ForwardRequest::default()).await });
-            let preface = async { read_preface(&mut listener.accept().await?.0).await };
-            let preface = timeout(10 * HELLO_TIMEOUT, preface).await.unwrap().unwrap();
+            let preface = async {
+                let (socket, peer) = listener.accept().await?;
+                greet(socket, peer, &MemberTls::default()).await
+            };
+            let (_, preface) = timeout(10 * HELLO_TIMEOUT, preface).await.unwrap().unwrap();
             assert_eq!(is_forwarding(&preface), lane == Lane::Forward, "{lane:?}");
         }
     }

@@ -20,8 +20,7 @@ use tonic::{Status, Streaming};
 
 use super::frames::{self, Frames, PREFACE, broken};
 use super::link::Link;
-use super::tcp::Connection;
-use super::{KEEPALIVE_INTERVAL, MESSAGE_BYTES_MAX, wire};
+use super::{Connection, KEEPALIVE_INTERVAL, MESSAGE_BYTES_MAX, wire};
 use crate::pb;
 use crate::types::AppendEntriesRequest;
 

@@ -71,7 +71,7 @@ impl Network {
         member: u64,
         address: &str,
     ) -> Result<pb::SurveyReply, String> {
-        self.ask(&Link::new(member, vec![address.to_owned()])).await
+        self.ask(&self.links.link_at(member, address)).await
     }
 
     /// Asks the other members of the group about themselves; those that do not answer are left out.

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
+use raftmq_tls::MemberTls;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
 
 use super::client::RETRY_MS;
-use super::tcp::{Connection, connect};
+use super::tcp::connect;
 use super::{
-    CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
+    CONNECTION_WINDOW_BYTES, Connection, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
     STREAM_WINDOW_BYTES,
 };
 use crate::pb::raft_client::RaftClient;
@@ -57,10 +58,11 @@ pub(crate) struct Links {
     /// The members of the current membership; the configured ones as long as there is none.
     members: RwLock<BTreeMap<u64, PeerAddress>>,
     links: Mutex<HashMap<(u64, Lane), Arc<Link>>>,
+    tls: MemberTls,
 }
 
 impl Links {
-    pub(crate) fn new(own: u64, configured: HashMap<u64, String>) -> Self {
+    pub(crate) fn new(own: u64, configured: HashMap<u64, String>, tls: MemberTls) -> Self {
         let place = |(id, address): (&u64, &String)| {
             let (address, voter) = (address.clone(), true);
             (*id, PeerAddress { address, voter })
@@ -70,6 +72,7 @@ impl Links {
             members: RwLock::new(configured.iter().map(place).collect()),
             configured,
             links: Mutex::default(),
+            tls,
         }
     }
 
@@ -147,9 +150,21 @@ impl Links {
         let mut links = self.links.lock();
         let link = links.entry((member, lane));
         // The addresses are read under the lock: otherwise the link could miss a newer membership.
-        let link =
-            link.or_insert_with(|| Arc::new(Link::for_lane(member, self.addresses(member), lane)));
+        let link = link.or_insert_with(|| {
+            Arc::new(Link::new(
+                member,
+                self.addresses(member),
+                lane,
+                self.tls.clone(),
+            ))
+        });
         link.clone()
+    }
+
+    /// A new connection to a member that need not belong to the group, at this address only.
+    pub(crate) fn link_at(&self, member: u64, address: &str) -> Link {
+        let addresses = vec![address.to_owned()];
+        Link::new(member, addresses, Lane::Control, self.tls.clone())
     }
 }
 
@@ -167,14 +182,11 @@ pub(crate) struct Link {
     failures: Mutex<Option<(usize, Instant)>>,
     /// The last heartbeat failed.
     down: AtomicBool,
+    tls: MemberTls,
 }
 
 impl Link {
-    pub(crate) fn new(member: u64, addresses: Vec<String>) -> Self {
-        Self::for_lane(member, addresses, Lane::Control)
-    }
-
-    fn for_lane(member: u64, addresses: Vec<String>, lane: Lane) -> Self {
+    fn new(member: u64, addresses: Vec<String>, lane: Lane, tls: MemberTls) -> Self {
         let link = Link {
             member,
             forward_runtime: (lane == Lane::Forward).then(Handle::current),
@@ -183,6 +195,7 @@ impl Link {
             channel: RwLock::new(None),
             failures: Mutex::new(None),
             down: AtomicBool::new(false),
+            tls,
         };
         link.open();
         link
@@ -225,6 +238,7 @@ impl Link {
             None => (None, STREAM_WINDOW_BYTES),
         };
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address()));
+        let tls = self.tls.clone();
         let channel = match endpoint {
             Ok(endpoint) => Some(
                 endpoint
@@ -236,8 +250,9 @@ impl Link {
                     .http2_max_local_error_reset_streams(None)
                     .initial_stream_window_size(window)
                     .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                    .connect_with_connector_lazy(tower::service_fn(async |address| {
-                        connect(address).await.map(TokioIo::new)
+                    .connect_with_connector_lazy(tower::service_fn(move |address| {
+                        let tls = tls.clone();
+                        async move { dial(address, &tls).await.map(TokioIo::new) }
                     })),
             ),
             Err(error) => {
@@ -261,7 +276,16 @@ impl Link {
 
     /// A connection without gRPC.
     pub(crate) async fn connect(&self) -> io::Result<Connection> {
-        connect(self.address().parse().map_err(io::Error::other)?).await
+        dial(self.uri()?, &self.tls).await
+    }
+
+    /// Opens and closes a TCP connection, without a handshake.
+    pub(crate) async fn probe(&self) -> io::Result<()> {
+        connect(self.uri()?).await.map(drop)
+    }
+
+    fn uri(&self) -> io::Result<Uri> {
+        self.address().parse().map_err(io::Error::other)
     }
 
     /// After failures, waits until the next attempt is due. A refused connection fails within
@@ -302,6 +326,12 @@ impl Link {
     }
 }
 
+async fn dial(address: Uri, tls: &MemberTls) -> io::Result<Connection> {
+    let socket = connect(address).await?;
+    let peer = socket.peer_addr()?;
+    tls.connect(socket, peer).await
+}
+
 /// Whether the member itself sent this failure: one that is met on this side has a source. A refusal does not count, as
 /// another member may be at the address now.
 fn is_answer(status: &Status) -> bool {
@@ -320,7 +350,12 @@ mod tests {
     /// Several requests may fail over the same address, some of them when the link has left it.
     #[tokio::test]
     async fn late_failures_and_answers_do_not_turn_a_link_away() {
-        let link = Link::new(1, vec!["a:1".to_owned(), "b:1".to_owned()]);
+        let link = Link::new(
+            1,
+            vec!["a:1".to_owned(), "b:1".to_owned()],
+            Lane::Control,
+            MemberTls::default(),
+        );
         let gone = Status::unavailable("gone");
         link.failed("a:1", &gone);
         link.failed("a:1", &gone);

@@ -39,6 +39,9 @@ pub(crate) use tcp::{listen, reserve};
 #[cfg(feature = "sim")]
 use crate::sim as tcp;
 
+/// A connection between members, with TLS if `raftTlsMode` says so.
+type Connection = raftmq_tls::Stream<tcp::Socket>;
+
 /// Longest message: an append with one entry of the largest size. Normally it holds no more than
 /// [`crate::log_storage::READ_BYTES_MAX`].
 const MESSAGE_BYTES_MAX: usize = 65 * 1024 * 1024;

@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
+use raftmq_tls::MemberTls;
 use tokio::io::{AsyncWrite, AsyncWriteExt, ReadHalf};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -24,10 +25,10 @@ use super::accept::{accept, calls};
 use super::forward::{ForwardServer, charge_until_written};
 use super::frames::{self, Frames, PREFACE};
 use super::repair_source::RepairSource;
-use super::tcp::{Connection, Listener};
+use super::tcp::Listener;
 use super::{
-    CONNECTION_WINDOW_BYTES, Forwarder, Identity, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Links,
-    MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, wire,
+    CONNECTION_WINDOW_BYTES, Connection, Forwarder, Identity, KEEPALIVE_INTERVAL,
+    KEEPALIVE_TIMEOUT, Links, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, wire,
 };
 use crate::clock::{GroupClock, now_ms};
 use crate::pb;
@@ -82,6 +83,7 @@ pub(crate) struct ServerParts {
     pub(crate) stream_ended: Arc<Notify>,
     /// Requests that one connection may have under way.
     pub(crate) streams_max: u32,
+    pub(crate) tls: MemberTls,
 }
 
 /// Cancelled requests that one connection may have unread. A member that was frozen finds many when
@@ -94,7 +96,7 @@ pub(crate) async fn serve(
     parts: ServerParts,
 ) -> Result<(), tonic::transport::Error> {
     let streams_max = parts.streams_max;
-    let forwarder = parts.forwarder.clone();
+    let (forwarder, tls) = (parts.forwarder.clone(), parts.tls.clone());
     let service = Arc::new(Service { parts });
     let (tell, accepted) = mpsc::channel(CALLS_MAX);
     let server = Server::builder()
@@ -105,7 +107,7 @@ pub(crate) async fn serve(
         .max_concurrent_streams(streams_max)
         .http2_max_pending_accept_reset_streams(Some(RESETS_MAX));
     let forwards = ForwardServer::new(server.clone(), forwarder);
-    let accept = accept(listener, service.clone(), tell, forwards);
+    let accept = accept(listener, tls, service.clone(), tell, forwards);
     let service = RaftServer::from_arc(service)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -254,7 +256,7 @@ impl Service {
 
     /// Serves a connection on which a leader sends entries without gRPC.
     pub(super) async fn entries(&self, connection: Connection) -> io::Result<()> {
-        let remote = connection.connect_info().remote_addr();
+        let remote = connection.socket().connect_info().remote_addr();
         let (reading, mut writing) = tokio::io::split(connection);
         writing.write_all(&PREFACE).await?;
         let mut answers = match self

@@ -28,7 +28,7 @@ const TAKEN_PORT_PATIENCE: Duration = Duration::from_secs(2);
 const TAKEN_PORT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) type Listener = TcpListener;
-pub(crate) type Connection = TcpStream;
+pub(crate) type Socket = TcpStream;
 
 /// Opens the port that members reach this one at.
 ///
@@ -82,7 +82,7 @@ fn bind(mut address: SocketAddr) -> io::Result<TcpSocket> {
 /// The connections that others make.
 pub(crate) fn incoming(
     listener: Listener,
-) -> impl Stream<Item = io::Result<Connection>> + Send + 'static {
+) -> impl Stream<Item = io::Result<Socket>> + Send + 'static {
     unhurried(TcpIncoming::from(listener).with_nodelay(Some(true)))
 }
 
@@ -146,7 +146,7 @@ async fn resolve(
 /// On one machine a connection to a port without a listener can connect to itself: the system may
 /// pick that very port as the local one, as it may any in its range for outgoing connections (32768
 /// and up). Such a connection would keep the member that is to listen on the port from starting.
-pub(crate) async fn connect(address: Uri) -> io::Result<Connection> {
+pub(crate) async fn connect(address: Uri) -> io::Result<Socket> {
     let host = address.host().unwrap_or_default();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let port = address.port_u16().unwrap_or_default();

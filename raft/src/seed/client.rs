@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftmq_store::{LogBase, LogId};
+use raftmq_tls::MemberTls;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -69,13 +70,13 @@ impl SeedClient {
     ///
     /// # Errors
     /// The runtime's thread cannot be started.
-    pub fn new(group: &str, peers: &[Peer], rate: u64) -> io::Result<SeedClient> {
+    pub fn new(group: &str, peers: &[Peer], rate: u64, tls: MemberTls) -> io::Result<SeedClient> {
         // A worker thread responds to keepalive pings while the caller waits for its disk.
         let mut runtime = Builder::new_multi_thread();
         let addresses = peers.iter().map(|peer| (peer.id, peer.address()));
         Ok(SeedClient {
             identity: Identity::new(group.to_owned(), OUTSIDER, None),
-            links: Links::new(OUTSIDER, addresses.collect()),
+            links: Links::new(OUTSIDER, addresses.collect(), tls),
             pace: Pace::new(rate),
             runtime: runtime.worker_threads(1).enable_all().build()?,
         })

@@ -125,7 +125,7 @@ fn network(options: &GroupOptions) -> Network {
         .collect();
     Network {
         identity: Arc::new(Identity::new(options.group.clone(), options.self_id, None)),
-        links: Arc::new(Links::new(options.self_id, configured)),
+        links: Arc::new(Links::new(options.self_id, configured, options.tls.clone())),
         appends_in_flight: options.appends_in_flight,
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),

@@ -51,7 +51,7 @@ pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()>
     let rate = number("rate").unwrap_or(options.seed_rate_max);
     let dir = path(given, "to");
     let mut backup = Backup {
-        client: SeedClient::new(&options.group, &options.peers, rate)?,
+        client: SeedClient::new(&options.group, &options.peers, rate, options.tls.clone())?,
         dir: &dir,
         group: options.group,
         started_ms: now_ms(),
