@@ -63,7 +63,10 @@ impl Base {
         let white = overrides.white.as_ref().unwrap_or(&local.files.white);
         Arc::new(Base {
             users: users.collect(),
-            white: local.accounts.then(|| white.clone()).unwrap_or_default(),
+            white: match local.accounts {
+                true => white.clone(),
+                false => WhiteList::default(),
+            },
             accounts,
             local,
             overrides,

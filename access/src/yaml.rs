@@ -103,7 +103,8 @@ impl Reader<'_> {
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
                 let known = self.anchors.get(&anchor);
-                let (node, bytes) = known.ok_or((line, "an alias within its anchor".to_owned()))?;
+                let (node, bytes) =
+                    known.ok_or_else(|| (line, "an alias within its anchor".to_owned()))?;
                 self.bytes += bytes;
                 (node.value.clone(), 0)
             }
