@@ -42,10 +42,12 @@ pub fn read(
     settings: &[(String, String)],
     environment: &Environment,
 ) -> Result<Config, ConfigError> {
-    let mut values = Values::from_file(&properties_file::parse(file))?;
+    let parsed = properties_file::parse(file);
+    let mut values = Values::from_file(&parsed)?;
     for (key, value) in settings {
         values.take_from_command_line(key, value)?;
     }
+    super::access::keep_json(&mut values, &parsed, settings);
     // `brokerConfigPath` comes from the option `-c` only: settings that change at run time are written to that file.
     values.set("brokerConfigPath", "");
     match check(&mut values, environment) {
@@ -62,7 +64,6 @@ fn check(
     values: &mut Values,
     environment: &Environment,
 ) -> Result<(GroupConfig, NodeConfig), ConfigError> {
-    check_access(values)?;
     let is_named = values.optional("brokerName").is_some();
     fill_computed(values, environment);
     // The default is the host name, which changes when a container is created again.
@@ -173,19 +174,6 @@ pub(super) fn changeable(values: &mut Values) -> Result<Changeable, ConfigError>
         retention: retention(values),
         transactions: transactions(values),
     })
-}
-
-/// A conf that asks for access control must not start a broker that has none.
-fn check_access(values: &Values) -> Result<(), ConfigError> {
-    let asked = ["aclEnable", "authenticationEnabled", "authorizationEnabled"];
-    match asked.into_iter().find(|key| values.flag(key)) {
-        Some(key) => Err(refused(
-            key,
-            "true",
-            "false: there is no access control yet, and everybody who reaches this broker may use it",
-        )),
-        None => Ok(()),
-    }
 }
 
 /// Defaults that are not constants.

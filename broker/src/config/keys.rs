@@ -81,9 +81,18 @@ pub const ALIASES: &[(&str, &str)] = &[
     ("tlsKeyPassword", "tls.server.keyPassword"),
 ];
 
-/// Flags that decide which group a member belongs to and whether it votes. A value that is neither `true` nor `false` stops the start
-/// instead of being taken for `false`.
-pub const DECISIVE: &[&str] = &["enableDLegerCommitLog", "raftJoin", "raftVoteDespiteLoss"];
+/// Flags that decide which group a member belongs to, whether it votes, and who may use it. A value
+/// that is neither `true` nor `false` stops the start instead of being taken for `false`.
+pub const DECISIVE: &[&str] = &[
+    "enableDLegerCommitLog",
+    "raftJoin",
+    "raftVoteDespiteLoss",
+    "aclEnable",
+    "authenticationEnabled",
+    "authorizationEnabled",
+    "accessAuditOnly",
+    "migrateAuthFromV1Enabled",
+];
 
 /// Keys in which the members of a group may differ. In all others that are obeyed they should agree.
 pub const OWN: &[&str] = &[
@@ -112,6 +121,7 @@ pub const OWN: &[&str] = &[
     "metricsPromExporterPort",
     "logDir",
     "logKeepFiles",
+    "initAuthenticationUser",
     "raftTlsCertPath",
     "raftTlsKeyPath",
     "raftTlsTrustCertPath",
@@ -215,7 +225,7 @@ pub const KEYS: &[Key] = &[
     key("transactionTimeOut", Int, "6000", Changeable),
     key("transactionCheckMax", Int, "15", Changeable),
     key("transactionCheckInterval", Int, "30000", Changeable),
-    key("aclEnable", Flag, "false", Later),
+    key("aclEnable", Flag, "false", Applied),
     key("accessAuditOnly", Flag, "false", Applied),
     key("storeReplyMessageEnable", Flag, "true", Applied),
     key("useServerSideResetOffset", Flag, "true", NotApplicable),
@@ -591,20 +601,20 @@ pub const KEYS: &[Key] = &[
     key("enableShutdownGracefully", Flag, "false", Silent),
     key("shutdownWaitTimeSeconds", Int, "30", Silent),
     key("useEpollNativeSelector", Flag, "false", Silent),
-    key("authenticationEnabled", Flag, "false", Later),
-    key("authenticationWhitelist", Text, "", Later),
-    key("initAuthenticationUser", Text, "", Later),
-    key("innerClientAuthenticationCredentials", Text, "", Later),
-    key("authorizationEnabled", Flag, "false", Later),
-    key("authorizationWhitelist", Text, "", Later),
+    key("authenticationEnabled", Flag, "false", Applied),
+    key("authenticationWhitelist", Text, "", Applied),
+    key("initAuthenticationUser", Text, "", Applied),
+    key("innerClientAuthenticationCredentials", Text, "", Applied),
+    key("authorizationEnabled", Flag, "false", Applied),
+    key("authorizationWhitelist", Text, "", Applied),
     key("authConfigPath", Text, "", NotApplicable),
-    key("authenticationProvider", Text, "", NotApplicable),
-    key("authenticationMetadataProvider", Text, "", NotApplicable),
-    key("authenticationStrategy", Text, "", NotApplicable),
-    key("authorizationProvider", Text, "", NotApplicable),
-    key("authorizationMetadataProvider", Text, "", NotApplicable),
-    key("authorizationStrategy", Text, "", NotApplicable),
-    key("migrateAuthFromV1Enabled", Flag, "false", NotApplicable),
+    key("authenticationProvider", Text, "", Silent),
+    key("authenticationMetadataProvider", Text, "", Silent),
+    key("authenticationStrategy", Text, "", Silent),
+    key("authorizationProvider", Text, "", Silent),
+    key("authorizationMetadataProvider", Text, "", Silent),
+    key("authorizationStrategy", Text, "", Silent),
+    key("migrateAuthFromV1Enabled", Flag, "false", Applied),
     key("configName", Text, "", Silent),
     key("clusterName", Text, "", Silent),
     key("userCacheMaxNum", Int, "1000", Silent),

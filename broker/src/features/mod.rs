@@ -1,5 +1,7 @@
 //! What requests do, a module for each feature.
 
+#[allow(dead_code, reason = "the dispatch does not call it yet")]
+pub(crate) mod access;
 pub(crate) mod addresses;
 pub(crate) mod admin;
 pub(crate) mod clients;

@@ -35,6 +35,7 @@ impl Processors {
     ) -> Vec<JoinHandle<()>> {
         let services = self.leader_services(group, node, made);
         vec![
+            spawn(Arc::clone(&self.access).follow()),
             spawn(Arc::clone(&self.clients).run_expiry()),
             spawn(Arc::clone(&self.offsets).run_saving()),
             spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
@@ -75,6 +76,7 @@ impl Processors {
             Arc::new(topics),
             Arc::new(level),
             Arc::new(name),
+            Arc::clone(&self.access) as _,
             Arc::clone(&self.locks) as _,
             Arc::clone(&self.offsets) as _,
             Arc::clone(&self.dispatch.stalled) as _,

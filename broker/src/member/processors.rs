@@ -15,6 +15,7 @@ use crate::config::running::Live;
 use crate::config::{GroupConfig, NodeConfig};
 use crate::dispatch::Dispatch;
 use crate::dispatch::forward::Forwarder;
+use crate::features::access::AccessRules;
 use crate::features::addresses::Addresses;
 use crate::features::admin::Admin;
 use crate::features::clients::registry::Registry;
@@ -44,6 +45,7 @@ const MEMORY_FALLBACK: u64 = 4 << 30;
 /// The processors of a member.
 pub(crate) struct Processors {
     pub(crate) names: Names,
+    pub(crate) access: Arc<AccessRules>,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
@@ -74,6 +76,7 @@ impl Processors {
             cluster: group_config.cluster.clone(),
             broker: group_config.broker_name.clone(),
         };
+        let access = Arc::new(AccessRules::new(group.clone(), names.clone(), node));
         let (metadata, creating) = MetadataWriter::start(group.clone());
         let locks = Arc::new(Locks::new(group.clone()));
         let recent_bytes = memory_bytes() / 100 * node.pull.get().recent_percent;
@@ -211,6 +214,7 @@ impl Processors {
         Processors {
             creating,
             names,
+            access,
             dispatch,
             clients,
             offsets,

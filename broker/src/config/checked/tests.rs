@@ -124,10 +124,7 @@ fn refuses_what_would_make_a_member_unsafe() {
             "storePathCommitLog=/a/log,/b/log\n",
             ["storePathCommitLog = '/a/log,/b/log'", "one folder"],
         ),
-        (
-            "aclEnable=TRUE\n",
-            ["aclEnable = 'true'", "no access control"],
-        ),
+        ("aclEnable=TRUE\n", ["aclEnable = 'true'", "ROCKETMQ_HOME"]),
         (
             "raftElectionTimeoutMinMs=150\n",
             ["raftElectionTimeoutMinMs = '150'", "three times"],
