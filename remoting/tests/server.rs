@@ -4,6 +4,8 @@
 #[path = "server/budget.rs"]
 mod budget;
 mod common;
+#[path = "server/tls.rs"]
+mod tls;
 
 use std::time::{Duration, Instant};
 

@@ -21,6 +21,8 @@ mod server;
 mod settings;
 mod stream;
 mod suites;
+#[cfg(test)]
+mod tests;
 mod verify;
 
 pub use client::{ClientSettings, Connector};

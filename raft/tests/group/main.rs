@@ -9,4 +9,5 @@ mod replication;
 mod seed;
 mod support;
 mod term_recovery;
+mod tls;
 mod voter_state;

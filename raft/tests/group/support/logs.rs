@@ -23,7 +23,8 @@ impl Write for Kept {
 }
 
 /// Lower lines that tests look for.
-const MORE: &str = "raftmq_raft::core_watch=info,raftmq_raft::level=info";
+const MORE: &str =
+    "raftmq_raft::core_watch=info,raftmq_raft::level=info,raftmq_raft::prompt_election=info";
 
 /// Keeps warnings and errors from now on, and what `RUST_LOG` names, which is printed too.
 pub fn keep() {
@@ -35,6 +36,11 @@ pub fn keep() {
         .with_writer(|| Kept);
     // Only the first test can set the logger.
     drop(logs.try_init());
+}
+
+/// Whether any line contains a text.
+pub fn contains(text: &str) -> bool {
+    String::from_utf8_lossy(&LINES.lock()).contains(text)
 }
 
 /// The lines of a group that contain a text.

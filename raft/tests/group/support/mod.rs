@@ -60,6 +60,8 @@ pub struct Cluster {
     pub groups: BTreeMap<u64, Group>,
     pub echoes: HashMap<u64, Arc<Echo>>,
     pub tune: fn(&mut GroupOptions),
+    /// For the members that start from now on.
+    pub tls: raftmq_tls::MemberTls,
     pub root: TempDir,
 }
 
@@ -80,6 +82,7 @@ impl Cluster {
             groups: BTreeMap::new(),
             echoes: HashMap::new(),
             tune: |_| {},
+            tls: raftmq_tls::MemberTls::default(),
             root: tempfile::tempdir().unwrap(),
         }
     }
@@ -113,6 +116,7 @@ impl Cluster {
         options.heartbeat = Duration::from_millis(100);
         options.election_min = Duration::from_millis(700);
         options.election_max = Duration::from_millis(1000);
+        options.tls = self.tls.clone();
         (self.tune)(&mut options);
         options
     }
