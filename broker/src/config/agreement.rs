@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftmq_proto::properties_file;
+use raftmq_remoting::mentions_secret;
 
 use super::keys::{self, Kind};
 
@@ -12,7 +13,10 @@ pub type MemberSettings = BTreeMap<String, String>;
 /// The keys whose values differ, with each member's value, such as `n0 = 4194304, n2 = 1048576`. A member of another version may not know
 /// a key: it is left out of the comparison.
 pub fn differences(members: &[MemberSettings]) -> BTreeMap<&'static str, String> {
-    let shared = |key: &&keys::Key| key.is_obeyed() && !keys::OWN.contains(&key.name);
+    // Members of earlier versions report secrets unmasked.
+    let shared = |key: &&keys::Key| {
+        key.is_obeyed() && !keys::OWN.contains(&key.name) && !mentions_secret(key.name)
+    };
     let differs = |key: &keys::Key| {
         let known = members
             .iter()
@@ -65,9 +69,12 @@ mod tests {
             ),
             told(
                 "n1",
-                "maxMessageSize=10\nlistenPort=2\nfileReservedTime=48\nwarmMapedFileEnable=false",
+                "maxMessageSize=10\nlistenPort=2\nfileReservedTime=48\nwarmMapedFileEnable=false\ninitAuthenticationUser=b",
             ),
-            told("n2", "maxMessageSize=20\nlistenPort=3"),
+            told(
+                "n2",
+                "maxMessageSize=20\nlistenPort=3\ninitAuthenticationUser=a",
+            ),
         ];
         assert_eq!(
             differences(&members),

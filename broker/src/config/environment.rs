@@ -46,7 +46,7 @@ impl Environment {
             rocketmq_home: std::env::var_os("ROCKETMQ_HOME")
                 .filter(|home| !home.is_empty())
                 .map(PathBuf::from),
-            java_properties: Vec::new(),
+            java_properties: raftmq_tls::java_properties(),
         }
     }
 }

@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use raftmq_proto::properties_file::{self, Parsed};
+use raftmq_remoting::mentions_secret;
 
 use super::keys::{self, Kind, Use};
 use super::{ConfigError, refused};
 
+/// Replaces a secret wherever settings are shown.
+const HIDDEN: &str = "******";
+
 /// Key → value text. Holds every known key and the unknown ones of the file, as the Java broker shows them.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct Values {
     given: BTreeMap<String, String>,
     /// On which line of the file a key was given.
@@ -22,6 +26,18 @@ pub struct Values {
     mistakes: Vec<String>,
 }
 
+impl std::fmt::Debug for Values {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.all().fmt(f)
+    }
+}
+
+/// An unknown key may be a misspelt one, or a line of a JSON value that was broken in two.
+fn is_secret(name: &str, value: &str) -> bool {
+    let is_unknown = || keys::find(name).is_none();
+    !value.is_empty() && (mentions_secret(name) || (mentions_secret(value) && is_unknown()))
+}
+
 impl Values {
     /// Takes what a parsed file says.
     ///
@@ -30,7 +46,14 @@ impl Values {
     pub fn from_file(parsed: &Parsed) -> Result<Values, ConfigError> {
         let mut values = Values::default();
         for problem in &parsed.problems {
-            values.warnings.push(format!("configuration {problem}"));
+            // A problem may quote the value.
+            values.warnings.push(match mentions_secret(&problem.what) {
+                true => format!(
+                    "configuration line {} is not UTF-8 and is taken for ISO-8859-1",
+                    problem.line
+                ),
+                false => format!("configuration {problem}"),
+            });
         }
         for entry in parsed.effective() {
             // A spreadsheet puts a line into quotes when it has a comma.
@@ -131,13 +154,18 @@ impl Values {
             Kind::Int | Kind::Text => text.to_owned(),
             Kind::Folder => self.folder(name, properties_file::trim_blanks(value), text),
         };
+        let shown = if is_secret(name, &value) {
+            HIDDEN
+        } else {
+            &value
+        };
         match key.usage {
             Use::Later if value != key.default => self.warnings.push(format!(
-                "configuration key {name} = '{value}': this release does not have the feature yet; it has no effect"
+                "configuration key {name} = '{shown}': this release does not have the feature yet; it has no effect"
             )),
             Use::NotApplicable if !value.eq_ignore_ascii_case(key.default) => {
                 self.warnings.push(format!(
-                    "configuration key {name} = '{value}' does not apply to a Raft group; it has no effect"
+                    "configuration key {name} = '{shown}' does not apply to a Raft group; it has no effect"
                 ));
             }
             _ => {}
@@ -216,13 +244,17 @@ impl Values {
     }
 
     /// Every known key and every unknown key of the file with its effective value, by name.
+    /// Secrets are masked.
     pub fn all(&self) -> BTreeMap<&str, &str> {
         let defaults = keys::KEYS.iter().map(|key| (key.name, key.default));
         defaults
             .chain(
                 self.given
                     .iter()
-                    .map(|(name, value)| (name.as_str(), value.as_str())),
+                    .map(|(name, value)| match is_secret(name, value) {
+                        true => (name.as_str(), HIDDEN),
+                        false => (name.as_str(), value.as_str()),
+                    }),
             )
             .collect()
     }
@@ -323,6 +355,19 @@ mod tests {
         assert_eq!(root("caf\u{e9}"), "caf\u{c3}\u{a9}");
         std::fs::create_dir(dir.path().join("a # b")).unwrap();
         assert_eq!(root("a # b"), "a # b");
+    }
+
+    #[test]
+    fn secrets_are_never_shown() {
+        let text = b"initAuthenticationUser={\"username\":\"a\",\n\"password\":\"hunter2\"}\n\
+            innerClientAuthenticationCredentials={\"secretKey\":\"hunter2\xe9\"}\n\
+            initAuthUser={\"password\":\"hunter2\"}\ntlsKeyPassword=hunter2\n\
+            tls.client.keyPassword=hunter2\ntlsKeyPath=/run/secrets/key\n";
+        let values = Values::from_file(&properties_file::parse(text)).unwrap();
+        let shown = format!("{values:?} {:?} {:?}", values.important(), values.warnings);
+        assert!(!shown.contains("hunter2"), "{shown}");
+        assert_eq!(values.all()["tls.server.keyPath"], "/run/secrets/key");
+        assert_eq!(values.text("tls.client.keyPassword"), "hunter2");
     }
 
     #[test]

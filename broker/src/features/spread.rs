@@ -12,7 +12,7 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{CreateTopicRequestHeader, GetTopicConfigRequestHeader};
 use raftmq_proto::message::name;
-use raftmq_remoting::{Client, ClientOptions};
+use raftmq_remoting::{Client, ClientOptions, log_limited};
 use raftmq_store::State;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -101,6 +101,14 @@ impl TopicPropagation {
         }
     }
 
+    /// Uses TLS and credentials. Without them, a group that requires either gets no queues of new
+    /// topics from this one.
+    #[allow(dead_code, reason = "not wired yet")]
+    pub(crate) fn with_client(self, options: ClientOptions) -> TopicPropagation {
+        let client = Client::new(options);
+        TopicPropagation { client, ..self }
+    }
+
     /// Makes the topic in all other groups, in the background, unless it is a retry or dead-letter topic:
     /// these belong to the group that has the messages.
     pub(crate) fn begin(self: &Arc<Self>, topic: &TopicConfig) {
@@ -147,7 +155,7 @@ impl TopicPropagation {
         }
         tracing::info!(
             topic = topic.topic_name,
-            "a broker group has no queues of a new topic: it does not answer"
+            "a broker group has no queues of a new topic: it does not answer, or rejects the topic"
         );
     }
 
@@ -175,7 +183,8 @@ impl TopicPropagation {
         match known {
             Ok(known) if known.code == response::SUCCESS => return true,
             Ok(known) if known.code == response::TOPIC_NOT_EXIST => {}
-            _ => return false,
+            Ok(rejection) => return rejected(leader, topic, &rejection),
+            Err(_) => return false,
         }
         let header = CreateTopicRequestHeader {
             topic: topic.topic_name.clone(),
@@ -191,6 +200,21 @@ impl TopicPropagation {
         let change =
             RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC).with_header(&header);
         let made = self.client.invoke(leader, change, ANSWER_WITHIN).await;
-        made.is_ok_and(|made| made.code == response::SUCCESS)
+        made.is_ok_and(|made| made.code == response::SUCCESS || rejected(leader, topic, &made))
     }
+}
+
+/// Logs a response that may come from access control. Always false.
+fn rejected(leader: &str, topic: &TopicConfig, response: &RemotingCommand) -> bool {
+    if [response::SYSTEM_ERROR, response::NO_PERMISSION].contains(&response.code) {
+        log_limited!(
+            warn,
+            leader,
+            topic = topic.topic_name,
+            remark = response.remark,
+            "another broker group rejects a new topic; with access control, it has to accept this \
+             member's innerClientAuthenticationCredentials"
+        );
+    }
+    false
 }

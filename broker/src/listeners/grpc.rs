@@ -11,7 +11,8 @@ use raftmq_raft::QuorumState;
 use raftmq_remoting::{ServerOptions, Session, listen};
 
 use crate::base::request::PendingRequest;
-use crate::config::grpc::{ENDPOINT_KEY, GrpcConfig, PORT_KEY};
+use crate::config::NodeConfig;
+use crate::config::grpc::{ENDPOINT_KEY, PORT_KEY};
 use crate::dispatch::Dispatch;
 use crate::listeners::start_error::StartError;
 
@@ -60,9 +61,12 @@ impl Member for FrontMember {
     }
 }
 
-pub(crate) fn new_front(config: &GrpcConfig) -> Result<Front, StartError> {
+pub(crate) fn new_front(node: &NodeConfig) -> Result<Front, StartError> {
     let options = Options {
-        invisible_min: config.invisible_min,
+        invisible_min: node.grpc.invisible_min,
+        tls: Some(node.tls.acceptor.clone()),
+        proxies: node.tls.proxies.clone(),
+        client: node.client_options(),
         ..Options::default()
     };
     Front::new(options).map_err(StartError::Certificate)
@@ -70,11 +74,24 @@ pub(crate) fn new_front(config: &GrpcConfig) -> Result<Front, StartError> {
 
 /// Starts the front of a process, with the first of its configs that sets `grpcServerPort`, or
 /// else with the first one.
-pub(crate) fn start(configs: &[&GrpcConfig]) -> anyhow::Result<(Front, Option<Acceptor>)> {
-    let given = configs.iter().find(|config| config.is_given);
-    let config = given.or_else(|| configs.first());
-    let config = config.ok_or_else(|| anyhow::anyhow!("the process has no member"))?;
-    let front = new_front(config)?;
+pub(crate) fn start(nodes: &[&NodeConfig]) -> anyhow::Result<(Front, Option<Acceptor>)> {
+    let given = nodes.iter().find(|node| node.grpc.is_given);
+    let node = given.or_else(|| nodes.first());
+    let node = node.ok_or_else(|| anyhow::anyhow!("the process has no member"))?;
+    let configs: Vec<_> = nodes.iter().map(|node| &node.grpc).collect();
+    let config = &node.grpc;
+    // Otherwise the shared port would admit clients that a member's own ports reject.
+    let is_off = config.address.is_none() && configs.iter().all(|it| it.endpoint.is_none());
+    let agrees = |other: &&NodeConfig| {
+        other.tls.acceptor.admits_like(&node.tls.acceptor) && other.tls.proxies == node.tls.proxies
+    };
+    anyhow::ensure!(
+        is_off || nodes.iter().all(agrees),
+        "the members of one process share the gRPC port, so they need the same tls.server.mode, \
+         tls.server.need.client.auth, tls.server.trustCertPath and trustedProxies; or set \
+         {PORT_KEY}=0"
+    );
+    let front = new_front(node)?;
     for other in configs.iter().filter(|other| other.is_given) {
         if let Some(unused) = other.address.filter(|it| Some(*it) != config.address) {
             tracing::warn!("{unused} is not used: the first {PORT_KEY} applies to the process");
@@ -134,21 +151,26 @@ fn bind_error(address: SocketAddr, key: &'static str, source: io::Error) -> Star
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+    use crate::config::of_text;
 
     #[tokio::test]
     async fn a_port_in_use_stops_the_start_only_if_it_is_configured() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let config = |is_given| GrpcConfig {
-            address: taken.local_addr().ok(),
-            is_given,
-            endpoint: None,
-            invisible_min: Duration::ZERO,
+        let config = |is_given| {
+            let mut node = of_text("").node;
+            (node.grpc.address, node.grpc.is_given) = (taken.local_addr().ok(), is_given);
+            node
         };
         assert!(start(&[&config(false)]).unwrap().1.is_none());
         let error = start(&[&config(false), &config(true)]).err().unwrap();
         assert!(error.to_string().contains("(grpcServerPort)"), "{error}");
+
+        let strict = of_text("tls.server.mode=enforcing").node;
+        let error = start(&[&config(false), &strict]).err().unwrap();
+        assert!(
+            error.to_string().contains("same tls.server.mode"),
+            "{error}"
+        );
     }
 }

@@ -42,6 +42,8 @@ impl ClientPorts {
                 bind,
                 idle: node.listen.idle,
                 held_max: node.pull.get().held_max,
+                tls: Some(node.tls.acceptor.clone()),
+                proxies: node.tls.proxies.clone(),
                 ..options.clone()
             }
         });

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use raftmq_grpc::Front;
 use raftmq_raft::{Group, open_store};
-use raftmq_remoting::{Client, ClientOptions, Server, ServerOptions, StopNotice};
+use raftmq_remoting::{Client, Server, ServerOptions, StopNotice};
 use raftmq_store::{ApplyObserver, Arrival};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -31,7 +31,7 @@ use crate::listeners::peers::FromPeers;
 use crate::listeners::ports::{ClientPorts, ENDPOINT_KEY};
 use crate::listeners::start_error::StartError;
 use crate::member::metrics::MemberFigures;
-use crate::member::options::{group_options, store_options};
+use crate::member::options::{group_options, prepare_store, restrict_store, store_options};
 use crate::member::processors::Processors;
 
 /// A member that stops waits this long for a leader that does not answer.
@@ -84,7 +84,7 @@ impl Broker {
     /// See [`StartError`].
     pub fn start(config: Config) -> BoxFuture<'static, Result<Broker, StartError>> {
         Box::pin(async move {
-            let front = grpc::new_front(&config.node.grpc)?;
+            let front = grpc::new_front(&config.node)?;
             Self::start_with(config, front).await
         })
     }
@@ -106,7 +106,12 @@ impl Broker {
             let (access_tx, access) = watch::channel(Access::None);
             let addresses = Arc::new(Addresses::resolve(&node, access.clone()).await);
             let options = group_options(&group_config, &node);
-            let store = open_store(&options, store_options(&group_config, &node)).await?;
+            let directories = store_options(&group_config, &node);
+            prepare_store(&directories);
+            let store = open_store(&options, directories.clone()).await?;
+            for warning in restrict_store(&directories) {
+                tracing::warn!("{warning}");
+            }
             let observer = Arc::new(Observer::default());
             // The observer is set before the group starts: the start applies what the last process had applied and not persisted.
             store.state.set_observer(Arc::clone(&observer) as _);
@@ -187,7 +192,7 @@ impl Broker {
                 front,
             };
             let figures = MemberFigures::new(&parts.dispatch, &servers, endpoint.as_ref());
-            let client = Arc::new(Client::new(ClientOptions::default()));
+            let client = Arc::new(Client::new(node.client_options()));
             let registrar = Registrar::start(
                 card,
                 node.nameservers.clone(),

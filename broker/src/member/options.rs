@@ -1,9 +1,13 @@
 //! What a conf means for the store and the Raft group of a member.
 
+mod owner_only;
+
 use raftmq_raft::{GroupOptions, Peer};
 use raftmq_store::{FlushMode, StateOptions, StoreOptions, budget};
 
 use crate::config::{FlushDisk, GroupConfig, NodeConfig};
+pub(crate) use owner_only::prepare_store;
+pub use owner_only::{restrict, restrict_store};
 
 /// How a member opens its store.
 pub fn store_options(group: &GroupConfig, node: &NodeConfig) -> StoreOptions {
@@ -35,6 +39,7 @@ pub fn group_options(group: &GroupConfig, node: &NodeConfig) -> GroupOptions {
         port: peer.port,
     });
     GroupOptions {
+        tls: node.tls.members.clone(),
         heartbeat: node.raft.heartbeat,
         election_min: node.raft.election_min,
         election_max: node.raft.election_max,

@@ -123,7 +123,15 @@ fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
     let environment = checked::Environment::of_process();
     let read = |text: &[u8]| {
         let mut config = checked::read(text, &options.settings, &environment)?;
+        // The shell splits a JSON value that is not quoted, so a word may be a password.
+        let mut keys = options
+            .settings
+            .iter()
+            .map(|(key, _)| key)
+            .chain(&options.ignored);
+        let has_secret = keys.any(|text| raftmq_remoting::mentions_secret(text));
         for word in &options.ignored {
+            let word = if has_secret { "******" } else { word };
             config.values.warnings.push(format!(
                 "'{word}' on the command line means nothing; settings are key=value"
             ));
@@ -198,7 +206,7 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
     let figures = Arc::new(ProcessFigures::new(groups));
     let configs = members.iter().map(|member| &member.config);
     let _told_until_the_end = export(configs, Arc::clone(&figures))?;
-    let configs: Vec<_> = members.iter().map(|it| &it.config.node.grpc).collect();
+    let configs: Vec<_> = members.iter().map(|it| &it.config.node).collect();
     let (front, _accepts_until_the_end) = grpc::start(&configs)?;
     // How often the process was told to stop.
     let (stop, stopped) = watch::channel(0);
