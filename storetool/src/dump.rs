@@ -244,7 +244,7 @@ fn operation(op: &Op) -> Fields {
     fields
 }
 
-/// `table key=value`, or `table -key` for a row that is deleted; in hexadecimal.
+/// `table key=value`, or `table -key` for a row that is deleted; in hexadecimal. Secrets are masked.
 fn write(write: &Write) -> String {
     let hex = |bytes: &[u8]| {
         bytes
@@ -252,6 +252,7 @@ fn write(write: &Write) -> String {
             .map(|byte| format!("{byte:02x}"))
             .collect::<String>()
     };
+    let is_secret = u16::try_from(write.table).is_ok_and(table::holds_secrets);
     let table = u16::try_from(write.table).ok().and_then(table::name);
     let table = table.map_or_else(|| write.table.to_string(), str::to_owned);
     let mut key = hex(&write.key);
@@ -259,6 +260,7 @@ fn write(write: &Write) -> String {
         key.push_str(&format!("<record {nth}>"));
     }
     match &write.value {
+        Some(_) if is_secret => format!("{table} {key}=******"),
         Some(value) => format!("{table} {key}={}", hex(value)),
         None => format!("{table} -{key}"),
     }
@@ -297,4 +299,18 @@ fn line(fields: Fields, out: &mut Output) -> anyhow::Result<()> {
         })
         .collect();
     out.text(format!("      {}", text.join(" ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_with_passwords_are_masked() {
+        let shown = |table| write(&Write::put(table, &b"k"[..], &b"v"[..]));
+        assert!(shown(table::POLICIES).ends_with(" 6b=76"));
+        for table in [table::USERS, table::ACCOUNTS] {
+            assert!(shown(table).ends_with(" 6b=******"));
+        }
+    }
 }

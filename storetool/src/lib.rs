@@ -93,10 +93,37 @@ fn path(given: &ArgMatches, name: &str) -> PathBuf {
     given.get_one::<PathBuf>(name).cloned().unwrap_or_default()
 }
 
-/// Reads a member's config file as the member does.
+/// Reads a member's config file as the member does, but opens no certificate or ACL file: the tool
+/// may run on a machine that has none.
 fn read_conf(path: &Path) -> anyhow::Result<Config> {
+    read_conf_with(path, &[("raftTlsMode", "disabled")])
+}
+
+/// As [`read_conf`], with the Raft port's certificates. `settings` override the file.
+fn read_conf_with(path: &Path, settings: &[(&str, &str)]) -> anyhow::Result<Config> {
     let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(checked::read(&text, &[], &Environment::of_process())?)
+    let unused = [
+        ("tls.server.mode", "disabled"),
+        ("tls.enable", "false"),
+        ("tls.config.file", ""),
+        ("aclEnable", "false"),
+        ("migrateAuthFromV1Enabled", "false"),
+    ];
+    let settings = unused.iter().chain(settings);
+    let settings: Vec<_> = settings
+        .map(|(k, v)| (k.to_string(), v.to_string()))
+        .collect();
+    let environment = Environment {
+        java_properties: Vec::new(),
+        ..Environment::of_process()
+    };
+    Ok(checked::read(&text, &settings, &environment)?)
+}
+
+fn warn(warnings: impl IntoIterator<Item = String>) {
+    for warning in warnings {
+        eprintln!("storetool: {warning}");
+    }
 }
 
 /// Fails unless the file system of `dir`, which need not exist yet, has `needed` bytes available.

@@ -7,19 +7,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::ArgMatches;
-use raftmq_broker::options::group_options;
+use raftmq_broker::options::{group_options, restrict};
 use raftmq_raft::{SeedClient, SeedCopy, now_ms};
 use raftmq_store::LogId;
 use raftmq_store::inspect::read_state;
 use serde_json::json;
 
+use super::TLS_OPTIONS;
 use super::log_writer::LogWriter;
 use super::manifest::{
     FORMAT, FileInfo, FileWriter, LOG, LOST_AND_FOUND, MANIFEST, Manifest, STATE, list, reset_dir,
 };
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::{path, read_conf, require_space};
+use crate::{path, read_conf_with, require_space};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -45,7 +46,12 @@ impl From<anyhow::Error> for Failure {
 }
 
 pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
-    let conf = read_conf(&path(given, "conf"))?;
+    let file = |(name, key, _)| Some((key, given.get_one::<String>(name)?.as_str()));
+    let mut tls: Vec<_> = TLS_OPTIONS.into_iter().filter_map(file).collect();
+    if !tls.is_empty() {
+        tls.push(("raftTlsMode", "enforcing"));
+    }
+    let conf = read_conf_with(&path(given, "conf"), &tls)?;
     let options = group_options(&conf.group, &conf.node);
     let number = |name: &str| given.get_one::<u64>(name).copied();
     let rate = number("rate").unwrap_or(options.seed_rate_max);
@@ -89,7 +95,10 @@ fn claim(dir: &Path) -> anyhow::Result<()> {
     }
     let log = dir.join(LOG);
     let created = fs::create_dir_all(dir).and_then(|()| fs::create_dir(&log));
-    created.with_context(|| format!("cannot create {}", log.display()))
+    created.with_context(|| format!("cannot create {}", log.display()))?;
+    // If this fails, as on another user's volume, `reset_dir` still protects all but the manifest.
+    drop(restrict(dir, |_| true));
+    Ok(())
 }
 
 struct Backup<'a> {

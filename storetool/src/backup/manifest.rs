@@ -264,6 +264,7 @@ pub(super) fn list(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 /// Makes `dir` an empty directory.
 pub(super) fn reset_dir(dir: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    crate::warn(raftmq_broker::options::restrict(dir, |_| true).err());
     for path in list(dir)?.iter().map(|name| dir.join(name)) {
         fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
     }

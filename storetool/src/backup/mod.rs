@@ -26,6 +26,25 @@ pub(crate) use create::create;
 use manifest::Manifest;
 pub(crate) use restore::restore;
 
+/// Options of `backup`, the config keys that they override, and their help.
+const TLS_OPTIONS: [(&str, &str, &str); 3] = [
+    (
+        "tls-cert",
+        "raftTlsCertPath",
+        "Certificate for mutual TLS [default: raftTlsCertPath]",
+    ),
+    (
+        "tls-key",
+        "raftTlsKeyPath",
+        "Its key [default: raftTlsKeyPath]",
+    ),
+    (
+        "tls-ca",
+        "raftTlsTrustCertPath",
+        "CA of the members [default: raftTlsTrustCertPath]",
+    ),
+];
+
 pub(crate) fn commands() -> [Command; 3] {
     let path = |name: &'static str, value: &'static str| {
         let arg = Arg::new(name).value_name(value).required(true);
@@ -49,7 +68,11 @@ pub(crate) fn commands() -> [Command; 3] {
                 .long("allow-stale")
                 .action(ArgAction::SetTrue)
                 .help("Do not require a quorum; acknowledged messages may be missing"),
-        ]);
+        ])
+        .args(
+            TLS_OPTIONS
+                .map(|(name, _, help)| Arg::new(name).long(name).value_name("FILE").help(help)),
+        );
     let verify = Command::new("verify-backup")
         .about("Checks every file of a backup; exit code 1 if it is incomplete or corrupt")
         .arg(path("backup", "DIR").help("Directory of the backup"));

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::BytesMut;
-use raftmq_broker::options::{group_options, store_options};
+use raftmq_broker::options::{group_options, restrict_store, store_options};
 use raftmq_proto::command::{Command, Op, Step, Write};
 use raftmq_proto::table;
 use raftmq_raft::offline::{erase_addresses, first_membership};
@@ -30,7 +30,7 @@ use serde_json::json;
 use super::manifest::{Manifest, sync_dir};
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::{read_conf, require_space};
+use crate::{read_conf, require_space, warn};
 
 /// Key in [`table::GROUP`] of the ID to which nameservers bind the broker name.
 pub(super) const LOG_ID: &[u8] = b"logId";
@@ -61,9 +61,11 @@ pub(crate) fn restore(dir: &Path, conf: &Path, out: &mut Output) -> anyhow::Resu
     // A genesis of 0 means "unknown", which members accept from anyone.
     let base = manifest.base(((salt >> 32) as u32).max(1));
     let store = NewStore::begin_with(&target, base, |log, state| {
+        restrict_store(&target);
         copy_state(dir, &manifest, state)?;
         copy_log(dir, &manifest, salt, log)
     })?;
+    warn(restrict_store(&target));
     let last = Some(manifest.last());
     ensure!(
         store.state.applied() == last && store.log.last().or(base.prev) == last,

@@ -119,6 +119,10 @@ impl Fixture {
             conf.display()
         ))
         .0?;
+        assert_eq!(
+            std::os::unix::fs::MetadataExt::mode(&root.metadata()?) & 0o077,
+            0
+        );
         let (verified, report) = tool(&format!("verify {}", root.display()));
         assert!(verified.unwrap(), "{report}");
         Ok(open(&root, member)?)

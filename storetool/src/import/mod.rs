@@ -23,7 +23,7 @@ mod write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use raftmq_broker::options::{group_options, store_options};
+use raftmq_broker::options::{group_options, restrict_store, store_options};
 use raftmq_proto::body::{TopicConfig, perm};
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::sys_flag;
@@ -90,6 +90,7 @@ pub(crate) fn run(options: &Options, out: &mut Output) -> anyhow::Result<()> {
     if !options.dry_run {
         import.check_room(&target)?;
         let mut writer = Writer::begin(&target, &peers)?;
+        crate::warn(restrict_store(&target));
         writer.tables(&import.tables, &import.plan)?;
         import.copy(&mut writer)?;
         import.report.offsets = writer.progress(&import.tables, &import.plan)?;
