@@ -135,6 +135,14 @@ fn waits(
     if stamp.send.get().reject_transactions {
         return Err(transactions_rejected());
     }
+    // The name is stored as a property. With a separator it could add another REAL_TOPIC.
+    if header
+        .producer_group
+        .contains(properties::PROPERTY_SEPARATOR)
+    {
+        let text = "the producer group's name contains the character U+0002";
+        return Err(Refusal::illegal(text));
+    }
     Ok(Some(Waits::Transaction))
 }
 
