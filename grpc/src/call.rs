@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::HeaderMap;
-use raftmq_proto::frame::LanguageCode;
-use raftmq_remoting::Session;
+use raftmq_proto::code::request;
+use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use tokio::time::Instant;
 
+use crate::caller::Caller;
 use crate::front::Shared;
 use crate::status::Result;
 use crate::transport::Connection;
@@ -22,6 +23,9 @@ const MARGIN: Duration = Duration::from_millis(100);
 pub(crate) struct Call {
     pub(crate) front: Arc<Shared>,
     pub(crate) connection: Arc<Connection>,
+    pub(crate) caller: Caller,
+    /// The name of the method.
+    rpc: String,
     pub(crate) client_id: String,
     pub(crate) language: LanguageCode,
     /// When the response is due.
@@ -29,9 +33,11 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// Authenticates the caller, before any memory is spent on its request.
     pub(crate) fn new(
         front: Arc<Shared>,
         connection: Arc<Connection>,
+        rpc: &str,
         headers: &HeaderMap,
     ) -> Result<Self> {
         let id = headers.get("x-mq-client-id").map(|id| id.as_bytes());
@@ -45,8 +51,10 @@ impl Call {
         let text = |name| headers.get(name)?.to_str().ok();
         let timeout = text("grpc-timeout").and_then(parse_timeout);
         let timeout = timeout.map_or(TIMEOUT_MAX, |timeout| timeout.min(TIMEOUT_MAX));
-        Ok(Self {
+        let call = Self {
             front,
+            caller: Caller::new(connection.session.clone(), headers),
+            rpc: rpc.to_owned(),
             connection,
             client_id: String::from_utf8_lossy(id).into_owned(),
             language: match text("x-mq-language").unwrap_or_default() {
@@ -55,11 +63,29 @@ impl Call {
                 name => LanguageCode::from_name(name),
             },
             deadline: Instant::now() + timeout - MARGIN.min(timeout / 10),
+        };
+        call.check_access(&[])?;
+        Ok(call)
+    }
+
+    /// For calls that a front serves itself, or that change its state. `fields` name a `topic`, and
+    /// a `producerGroup` or a `consumerGroup` that uses it.
+    pub(crate) fn check_access(&self, fields: &[(&str, &str)]) -> Result<()> {
+        self.front.cluster.check_access(&self.caller, || {
+            let mut request = RemotingCommand::request(request::RAFT_CHECK_ACCESS);
+            for (name, value) in fields.iter().chain(&[("rpc", self.rpc.as_str())]) {
+                request.ext_fields.insert(name, value);
+            }
+            request
         })
     }
 
-    pub(crate) fn session(&self) -> &Session {
-        &self.connection.session
+    pub(crate) fn check_subscription(&self, group: &str, topic: &str) -> Result<()> {
+        self.check_access(&[("consumerGroup", group), ("topic", topic)])
+    }
+
+    pub(crate) fn check_publishing(&self, topic: &str) -> Result<()> {
+        self.check_access(&[("producerGroup", topic), ("topic", topic)])
     }
 }
 

@@ -95,11 +95,12 @@ impl Front {
         let tls = tls.map_err(io::Error::other)?;
         let serving = CancellationToken::new();
         serving.cancel();
+        let cluster = Arc::new(Cluster::new(&options.client));
         let shared = Arc::new(Shared {
             options,
             limits: Limits::new(),
             tls,
-            cluster: Arc::new(Cluster::new()),
+            cluster,
             clients: Clients::default(),
             notifications: Notifications::default(),
             attempts: Arc::default(),

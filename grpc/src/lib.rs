@@ -11,6 +11,7 @@
 //! ```
 
 mod call;
+mod caller;
 mod clients;
 mod cluster;
 mod front;

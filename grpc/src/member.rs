@@ -17,6 +17,12 @@ pub trait Member: Send + Sync + 'static {
     /// Handles a request, or forwards it to the leader.
     fn handle(&self, request: RemotingCommand, session: &Session, reply: Reply);
 
+    /// Whether it checks requests.
+    fn checks_access(&self) -> bool;
+
+    /// Its rejection of a request, if any. The request is not carried out.
+    fn rejection(&self, request: RemotingCommand, session: &Session) -> Option<RemotingCommand>;
+
     /// Unregisters a closed session and cancels its long polls.
     fn closed(&self, session: &Session);
 

@@ -54,8 +54,8 @@ fn confs_that_make_a_member_unsafe_are_refused() -> Result<()> {
             &["flushDiskType", "SOMETIMES"],
         ),
         (
-            "authorizationEnabled=true".to_owned(),
-            &["authorizationEnabled", "no access control"],
+            "authorizationEnabled=ture".to_owned(),
+            &["authorizationEnabled", "true or false"],
         ),
     ];
     for (change, words) in changes {

@@ -1,4 +1,4 @@
-//! What a request does, to which resources, and on whose behalf.
+//! What a request does, and to which resources.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,19 +6,14 @@ use std::fmt;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::IS_PROGRESS_FIELD;
 
-/// Who sends a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Principal {
-    /// A client or a tool.
-    Anonymous,
-    /// Another member of the group, for itself or for a client that it has authorized.
-    Member,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Produces messages.
     Pub,
+    /// Produces a reply, which any user may send to the cluster's reply topic.
+    Reply,
+    /// Finds a topic, for producing or for consuming.
+    Route,
     /// Gets messages for a consumer group.
     Receive,
     /// Any other part of consuming.
@@ -27,10 +22,19 @@ pub(crate) enum Action {
     Commit,
     /// Registers or unregisters the client itself.
     Register,
+    /// Reads messages, or a group's members, as a consumer or as a tool.
+    Read,
+    /// Reads offsets or times, as a consumer or as a tool.
+    Query,
+    /// Has a consumer process a message again.
+    Redeliver,
     Get,
+    List,
     Create,
     Update,
     Delete,
+    /// Changes users or their permissions.
+    Grant,
     /// Only members may send it.
     Internal,
 }
@@ -40,6 +44,8 @@ pub(crate) enum Resource<'a> {
     Topic(Cow<'a, str>),
     Group(Cow<'a, str>),
     Cluster,
+    /// Whatever a malformed body may name.
+    Unreadable,
 }
 
 impl fmt::Display for Resource<'_> {
@@ -48,6 +54,7 @@ impl fmt::Display for Resource<'_> {
             Resource::Topic(name) => write!(f, "Topic:{name}"),
             Resource::Group(name) => write!(f, "Group:{name}"),
             Resource::Cluster => f.write_str("Cluster"),
+            Resource::Unreadable => f.write_str("?"),
         }
     }
 }
@@ -67,6 +74,7 @@ impl Access {
     pub(crate) fn changed(self, request: &RemotingCommand) -> Option<String> {
         let is_change = match self.action {
             Action::Create | Action::Update | Action::Delete => true,
+            Action::Redeliver | Action::Grant => true,
             // Tools are Java clients that wait for the response and do not consume in the group.
             Action::Commit => {
                 request.language == LanguageCode::JAVA

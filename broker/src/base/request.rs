@@ -10,8 +10,9 @@ use raftmq_proto::header::{FRONT_FIELD, Header, HeaderError};
 use raftmq_proto::reason::{self, Reason};
 use raftmq_remoting::{Responder, Session, audit};
 
-use super::access::{Access, Principal};
+use super::access::Access;
 use super::counters::Requests;
+use super::principal::Principal;
 use super::runtime::spawn;
 
 /// Marks the refusal of a forwarded request by a member that does not lead (any more). Nothing was
@@ -138,6 +139,8 @@ pub(crate) struct PendingRequest {
     held: bool,
     /// What the request's row declares; set by the dispatch.
     pub(crate) access: Option<Access>,
+    /// A client's request is anonymous until the dispatch has authenticated it.
+    pub(crate) principal: Principal,
     /// `None` for another member's request, which that member counts and audits.
     session: Option<(Session, Arc<Requests>)>,
     sink: Sink,
@@ -176,16 +179,21 @@ impl PendingRequest {
         reply: Reply,
         counters: &Arc<Requests>,
     ) -> PendingRequest {
-        Self::from_peer(request, session.peer(), reply).of(session, counters)
+        let sink = Sink::Callback(Callback(Some(reply)));
+        Self::new(request, session.peer(), sink).of(session, counters)
     }
 
     /// A request of `client` that another member forwarded.
     pub(crate) fn from_peer(
         request: RemotingCommand,
         client: SocketAddr,
+        principal: Principal,
         reply: Reply,
     ) -> PendingRequest {
-        Self::new(request, client, Sink::Callback(Callback(Some(reply))))
+        PendingRequest {
+            principal,
+            ..Self::new(request, client, Sink::Callback(Callback(Some(reply))))
+        }
     }
 
     fn new(request: RemotingCommand, client: SocketAddr, sink: Sink) -> PendingRequest {
@@ -197,6 +205,7 @@ impl PendingRequest {
             unknown_outcome: None,
             held: false,
             access: None,
+            principal: Principal::default(),
             session: None,
             sink,
         }
@@ -222,11 +231,13 @@ impl PendingRequest {
         self.session.as_ref().map(|(session, _)| session)
     }
 
-    /// Who vouches for the request.
-    pub(crate) fn principal(&self) -> Principal {
-        match self.session {
-            Some(_) => Principal::Anonymous,
-            None => Principal::Member,
+    /// Sets the principal of a client's request. A forwarded one has come with its principal.
+    pub(crate) fn identify(
+        &mut self,
+        by: impl FnOnce(&mut RemotingCommand, &Session) -> Principal,
+    ) {
+        if let Some((session, _)) = &self.session {
+            self.principal = by(&mut self.request, session);
         }
     }
 
@@ -260,11 +271,12 @@ impl PendingRequest {
     }
 
     fn respond(self, mut answer: RemotingCommand, reply: fn(Responder, RemotingCommand)) {
-        if let Some((_, counters)) = &self.session {
+        if let Some((session, counters)) = &self.session {
             let took = (!self.held).then(|| self.arrived.elapsed());
             counters.answered(self.request.code, answer.code, took);
             if let Some(changed) = self.access.and_then(|it| it.changed(&self.request)) {
-                audit(self.client, None, &self.request, Some(&changed), &answer);
+                let (source, user) = (session.source(), self.principal.user());
+                audit(source, user, &self.request, Some(&changed), &answer);
             }
         }
         match self.sink {
@@ -355,7 +367,12 @@ mod tests {
         let reply: Reply = Box::new(move |answer| sender.send(answer).unwrap());
         let client = SocketAddr::from(([127, 0, 0, 1], 1));
         (
-            PendingRequest::from_peer(RemotingCommand::request(10), client, reply),
+            PendingRequest::from_peer(
+                RemotingCommand::request(10),
+                client,
+                Principal::Member,
+                reply,
+            ),
             receiver,
         )
     }

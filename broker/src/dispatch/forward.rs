@@ -4,7 +4,6 @@
 //! look for the leader again. While an election runs, requests wait for its outcome. If no leader can be elected, the search ends
 //! at once. The dispatch decides what to do without a leader.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -210,7 +209,11 @@ impl Forwarder {
         row: Row,
         cause: &mut Option<ForwardError>,
     ) -> Result<Option<RemotingCommand>, Unanswered> {
-        let (mut request, client) = (pending.request.clone(), pending.client());
+        let mut request = pending.request.clone();
+        let origin = Origin {
+            client: pending.client(),
+            principal: pending.principal.encode(),
+        };
         if row.hold == Hold::AtLeader {
             // An earlier leader may have held the request already.
             let left = hold_time(&request, row.hold).saturating_sub(pending.arrived().elapsed());
@@ -222,7 +225,7 @@ impl Forwarder {
                 fields.insert_display(POLL_TIME, left.as_millis());
             }
         }
-        match self.forward(request, client, row.hold).await {
+        match self.forward(request, origin, row.hold).await {
             // A relayed response stays on the heap until the client reads it. When many do not,
             // this member serves the pull from its own mapped log instead.
             Ok(reply) if row.hold == Hold::Anywhere && !can_relay(&reply) => {}
@@ -261,7 +264,7 @@ impl Forwarder {
     async fn forward(
         &self,
         request: RemotingCommand,
-        client: SocketAddr,
+        origin: Origin,
         hold: Hold,
     ) -> Result<RemotingCommand, NoReply> {
         let (timeout, held) = (
@@ -269,15 +272,7 @@ impl Forwarder {
             hold != Hold::No,
         );
         let replaced = self.replaced();
-        let answer = self.group.forward_as(
-            request,
-            Origin {
-                client,
-                principal: String::new(),
-            },
-            timeout,
-            held,
-        );
+        let answer = self.group.forward_as(request, origin, timeout, held);
         let mut contact = self.group.quorum_state();
         let gone = async {
             let is_gone = |contact: &QuorumState| match contact {

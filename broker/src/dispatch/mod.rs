@@ -8,7 +8,9 @@
 //!                                          └─▶ the leader's answer, or a refusal that says why there is none
 //! ```
 
+mod authorize;
 pub(crate) mod forward;
+mod records;
 mod reply;
 pub(crate) mod requests;
 mod resources;
@@ -16,6 +18,7 @@ mod unsupported;
 
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
@@ -23,12 +26,13 @@ use raftmq_proto::message::properties;
 use raftmq_raft::Group;
 use raftmq_remoting::Session;
 
-use crate::base::access::{Access, Action, Principal, Resource};
 use crate::base::counters::Requests;
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal};
 use crate::base::runtime::Runtime;
+use crate::config::tls::TlsConfig;
 use crate::features::admin::Admin;
 use crate::features::clients::Clients;
+use crate::features::guard::Guard;
 use crate::features::offsets::{Offsets, REWINDS_FIELD};
 use crate::features::pop::{Pops, add_attempt_id};
 use crate::features::pull::{PullProcessor, Role};
@@ -43,6 +47,8 @@ use requests::{AnsweredBy, Handler, Hold, Row};
 pub(crate) struct Dispatch {
     pub(crate) group: Group,
     pub(crate) counters: Arc<Requests>,
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) tls: TlsConfig,
     pub(crate) forwarder: Forwarder,
     pub(crate) sends: Arc<SendProcessor>,
     pub(crate) pulls: Arc<PullProcessor>,
@@ -62,10 +68,9 @@ impl Dispatch {
         let Some(row) = requests::row_of(&pending.request) else {
             return not_supported(pending);
         };
-        pending.access = Some(row.access);
-        let Some(pending) = self.authorize(pending, row.access) else {
-            return;
-        };
+        if let Some(rejection) = self.rejection(&mut pending, row.access) {
+            return pending.answer(rejection);
+        }
         if row.answered_by == AnsweredBy::Here || self.forwarder.leads_here() {
             return self.answer(pending, row, Role::Leader);
         }
@@ -76,31 +81,6 @@ impl Dispatch {
         if let Some(pending) = unanswered {
             self.ask_leader(pending, row, false);
         }
-    }
-
-    /// Returns the request if it is allowed, and rejects it otherwise. The leader checks a
-    /// forwarded request again, as its state may be newer.
-    fn authorize(&self, pending: PendingRequest, access: Access) -> Option<PendingRequest> {
-        match access.action {
-            Action::Internal if pending.principal() != Principal::Member => {
-                not_supported(pending);
-                return None;
-            }
-            Action::Receive => {
-                let ban = match &(access.resources)(&pending.request)[..] {
-                    [Resource::Topic(topic), Resource::Group(group)] => {
-                        self.admin.read_ban(group, topic)
-                    }
-                    _ => Some(Refusal::error("the request names no subscription").into_response()),
-                };
-                if let Some(rejection) = ban {
-                    pending.answer(rejection);
-                    return None;
-                }
-            }
-            _ => {}
-        }
-        Some(pending)
     }
 
     /// A session has ended.
@@ -130,8 +110,12 @@ impl Dispatch {
                 .session()
                 .filter(|_| row.hold == Hold::AtLeader)
                 .cloned();
-            let found = dispatch.forwarder.find(&mut pending, &search);
-            let Some(found) = unless_closed(session, found).await else {
+            let revoked = (row.hold != Hold::No).then(|| dispatch.guard.revoked(&pending));
+            let found = tokio::select! {
+                found = unless_closed(session, dispatch.forwarder.find(&mut pending, &search)) => found,
+                Some(refusal) = OptionFuture::from(revoked) => Some(Err(Unanswered::Refused(refusal))),
+            };
+            let Some(found) = found else {
                 return;
             };
             match found {
@@ -160,6 +144,9 @@ impl Dispatch {
 
     /// Answers on this member, at once if it need not wait for anything.
     fn answer(self: &Arc<Self>, pending: PendingRequest, row: Row, role: Role) {
+        if let Err(refusal) = self.check_record(&pending, row) {
+            return pending.refuse(refusal);
+        }
         let is_confirmed = matches!(row.answered_by, AnsweredBy::ConfirmedLeader(_));
         match row.handler {
             Handler::Take(take) if !is_confirmed => take(self, pending, role),
@@ -208,7 +195,12 @@ impl Dispatch {
         let dispatch = Arc::clone(self);
         self.runtime.spawn(async move {
             let polled = dispatch.pops.poll(&pending.request, pending.arrived());
-            match unless_closed(pending.session().cloned(), polled).await {
+            let outcome = tokio::select! {
+                biased;
+                refusal = dispatch.guard.revoked(&pending) => Some(Err(refusal)),
+                outcome = unless_closed(pending.session().cloned(), polled) => outcome,
+            };
+            match outcome {
                 Some(Err(refusal)) if refusal.ask_leader => dispatch.again(pending),
                 Some(outcome) => pending.finish(outcome),
                 None => {}
@@ -309,7 +301,7 @@ impl Dispatch {
 
 impl Redirect for Dispatch {
     fn again(self: Arc<Self>, pending: PendingRequest) {
-        match requests::find(pending.request.code) {
+        match requests::row_of(&pending.request) {
             Some(row) => self.ask_leader(pending, row, true),
             None => not_supported(pending),
         }
@@ -328,11 +320,13 @@ async fn unless_closed<T>(session: Option<Session>, work: impl Future<Output = T
     }
 }
 
-/// Clients probe for features this way, so the text is RocketMQ's.
 pub(crate) fn not_supported(pending: PendingRequest) {
-    let remark = format!(" request type {} not supported", pending.request.code);
-    pending.answer(RemotingCommand::failure(
-        response::REQUEST_CODE_NOT_SUPPORTED,
-        remark,
-    ));
+    let response = unsupported_code(pending.request.code);
+    pending.answer(response);
+}
+
+/// Clients probe for features this way, so the text is RocketMQ's.
+fn unsupported_code(code: i32) -> RemotingCommand {
+    let remark = format!(" request type {code} not supported");
+    RemotingCommand::failure(response::REQUEST_CODE_NOT_SUPPORTED, remark)
 }

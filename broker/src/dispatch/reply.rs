@@ -25,6 +25,7 @@ use raftmq_proto::header::{
 use raftmq_proto::message::properties::{self, PropertiesBuilder};
 use tokio::sync::oneshot;
 
+use crate::base::principal::Principal;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::dispatch::Dispatch;
 use crate::features::send::checks::{self, Placement};
@@ -191,7 +192,8 @@ async fn pass_on_here(dispatch: &Dispatch, request: &RemotingCommand) -> Outcome
     Ok(RemotingCommand::success())
 }
 
-/// Has the leader store the reply like any message that is sent to its topic. `None` if the reply is not stored.
+/// Has the leader store the reply like any message that is sent to its topic. `None` if the reply
+/// is not stored. The reply has passed its check, and its sender needs no permission for a send.
 async fn store(
     dispatch: &Arc<Dispatch>,
     request: &RemotingCommand,
@@ -209,7 +211,12 @@ async fn store(
     let answer = if dispatch.group.serves() {
         let (tell, told) = oneshot::channel();
         let done = Box::new(move |answer| drop(tell.send(answer)));
-        dispatch.handle(PendingRequest::from_peer(message, client, done));
+        dispatch.handle(PendingRequest::from_peer(
+            message,
+            client,
+            Principal::Member,
+            done,
+        ));
         let told = tokio::time::timeout(STORE_WITHIN, told).await;
         told.ok().and_then(Result::ok)
     } else {

@@ -11,13 +11,15 @@ use std::sync::Arc;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 
+use super::records::{self, FindRecord};
 use super::resources::{
-    acks, assignment, both, cluster, group, group_config, group_list, heartbeat, locks, received,
-    topic, topic_list,
+    acks, assignment, both, cluster, group, group_config, group_list, heartbeat, locks, none,
+    received, request_mode, topic, topic_list,
 };
 use super::{reply, unsupported};
 use crate::base::access::Action::{
-    self, Commit, Create, Delete, Get, Internal, Pub, Receive, Register, Sub, Update,
+    self, Commit, Create, Delete, Get, Grant, Internal, List, Pub, Query, Read, Receive, Redeliver,
+    Register, Reply, Route, Sub, Update,
 };
 use crate::base::access::{Access, Resources};
 use crate::base::request::{Outcome, PendingRequest, Refusal};
@@ -34,6 +36,8 @@ use Repeated::{Idempotent, Never, Reads};
 #[derive(Clone, Copy)]
 pub(crate) struct Row {
     pub(crate) access: Access,
+    /// What the request does with a stored message that it refers to.
+    pub(crate) record: Option<(Action, FindRecord)>,
     pub(crate) answered_by: AnsweredBy,
     pub(crate) handler: Handler,
     pub(crate) hold: Hold,
@@ -125,6 +129,14 @@ pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
         let tell = Now(|d, r| Ok(d.admin.stats.tell(&d.group, &r.request)));
         return Some(row(Internal, cluster, Here, tell));
     }
+    if request.code == request::RAFT_CHECK_ACCESS {
+        let has = |field| request.ext_fields.get(field).is_some();
+        if has("consumerGroup") {
+            return Some(check_access(Sub));
+        } else if has("producerGroup") {
+            return Some(check_access(Pub));
+        }
+    }
     find(request.code)
 }
 
@@ -141,33 +153,33 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         SEND_MESSAGE_V2                     => SEND,
         SEND_BATCH_MESSAGE                  => row(Pub, topic, Leader(Never),
             Take(|d, r, _| d.sends.process(r))),
-        SEND_REPLY_MESSAGE                  => row(Pub, topic, Here,
+        SEND_REPLY_MESSAGE                  => row(Reply, topic, Here,
             Take(|d, r, _| reply::reply(d, r))),
-        SEND_REPLY_MESSAGE_V2               => row(Pub, topic, Here,
+        SEND_REPLY_MESSAGE_V2               => row(Reply, topic, Here,
             Take(|d, r, _| reply::reply(d, r))),
         PUSH_REPLY_MESSAGE_TO_CLIENT        => row(Internal, cluster, Here,
             Take(|d, r, _| reply::pass_on(d, r))),
         CONSUMER_SEND_MSG_BACK              => row(Sub, group, Leader(Never),
-            Later(|d, r| Box::pin(d.sends.give_back(r)))),
-        END_TRANSACTION                     => row(Pub, topic, Leader(Idempotent),
-            Later(|d, r| Box::pin(d.transactions.end(r)))),
+            Later(|d, r| Box::pin(d.sends.give_back(r)))).on(Receive, records::by_offset),
+        END_TRANSACTION                     => row(Pub, none, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.transactions.end(r)))).on(Pub, records::half),
         CHECK_TRANSACTION_STATE             => row(Internal, cluster, Here,
             Now(|d, r| d.transactions.pass_on(r))),
         RESUME_CHECK_HALF_MESSAGE           => row(Update, topic, Leader(Never),
-            Later(|d, r| Box::pin(d.transactions.resume(r)))),
+            Later(|d, r| Box::pin(d.transactions.resume(r)))).on(Update, records::by_id),
         RECALL_MESSAGE                      => row(Pub, topic, Leader(Idempotent),
             Later(|d, r| Box::pin(d.recall(r)))),
-        GET_ALL_DELAY_OFFSET                => row(Get, cluster, LeaderElseHere,
+        GET_ALL_DELAY_OFFSET                => row(List, cluster, LeaderElseHere,
             Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.config)))),
-        GET_TIMER_METRICS                   => row(Get, cluster, LeaderElseHere,
+        GET_TIMER_METRICS                   => row(List, cluster, LeaderElseHere,
             Later(|d, _| Box::pin(d.admin.timer_metrics()))),
         PULL_MESSAGE                        => PULL,
         LITE_PULL_MESSAGE                   => PULL,
-        QUERY_MESSAGE                       => row(Get, topic, LeaderElseHere,
+        QUERY_MESSAGE                       => row(Read, topic, LeaderElseHere,
             Later(|d, r| Box::pin(d.admin.query_messages(r)))),
         VIEW_MESSAGE_BY_ID                  => VIEW,
 
-        RAFT_ENSURE_TOPIC                   => row(Pub, topic, Leader(Idempotent),
+        RAFT_ENSURE_TOPIC                   => row(Route, topic, Leader(Idempotent),
             Later(|d, r| Box::pin(d.sends.ensure_topic(r)))),
 
         // POP
@@ -189,9 +201,9 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.pops.stats(r)))),
         QUERY_ASSIGNMENT                    => row(Sub, assignment, LeaderElseHere,
             Later(|d, r| Box::pin(d.pops.assign(r, &d.sends.spread)))),
-        SET_MESSAGE_REQUEST_MODE            => row(Update, assignment, Leader(Never),
+        SET_MESSAGE_REQUEST_MODE            => row(Update, request_mode, Leader(Never),
             Later(|d, r| Box::pin(d.pops.set_mode(r)))),
-        GET_ALL_MESSAGE_REQUEST_MODE        => row(Get, cluster, LeaderElseHere,
+        GET_ALL_MESSAGE_REQUEST_MODE        => row(List, cluster, LeaderElseHere,
             Now(|d, _| d.pops.all_modes())),
 
         // Clients
@@ -201,9 +213,9 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, r| d.clients.unregister(r))),
         NOTIFY_CONSUMER_IDS_CHANGED         => row(Internal, cluster, Here,
             Now(|d, r| d.stalled.respond(&r.request))),
-        CHECK_CLIENT_CONFIG                 => row(Register, cluster, Here,
+        CHECK_CLIENT_CONFIG                 => row(Register, none, Here,
             Now(|d, r| d.pulls.check_config(r))),
-        GET_CONSUMER_LIST_BY_GROUP          => row(Sub, group, LeaderElseHere,
+        GET_CONSUMER_LIST_BY_GROUP          => row(Read, group, LeaderElseHere,
             Later(|d, r| Box::pin(d.clients.consumer_ids(r)))),
         GET_CONSUMER_CONNECTION_LIST        => row(Get, group, Here,
             Take(|d, r, _| d.admin.list_clients(r))),
@@ -213,8 +225,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Take(|d, r, _| d.admin.list_clients(r))),
         GET_CONSUMER_RUNNING_INFO           => row(Get, group, Here,
             Later(|d, r| Box::pin(d.admin.ask_consumer(r)))),
-        CONSUME_MESSAGE_DIRECTLY            => row(Update, both, Here,
-            Later(|d, r| Box::pin(d.admin.consume_directly(r)))),
+        CONSUME_MESSAGE_DIRECTLY            => row(Redeliver, both, Here,
+            Later(|d, r| Box::pin(d.admin.consume_directly(r)))).on(Read, records::by_id),
         INVOKE_BROKER_TO_GET_CONSUMER_STATUS => row(Get, both, Here,
             Later(|d, r| Box::pin(d.admin.consumer_status(r)))),
 
@@ -225,19 +237,19 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.offsets.reset(r, &d.clients)))),
         CLONE_GROUP_OFFSET                  => row(Update, both, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.offsets.clone_group(r)))),
-        GET_MAX_OFFSET                      => row(Get, topic, ConfirmedLeader(Reads),
+        GET_MAX_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.max_offset(r))),
-        GET_MIN_OFFSET                      => row(Get, topic, ConfirmedLeader(Reads),
+        GET_MIN_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.min_offset(r))),
-        SEARCH_OFFSET_BY_TIMESTAMP          => row(Get, topic, ConfirmedLeader(Reads),
+        SEARCH_OFFSET_BY_TIMESTAMP          => row(Query, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.search_offset(r))),
-        GET_EARLIEST_MSG_STORETIME          => row(Get, topic, ConfirmedLeader(Reads),
+        GET_EARLIEST_MSG_STORETIME          => row(Query, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.earliest_store_time(r))),
         QUERY_CONSUME_QUEUE                 => row(Get, both, LeaderElseHere,
             Now(|d, r| d.admin.queue_units(r))),
         QUERY_CORRECTION_OFFSET             => row(Get, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.correction_offsets(r))),
-        GET_ALL_CONSUMER_OFFSET             => row(Get, cluster, LeaderElseHere,
+        GET_ALL_CONSUMER_OFFSET             => row(List, cluster, LeaderElseHere,
             Now(|d, r| d.admin.all_consumer_offsets(r))),
         LOCK_BATCH_MQ                       => row(Sub, locks, ConfirmedLeader(Idempotent),
             Later(|d, r| Box::pin(d.admin.lock(r)))),
@@ -251,13 +263,13 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.admin.update_topics(r)))),
         DELETE_TOPIC_IN_BROKER              => row(Delete, topic, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.admin.delete_topic(r)))),
-        GET_ALL_TOPIC_CONFIG                => row(Get, cluster, Here,
+        GET_ALL_TOPIC_CONFIG                => row(List, cluster, Here,
             Now(|d, _| d.admin.all_topics())),
         GET_TOPIC_CONFIG                    => row(Get, topic, Here,
             Now(|d, r| d.admin.topic(r))),
         GET_TOPIC_STATS_INFO                => row(Get, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.topic_stats(r))),
-        GET_SYSTEM_TOPIC_LIST_FROM_BROKER   => row(Get, cluster, Here,
+        GET_SYSTEM_TOPIC_LIST_FROM_BROKER   => row(List, cluster, Here,
             Now(|d, _| d.admin.system_topics())),
 
         // Consumer groups
@@ -267,7 +279,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.admin.update_groups(r)))),
         DELETE_SUBSCRIPTIONGROUP            => row(Delete, group, Leader(Never),
             Later(|d, r| Box::pin(d.admin.delete_group(r)))),
-        GET_ALL_SUBSCRIPTIONGROUP_CONFIG    => row(Get, cluster, Here,
+        GET_ALL_SUBSCRIPTIONGROUP_CONFIG    => row(List, cluster, Here,
             Now(|d, _| d.admin.all_groups())),
         GET_SUBSCRIPTIONGROUP_CONFIG        => row(Get, group, Here,
             Now(|d, r| d.admin.one_group(r))),
@@ -287,13 +299,13 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, r| d.admin.consume_time_span(r))),
 
         // The broker and its group
-        GET_BROKER_CONFIG                   => row(Get, cluster, Here,
+        GET_BROKER_CONFIG                   => row(List, cluster, Here,
             Now(|d, _| d.admin.configuration())),
         UPDATE_BROKER_CONFIG                => row(Update, cluster, Here,
             Take(|d, r, _| settings::update(&d.admin, &d.runtime, r))),
         VIEW_BROKER_STATS_DATA              => row(Get, cluster, LeaderElseHere,
             Now(|d, r| d.admin.stats_item(r))),
-        GET_BROKER_RUNTIME_INFO             => row(Get, cluster, Here,
+        GET_BROKER_RUNTIME_INFO             => row(List, cluster, Here,
             Now(|d, r| d.admin.runtime_info(r))),
         CLEAN_EXPIRED_CONSUMEQUEUE          => row(Update, cluster, Here,
             Later(|d, _| Box::pin(d.admin.clean_expired_queues()))),
@@ -301,12 +313,33 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, _| Box::pin(d.admin.clean_unused_topics()))),
         DELETE_EXPIRED_COMMITLOG            => row(Update, cluster, Leader(Never),
             Now(|d, _| d.admin.delete_expired_log())),
-        RAFT_MEMBER_STATUS                  => row(Get, cluster, LeaderElseHere,
+        RAFT_MEMBER_STATUS                  => row(List, cluster, LeaderElseHere,
             Later(|d, _| Box::pin(d.admin.member_status()))),
         RAFT_CHANGE_MEMBERS                 => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.change_members(r)))),
         RAFT_TRANSFER_LEADER                => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.transfer_leader(r)))),
+
+        // Access control
+        UPDATE_AND_CREATE_ACL_CONFIG        => GRANT,
+        DELETE_ACL_CONFIG                   => GRANT,
+        UPDATE_GLOBAL_WHITE_ADDRS_CONFIG    => GRANT,
+        AUTH_CREATE_USER                    => GRANT,
+        AUTH_UPDATE_USER                    => GRANT,
+        AUTH_DELETE_USER                    => GRANT,
+        AUTH_CREATE_ACL                     => GRANT,
+        AUTH_UPDATE_ACL                     => GRANT,
+        AUTH_DELETE_ACL                     => GRANT,
+        GET_BROKER_CLUSTER_ACL_INFO         => RULES,
+        AUTH_GET_USER                       => RULES,
+        AUTH_LIST_USER                      => RULES,
+        AUTH_GET_ACL                        => RULES,
+        AUTH_LIST_ACL                       => RULES,
+        RAFT_AWAIT_RULES                    => row(Internal, cluster, Here,
+            Later(|d, r| Box::pin(d.guard.rules.await_rules(r)))),
+        RAFT_CHECK_ACCESS                   => check_access(Route),
+        RAFT_SECURITY_STATUS                => row(List, cluster, Here,
+            Now(|d, _| Ok(RemotingCommand::success().with_body(d.security_status().to_json())))),
 
         code if unsupported::why(code).is_some() => NOT_HERE,
         _ => return None,
@@ -325,16 +358,16 @@ const NOT_HERE: Row = row(
 /// For sends: if the message asks for a reply, the member that has the client's connection notes
 /// that the reply goes there.
 const SEND: Row = Row {
-    follower_first: Some(|d, r| {
-        d.clients.note_asker(&r);
+    follower_first: Some(|d, mut r| {
+        d.clients.note_asker(&mut r);
         Some(r)
     }),
     ..row(
         Pub,
         topic,
         Leader(Never),
-        Take(|d, r, _| {
-            d.clients.note_asker(&r);
+        Take(|d, mut r, _| {
+            d.clients.note_asker(&mut r);
             d.sends.process(r);
         }),
     )
@@ -366,20 +399,26 @@ const POLL: Row = Row {
     )
 };
 
+const VIEW_HERE: Row = row(
+    Read,
+    none,
+    LeaderElseHere,
+    Now(|d, r| d.admin.view_message(r)),
+)
+.on(Read, records::by_offset);
+
 const VIEW: Row = Row {
-    follower_first: Some(|d, r| d.admin.view_on_follower(r)),
-    ..row(
-        Get,
-        topic,
-        LeaderElseHere,
-        Now(|d, r| d.admin.view_message(r)),
-    )
+    follower_first: Some(|d, r| match d.check_record(&r, VIEW_HERE) {
+        Ok(()) => d.admin.view_on_follower(r),
+        Err(_) => Some(r),
+    }),
+    ..VIEW_HERE
 };
 
 const QUERY_OFFSET: Row = Row {
     without_leader: Some(|d, r, why| d.offsets.query_applied(r, why)),
     ..row(
-        Sub,
+        Query,
         both,
         ConfirmedLeader(Reads),
         Later(|d, r| Box::pin(d.offsets.query(r))),
@@ -396,6 +435,39 @@ const SAVE_OFFSET: Row = Row {
     )
 };
 
+const GRANT: Row = row(
+    Grant,
+    cluster,
+    ConfirmedLeader(Idempotent),
+    Later(|d, r| Box::pin(d.guard.rules.change(r))),
+);
+
+const RULES: Row = row(
+    Get,
+    cluster,
+    Here,
+    Now(|d, r| d.guard.rules.query(&r.request)),
+);
+
+/// For the gRPC calls that need a permission, but no request to a broker group.
+const fn check_access(action: Action) -> Row {
+    row(
+        action,
+        both,
+        Here,
+        Now(|_, _| Ok(RemotingCommand::success())),
+    )
+}
+
+impl Row {
+    const fn on(self, action: Action, find: FindRecord) -> Row {
+        Row {
+            record: Some((action, find)),
+            ..self
+        }
+    }
+}
+
 const fn row(
     action: Action,
     resources: Resources,
@@ -404,6 +476,7 @@ const fn row(
 ) -> Row {
     Row {
         access: Access { action, resources },
+        record: None,
         answered_by,
         handler,
         hold: Hold::No,
@@ -482,7 +555,21 @@ mod tests {
                     GET_BROKER_CONSUME_STATS,
                 ],
             ),
-            (ConfirmedLeader(Idempotent), vec![LOCK_BATCH_MQ]),
+            (
+                ConfirmedLeader(Idempotent),
+                vec![
+                    LOCK_BATCH_MQ,
+                    UPDATE_AND_CREATE_ACL_CONFIG,
+                    DELETE_ACL_CONFIG,
+                    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
+                    AUTH_CREATE_USER,
+                    AUTH_UPDATE_USER,
+                    AUTH_DELETE_USER,
+                    AUTH_CREATE_ACL,
+                    AUTH_UPDATE_ACL,
+                    AUTH_DELETE_ACL,
+                ],
+            ),
             (
                 ConfirmedLeader(Never),
                 vec![
@@ -527,6 +614,7 @@ mod tests {
                     CHECK_TRANSACTION_STATE,
                     NOTIFY_CONSUMER_IDS_CHANGED,
                     CHECK_CLIENT_CONFIG,
+                    GET_BROKER_CLUSTER_ACL_INFO,
                     GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
                     GET_CONSUMER_CONNECTION_LIST,
                     GET_PRODUCER_CONNECTION_LIST,
@@ -543,6 +631,13 @@ mod tests {
                     QUERY_SUBSCRIPTION_BY_CONSUMER,
                     GET_TOPIC_CONFIG,
                     GET_SUBSCRIPTIONGROUP_CONFIG,
+                    AUTH_GET_USER,
+                    AUTH_LIST_USER,
+                    AUTH_GET_ACL,
+                    AUTH_LIST_ACL,
+                    RAFT_CHECK_ACCESS,
+                    RAFT_SECURITY_STATUS,
+                    RAFT_AWAIT_RULES,
                 ],
             ),
         ];

@@ -1,9 +1,10 @@
-//! Where requests name their topics and consumer groups. A body that cannot be read names nothing;
-//! its handler rejects it.
+//! Where requests name their topics and consumer groups. Each function reads what the handler
+//! reads: the same fields, or the body as the same type.
 
 use raftmq_proto::body::{
     BatchAckMessageRequestBody, CreateTopicListRequestBody, HeartbeatData, LockBatchRequestBody,
-    QueryAssignmentRequestBody, SubscriptionGroupConfig, SubscriptionGroupList, from_json,
+    QueryAssignmentRequestBody, SetMessageRequestModeRequestBody, SubscriptionGroupConfig,
+    SubscriptionGroupList, from_json,
 };
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::SendMessageRequestHeader;
@@ -19,13 +20,21 @@ const GROUP_FIELDS: [&str; 5] = [
     "destGroup",
 ];
 
-fn body<T: DeserializeOwned + Default>(request: &RemotingCommand) -> T {
-    from_json(&request.body.to_bytes()).unwrap_or_default()
+fn body<'a, T: DeserializeOwned>(
+    request: &RemotingCommand,
+    named: impl FnOnce(T) -> Vec<Resource<'a>>,
+) -> Vec<Resource<'a>> {
+    from_json(&request.body.to_bytes()).map_or_else(|_| vec![Resource::Unreadable], named)
 }
 
 fn owned<'a>(group: String, topics: impl IntoIterator<Item = String>) -> Vec<Resource<'a>> {
     let topics = topics.into_iter().map(|it| Resource::Topic(it.into()));
     topics.chain([Resource::Group(group.into())]).collect()
+}
+
+/// For requests that any authenticated user may send, or that name a stored message.
+pub(super) fn none(_: &RemotingCommand) -> Vec<Resource<'_>> {
+    Vec::new()
 }
 
 pub(super) fn cluster(_: &RemotingCommand) -> Vec<Resource<'_>> {
@@ -59,44 +68,57 @@ pub(super) fn received(request: &RemotingCommand) -> Vec<Resource<'_>> {
 }
 
 pub(super) fn topic_list(request: &RemotingCommand) -> Vec<Resource<'_>> {
-    let topics = body::<CreateTopicListRequestBody>(request).topic_config_list;
-    let named = topics.into_iter().map(|it| it.topic_name.into());
-    named.map(Resource::Topic).collect()
+    body(request, |list: CreateTopicListRequestBody| {
+        let topics = list.topic_config_list.into_iter();
+        Vec::from_iter(topics.map(|it| Resource::Topic(it.topic_name.into())))
+    })
 }
 
 pub(super) fn group_config(request: &RemotingCommand) -> Vec<Resource<'_>> {
-    owned(body::<SubscriptionGroupConfig>(request).group_name, [])
+    body(request, |it: SubscriptionGroupConfig| {
+        owned(it.group_name, [])
+    })
 }
 
 pub(super) fn group_list(request: &RemotingCommand) -> Vec<Resource<'_>> {
-    let groups = body::<SubscriptionGroupList>(request).group_config_list;
-    let named = groups.into_iter().map(|it| it.group_name.into());
-    named.map(Resource::Group).collect()
+    body(request, |list: SubscriptionGroupList| {
+        let groups = list.group_config_list.into_iter();
+        Vec::from_iter(groups.map(|it| Resource::Group(it.group_name.into())))
+    })
 }
 
 pub(super) fn heartbeat(request: &RemotingCommand) -> Vec<Resource<'_>> {
-    let consumers = body::<HeartbeatData>(request).consumer_data_set.into_iter();
-    let each = consumers.flat_map(|consumer| {
-        let topics = consumer.subscription_data_set.into_iter();
-        owned(consumer.group_name, topics.map(|it| it.topic))
-    });
-    each.collect()
+    body(request, |heartbeat: HeartbeatData| {
+        let consumers = heartbeat.consumer_data_set.into_iter();
+        Vec::from_iter(consumers.flat_map(|consumer| {
+            let topics = consumer.subscription_data_set.into_iter();
+            owned(consumer.group_name, topics.map(|it| it.topic))
+        }))
+    })
 }
 
 pub(super) fn locks(request: &RemotingCommand) -> Vec<Resource<'_>> {
-    let locks: LockBatchRequestBody = body(request);
-    let topics = locks.mq_set.into_iter().map(|queue| queue.topic);
-    owned(locks.consumer_group, topics)
+    body(request, |locks: LockBatchRequestBody| {
+        let topics = locks.mq_set.into_iter().map(|queue| queue.topic);
+        owned(locks.consumer_group, topics)
+    })
 }
 
 pub(super) fn acks(request: &RemotingCommand) -> Vec<Resource<'_>> {
-    let acks = body::<BatchAckMessageRequestBody>(request).acks.into_iter();
-    acks.flat_map(|ack| owned(ack.consumer_group, [ack.topic]))
-        .collect()
+    body(request, |batch: BatchAckMessageRequestBody| {
+        let acks = batch.acks.into_iter();
+        Vec::from_iter(acks.flat_map(|ack| owned(ack.consumer_group, [ack.topic])))
+    })
 }
 
-/// The bodies of assignment queries and of request modes use the same two names.
 pub(super) fn assignment(request: &RemotingCommand) -> Vec<Resource<'_>> {
-    let named: QueryAssignmentRequestBody = body(request);
-    owned(named.consumer_group, [named.topic])
+    body(request, |it: QueryAssignmentRequestBody| {
+        owned(it.consumer_group, [it.topic])
+    })
+}
+
+pub(super) fn request_mode(request: &RemotingCommand) -> Vec<Resource<'_>> {
+    body(request, |it: SetMessageRequestModeRequestBody| {
+        owned(it.consumer_group, [it.topic])
+    })
 }

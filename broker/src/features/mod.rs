@@ -1,11 +1,11 @@
 //! What requests do, a module for each feature.
 
-#[allow(dead_code, reason = "the dispatch does not call it yet")]
 pub(crate) mod access;
 pub(crate) mod addresses;
 pub(crate) mod admin;
 pub(crate) mod clients;
 pub mod filter;
+pub(crate) mod guard;
 pub(crate) mod leader;
 pub(crate) mod locks;
 pub(crate) mod metadata_writer;

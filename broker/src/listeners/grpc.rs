@@ -10,10 +10,10 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::QuorumState;
 use raftmq_remoting::{ServerOptions, Session, listen};
 
-use crate::base::request::PendingRequest;
+use crate::base::request::{PendingRequest, Refusal};
 use crate::config::NodeConfig;
 use crate::config::grpc::{ENDPOINT_KEY, PORT_KEY};
-use crate::dispatch::Dispatch;
+use crate::dispatch::{Dispatch, requests};
 use crate::listeners::start_error::StartError;
 
 /// A member as the front sees it.
@@ -32,6 +32,19 @@ impl Member for FrontMember {
         let counters = &self.dispatch.counters;
         let pending = PendingRequest::from_session(request, session.clone(), reply, counters);
         self.dispatch.handle(pending);
+    }
+
+    fn checks_access(&self) -> bool {
+        self.dispatch.guard.is_on()
+    }
+
+    fn rejection(&self, request: RemotingCommand, session: &Session) -> Option<RemotingCommand> {
+        let Some(row) = requests::row_of(&request) else {
+            return Some(Refusal::error("no such request").into_response());
+        };
+        let (session, counters) = (session.clone(), &self.dispatch.counters);
+        let mut pending = PendingRequest::from_session(request, session, Box::new(drop), counters);
+        self.dispatch.rejection(&mut pending, row.access)
     }
 
     fn closed(&self, session: &Session) {

@@ -5,6 +5,7 @@ use std::sync::{OnceLock, Weak};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::{ForwardHandler, Origin};
 
+use crate::base::principal::Principal;
 use crate::base::request::{PendingRequest, Refusal, Reply};
 use crate::dispatch::Dispatch;
 
@@ -17,7 +18,8 @@ pub(crate) struct FromPeers {
 
 impl ForwardHandler for FromPeers {
     fn handle(&self, request: RemotingCommand, origin: Origin, reply: Reply) {
-        let pending = PendingRequest::from_peer(request, origin.client, reply);
+        let principal = Principal::decode(&origin.principal);
+        let pending = PendingRequest::from_peer(request, origin.client, principal, reply);
         match self.dispatch.get().and_then(Weak::upgrade) {
             Some(dispatch) => dispatch.handle(pending),
             None => pending.refuse(Refusal::busy("this member is starting or stopping")),

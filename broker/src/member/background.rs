@@ -41,6 +41,7 @@ impl Processors {
             spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
             spawn(Arc::clone(&self.pulls).run_timeouts()),
             spawn(Arc::clone(&self.pulls).run_leader_changes()),
+            spawn(Arc::clone(&self.pulls).run_revocations()),
             spawn(Arc::clone(&self.dispatch.stalled.witness).run()),
             spawn(self.sweep(group)),
             spawn(Arc::clone(&self.stats).run_sharing(group.clone())),

@@ -20,6 +20,7 @@ use crate::features::addresses::Addresses;
 use crate::features::admin::Admin;
 use crate::features::clients::registry::Registry;
 use crate::features::clients::{Clients, Listening};
+use crate::features::guard::Guard;
 use crate::features::locks::Locks;
 use crate::features::metadata_writer::MetadataWriter;
 use crate::features::offsets::Offsets;
@@ -77,6 +78,7 @@ impl Processors {
             broker: group_config.broker_name.clone(),
         };
         let access = Arc::new(AccessRules::new(group.clone(), names.clone(), node));
+        let guard = Arc::new(Guard::new(Arc::clone(&access), names.cluster.clone()));
         let (metadata, creating) = MetadataWriter::start(group.clone());
         let locks = Arc::new(Locks::new(group.clone()));
         let recent_bytes = memory_bytes() / 100 * node.pull.get().recent_percent;
@@ -89,6 +91,7 @@ impl Processors {
         let clients = Arc::new(Clients {
             listening: Mutex::new(Listening::new(Instant::now())),
             group: group.clone(),
+            guard: Arc::clone(&guard),
             metadata: metadata.clone(),
             registry: Mutex::new(Registry::default()),
             subscriptions_from_peers: Mutex::default(),
@@ -198,6 +201,8 @@ impl Processors {
             Dispatch {
                 group: group.clone(),
                 counters: Arc::clone(&stats.requests),
+                guard,
+                tls: node.tls.clone(),
                 forwarder: Forwarder::new(group.clone(), node.self_id),
                 sends,
                 pulls: Arc::clone(&pulls),

@@ -1,6 +1,7 @@
 //! Members in this process, asked over real connections as clients and tools ask them.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod access;
 mod atomic;
 mod calls;
 mod deferred;

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::call::Call;
+use crate::caller::Caller;
 use crate::front::Shared;
 use crate::limits::Lease;
 use crate::rpc::Filter;
@@ -34,11 +35,15 @@ pub(crate) use stream::Stream;
 /// A client without a Telemetry stream is gone after this long without a call.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// User and client ID. With the ID alone, one user could take over the stream of another.
+type Key = (String, String);
+
 #[derive(Default)]
-pub(crate) struct Clients(RwLock<HashMap<String, Arc<Client>>>);
+pub(crate) struct Clients(RwLock<HashMap<Key, Arc<Client>>>);
 
 pub(crate) struct Client {
     id: String,
+    user: String,
     language: LanguageCode,
     since_ms: i64,
     state: Mutex<State>,
@@ -52,6 +57,7 @@ pub(crate) struct Client {
 struct State {
     /// Of the last call.
     connection: Arc<Connection>,
+    caller: Caller,
     seen: Instant,
     stream: Option<Arc<Stream>>,
     roles: Roles,
@@ -61,24 +67,31 @@ struct State {
 }
 
 impl Call {
+    fn key(&self) -> Key {
+        (self.caller.user().to_owned(), self.client_id.clone())
+    }
+
     /// The caller, which counts as alive from now on.
     pub(crate) fn client(&self) -> Result<Arc<Client>> {
         let (clients, limits) = (&self.front.clients.0, &self.front.limits);
+        let key = self.key();
         // Under the lock, so that the client is not removed in between.
-        if let Some(client) = clients.read().get(&self.client_id) {
-            client.touch(&self.connection);
+        if let Some(client) = clients.read().get(&key) {
+            client.touch(self);
             return Ok(Arc::clone(client));
         }
         let mut clients = clients.write();
-        if let Some(client) = clients.get(&self.client_id) {
+        if let Some(client) = clients.get(&key) {
             return Ok(Arc::clone(client));
         }
         let client = Arc::new(Client {
             id: self.client_id.clone(),
+            user: key.0.clone(),
             language: self.language,
             since_ms: now_ms(),
             state: Mutex::new(State {
                 connection: Arc::clone(&self.connection),
+                caller: self.caller.clone(),
                 seen: Instant::now(),
                 stream: None,
                 roles: Roles::default(),
@@ -91,19 +104,19 @@ impl Call {
             terminated: CancellationToken::new(),
             _slot: limits.clients.take(1).ok_or_else(|| exhausted("clients"))?,
         });
-        clients.insert(self.client_id.clone(), Arc::clone(&client));
+        clients.insert(key, Arc::clone(&client));
         tokio::spawn(Arc::clone(&client).run(Arc::clone(&self.front)));
         Ok(client)
     }
 }
 
 impl Clients {
-    pub(crate) fn get(&self, id: &str) -> Option<Arc<Client>> {
-        self.0.read().get(id).cloned()
+    pub(crate) fn get(&self, call: &Call) -> Option<Arc<Client>> {
+        self.0.read().get(&call.key()).cloned()
     }
 
-    pub(crate) fn terminate(&self, id: &str) {
-        if let Some(client) = self.0.write().remove(id) {
+    pub(crate) fn terminate(&self, call: &Call) {
+        if let Some(client) = self.0.write().remove(&call.key()) {
             client.terminated.cancel();
         }
     }
@@ -118,8 +131,9 @@ impl Clients {
         if !is_gone() {
             return false;
         }
+        let key = (client.user.clone(), client.id.clone());
         let mut clients = self.0.write();
-        is_gone() && !client.terminated.is_cancelled() && clients.remove(&client.id).is_some()
+        is_gone() && !client.terminated.is_cancelled() && clients.remove(&key).is_some()
     }
 }
 
@@ -155,13 +169,14 @@ impl Client {
         }
     }
 
-    fn touch(&self, connection: &Arc<Connection>) {
+    fn touch(&self, call: &Call) {
         let mut state = self.state.lock();
         if !state.is_alive() {
             self.changed.notify_one();
         }
         state.seen = Instant::now();
-        state.connection = Arc::clone(connection);
+        state.connection = Arc::clone(&call.connection);
+        state.caller = call.caller.clone();
     }
 
     pub(crate) fn open_stream(&self, stream: &Arc<Stream>) {

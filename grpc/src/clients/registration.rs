@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use super::push::Translator;
 use super::{Client, Roles};
-use crate::cluster::{Cluster, Lookup, REQUEST_WITHIN, remoting_client};
+use crate::caller::Caller;
+use crate::cluster::{Cluster, Lookup, REQUEST_WITHIN};
 use crate::front::Shared;
 use crate::limits::Lease;
 use crate::rpc::{defining_topic, polling_info};
@@ -44,26 +45,27 @@ struct Registration {
 pub(super) async fn maintain(client: &Arc<Client>, front: &Shared) {
     let mut registrations = HashMap::<Arc<str>, Registration>::new();
     while !front.clients.remove_if_gone(client) {
-        let (mut roles, session) = {
+        let (mut roles, caller) = {
             let state = client.state.lock();
             let mut roles = Some(&state.roles).filter(|_| state.is_alive()).cloned();
             // A broker counts a check as soon as a producer is registered.
             if let (Some(roles), None) = (&mut roles, &state.stream) {
                 roles.published.clear();
             }
-            (roles, state.connection.session.clone())
+            (roles, state.caller.clone())
         };
+        let session = &caller.session;
         let wanted = by_broker(&front.cluster, roles.get_or_insert_default()).await;
         registrations
             .retain(|broker, old| wanted.get(broker).is_some_and(|it| it.covers(&old.roles)));
         for broker in wanted.keys() {
             if !registrations.contains_key(broker) {
-                let new = Registration::new(client, front, broker, &session);
+                let new = Registration::new(client, front, broker, session);
                 registrations.extend(new.map(|new| (Arc::clone(broker), new)));
             }
         }
         let updates = registrations.iter_mut();
-        let updates = updates.map(|(broker, it)| it.update(client, &wanted[broker]));
+        let updates = updates.map(|(broker, it)| it.update(client, &caller, &wanted[broker]));
         let outcomes = join_all(updates.collect::<Vec<_>>()).await;
         drop((roles, wanted));
         let pause = match outcomes.iter().all(Result::is_ok) {
@@ -127,7 +129,10 @@ impl Registration {
             cluster: Arc::clone(&front.cluster),
             broker: Arc::clone(broker),
             is_disconnected: Arc::clone(&translator.is_disconnected),
-            pool: remoting_client().with_handler(Arc::new(translator.clone())),
+            pool: front
+                .cluster
+                .new_pool()
+                .with_handler(Arc::new(translator.clone())),
             session: Session::translated(peer, of.source(), translator),
             _remote_slot: remote_slot,
             roles: Roles::default(),
@@ -136,9 +141,10 @@ impl Registration {
         })
     }
 
-    async fn update(&mut self, client: &Client, roles: &Roles) -> Result<()> {
+    async fn update(&mut self, client: &Client, caller: &Caller, roles: &Roles) -> Result<()> {
+        let caller = caller.in_session(self.session.clone());
         if *roles != self.roles {
-            self.create_groups(roles).await?;
+            self.create_groups(roles, &caller).await?;
             (self.roles, self.version, self.confirmed) = (roles.clone(), now_ms(), None);
         }
         let is_current = self
@@ -153,7 +159,7 @@ impl Registration {
         request.language = client.language;
         let request = request.with_body(heartbeat.to_json());
         let (cluster, deadline) = (&self.cluster, Instant::now() + REQUEST_WITHIN);
-        let sent = cluster.invoke_over(&self.pool, &self.broker, request, &self.session, deadline);
+        let sent = cluster.invoke_over(&self.pool, &self.broker, request, &caller, deadline);
         status::check(sent.await?)?;
         self.confirmed = Some(Instant::now());
         Ok(())
@@ -161,14 +167,14 @@ impl Registration {
 
     /// Has the leader create the consumer groups, and the retry topics by whose routes tools find
     /// them. A heartbeat does that only at the leader, and never creates an orderly group.
-    async fn create_groups(&self, roles: &Roles) -> Result<()> {
+    async fn create_groups(&self, roles: &Roles, caller: &Caller) -> Result<()> {
         for (group, filters) in &roles.subscribed {
             let Some((topic, _)) = defining_topic(&self.cluster, filters).await? else {
                 continue;
             };
             let created = self
                 .cluster
-                .request(&self.broker, polling_info(group, topic));
+                .request(&self.broker, polling_info(group, topic), caller);
             if let Err(status) = created.await
                 && is_transient(&status)
             {

@@ -12,6 +12,7 @@ use raftmq_remoting::log_limited;
 use tokio::time::sleep;
 
 use super::Client;
+use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::front::Shared;
 use crate::handle::Receipt;
@@ -114,23 +115,24 @@ pub(super) async fn renew_periodically(client: &Client, front: &Shared) {
         client.renewals.lock().expire();
         if client.state.lock().is_alive() {
             let due = client.renewals.lock().due(period);
+            let caller = client.state.lock().caller.clone();
             join_all(
                 due.into_iter()
-                    .map(|(to, batches)| renew(cluster, to, batches)),
+                    .map(|(to, batches)| renew(cluster, to, batches, &caller)),
             )
             .await;
         }
     }
 }
 
-async fn renew(cluster: &Cluster, broker: Arc<str>, batches: Vec<BatchAck>) {
+async fn renew(cluster: &Cluster, broker: Arc<str>, batches: Vec<BatchAck>, caller: &Caller) {
     for acks in batches.chunks(REQUEST_SIZE) {
         let body = BatchAckMessageRequestBody {
             acks: acks.to_vec(),
             broker_name: broker.to_string(),
         };
         let request = RemotingCommand::request(request::RAFT_POP_RENEW).with_body(body.to_json());
-        if let Err(status) = cluster.request(&broker, request).await {
+        if let Err(status) = cluster.request(&broker, request, caller).await {
             tracing::debug!(%broker, cause = status.message, "renewal failed; it is repeated");
         }
     }
@@ -145,7 +147,7 @@ pub(super) async fn release(client: &Client, cluster: &Cluster) {
             let (group, topic) = (&origin.group, &origin.topic);
             let handle = origin.handle(*queue_id, *offset);
             let request = change_request(group, topic, &handle, RELEASE_AFTER_MS, false);
-            releases.push(cluster.request(&origin.broker, request));
+            releases.push(cluster.request(&origin.broker, request, &origin.caller));
         }
         join_all(releases).await;
     }

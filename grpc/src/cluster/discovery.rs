@@ -15,6 +15,7 @@ use raftmq_remoting::log_limited;
 use tokio::time::{Instant, sleep};
 
 use super::{Cluster, Route, Share};
+use crate::caller::Caller;
 use crate::status::{self, Result, malformed};
 use crate::v2::{Code, MessageType};
 
@@ -29,7 +30,7 @@ impl Cluster {
         &self,
         topic: &str,
         previous: Option<&Route>,
-        create: bool,
+        creator: Option<&Caller>,
     ) -> Result<Route> {
         let mut listed = self.listed(topic).await;
         let mut template = Vec::new();
@@ -64,14 +65,17 @@ impl Cluster {
                 "the route of topic {topic} is unknown: no nameserver responds"
             )));
         }
-        if shares.is_empty() && create && name::group_of(topic).is_none() {
+        if let Some(creator) = creator
+            && shares.is_empty()
+            && name::group_of(topic).is_none()
+        {
             if previous.is_some() {
                 template = self
                     .listed(name::AUTO_CREATE_TOPIC)
                     .await
                     .unwrap_or_default();
             }
-            shares = self.create(topic, &template).await?;
+            shares = self.create(topic, &template, creator).await?;
         }
         if shares.is_empty() {
             return Err(Code::TopicNotFound.because(format!(
@@ -98,7 +102,7 @@ impl Cluster {
         let in_turn = nameservers.iter().enumerate().cycle();
         let in_turn = in_turn.skip(self.nameserver.load(Relaxed));
         for (nth, address) in in_turn.take(nameservers.len()) {
-            let response = self.pool.invoke(address, request.clone(), RESPONSE_WITHIN);
+            let response = self.own.invoke(address, request.clone(), RESPONSE_WITHIN);
             let Ok(response) = response.await else {
                 continue;
             };
@@ -141,7 +145,12 @@ impl Cluster {
     }
 
     /// Creates a topic in every broker group that allows it.
-    async fn create(&self, topic: &str, template: &[Share]) -> Result<Vec<Share>> {
+    async fn create(
+        &self,
+        topic: &str,
+        template: &[Share],
+        creator: &Caller,
+    ) -> Result<Vec<Share>> {
         let members = self.members();
         let mut brokers: Vec<&str> = template.iter().map(|share| &*share.broker).collect();
         brokers.extend(members.iter().map(|member| member.broker_name()));
@@ -151,7 +160,9 @@ impl Cluster {
             topic: topic.to_owned(),
         };
         let request = RemotingCommand::request(request::RAFT_ENSURE_TOPIC).with_header(&header);
-        let requests = brokers.iter().map(|it| self.request(it, request.clone()));
+        let requests = brokers
+            .iter()
+            .map(|it| self.request(it, request.clone(), creator));
         let responses = join_all(requests.collect::<Vec<_>>()).await;
         let (mut shares, mut failure) = (Vec::new(), None);
         for (broker, response) in brokers.iter().zip(responses) {
@@ -189,13 +200,17 @@ impl Cluster {
     }
 
     async fn config(&self, topic: &str, broker: &str) -> Result<TopicConfig> {
+        if let Some(member) = self.member(broker) {
+            let missing = || Code::TopicNotFound.because(format!("{broker} lacks topic {topic}"));
+            return member.topic(topic).as_deref().cloned().ok_or_else(missing);
+        }
         let header = GetTopicConfigRequestHeader {
             topic: topic.to_owned(),
             lo: None,
         };
         let request = RemotingCommand::request(request::GET_TOPIC_CONFIG).with_header(&header);
         let deadline = Instant::now() + RESPONSE_WITHIN;
-        let response = self.invoke(broker, request, &self.session, deadline);
+        let response = self.directory.invoke(&self.own, broker, request, deadline);
         decode_config(status::check(response.await?)?)
     }
 }

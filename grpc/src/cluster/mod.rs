@@ -6,7 +6,7 @@ mod route;
 mod routes;
 
 use std::collections::HashMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -15,11 +15,13 @@ use parking_lot::RwLock;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::{RemotingCommand, SerializeType};
 use raftmq_proto::header::FRONT_FIELD;
+use raftmq_proto::signature::RELAYED_FOR;
 use raftmq_remoting::{Client, ClientError, ClientOptions, Push, Pushed, Session};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::call::Call;
+use crate::caller::Caller;
 use crate::limits::MIB;
 use crate::member::Member;
 use crate::status::{self, Result};
@@ -39,9 +41,11 @@ pub(crate) struct Cluster {
     /// The index of the nameserver that responded last.
     nameserver: AtomicUsize,
     body_max: AtomicUsize,
-    pool: Client,
-    /// For requests that belong to no client.
-    pub(crate) session: Session,
+    /// For the front's own requests: routes and topics. It signs with the broker's credentials.
+    own: Client,
+    /// For requests on behalf of clients. Invariant: it never signs with those credentials.
+    relay: Client,
+    relay_options: ClientOptions,
 }
 
 /// Why a request has no response.
@@ -68,20 +72,19 @@ impl Failure {
     }
 }
 
-const NOBODY: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-
 pub(crate) type Response = std::result::Result<RemotingCommand, Failure>;
 
-pub(crate) fn remoting_client() -> Client {
-    Client::new(ClientOptions {
-        // Leaves time for another member within the 3 s of an SDK's call.
-        connect_timeout: Duration::from_secs(1),
-        ..ClientOptions::default()
-    })
-}
-
 impl Cluster {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(options: &ClientOptions) -> Self {
+        let own = ClientOptions {
+            // Leaves time for another member within the 3 s of an SDK's call.
+            connect_timeout: Duration::from_secs(1),
+            ..options.clone()
+        };
+        let relay_options = ClientOptions {
+            credentials: None,
+            ..own.clone()
+        };
         Self {
             members: RwLock::default(),
             directory: Directory::default(),
@@ -89,9 +92,38 @@ impl Cluster {
             refreshes: Arc::new(Semaphore::new(routes::REFRESHES_MAX)),
             nameserver: AtomicUsize::new(0),
             body_max: AtomicUsize::new(4 * MIB),
-            pool: remoting_client(),
-            session: plain_session(NOBODY, NOBODY),
+            own: Client::new(own),
+            relay: Client::new(relay_options.clone()),
+            relay_options,
         }
+    }
+
+    /// Connections for one client.
+    pub(crate) fn new_pool(&self) -> Client {
+        Client::new(self.relay_options.clone())
+    }
+
+    /// Succeeds if a member of this process allows a request. A member that checks nothing does
+    /// not count, unless none does.
+    pub(crate) fn check_access(
+        &self,
+        caller: &Caller,
+        request: impl Fn() -> RemotingCommand,
+    ) -> Result<()> {
+        let members = self.members.read();
+        if members.is_empty() {
+            return Err(Code::InternalServerError.because("this server is starting or stopping"));
+        }
+        let mut outcome = Ok(());
+        for member in members.iter().filter(|member| member.checks_access()) {
+            let mut request = request();
+            caller.sign(&mut request);
+            match member.rejection(request, &caller.session) {
+                Some(rejection) => outcome = status::check(rejection).map(drop),
+                None => return Ok(()),
+            }
+        }
+        outcome
     }
 
     pub(crate) fn attach(&self, member: Arc<dyn Member>) {
@@ -125,10 +157,10 @@ impl Cluster {
         &self,
         broker: &str,
         request: RemotingCommand,
-        session: &Session,
+        caller: &Caller,
         deadline: Instant,
     ) -> Response {
-        self.invoke_over(&self.pool, broker, request, session, deadline)
+        self.invoke_over(&self.relay, broker, request, caller, deadline)
             .await
     }
 
@@ -138,18 +170,21 @@ impl Cluster {
         pool: &Client,
         broker: &str,
         mut request: RemotingCommand,
-        session: &Session,
+        caller: &Caller,
         deadline: Instant,
     ) -> Response {
         request.ext_fields.insert(FRONT_FIELD, "true");
         request.serialize = SerializeType::RocketMq;
+        caller.sign(&mut request);
         let Some(member) = self.member(broker) else {
+            let source = caller.source().ip();
+            request.ext_fields.insert_display(RELAYED_FOR, source);
             // Boxed, so that the futures of local calls stay small.
             return Box::pin(self.directory.invoke(pool, broker, request, deadline)).await;
         };
         let (sender, response) = oneshot::channel();
         let reply = Box::new(move |response| drop(sender.send(response)));
-        member.handle(request, session, reply);
+        member.handle(request, &caller.session, reply);
         drop(member);
         match timeout_at(deadline, response).await {
             Ok(Ok(response)) => Ok(response),
@@ -161,17 +196,15 @@ impl Cluster {
         }
     }
 
-    /// Sends one of the front's own requests, and checks that it succeeded.
+    /// Sends a request that no call waits for, and checks that it succeeded.
     pub(crate) async fn request(
         &self,
         broker: &str,
         request: RemotingCommand,
+        caller: &Caller,
     ) -> Result<RemotingCommand> {
         let deadline = Instant::now() + REQUEST_WITHIN;
-        status::check(
-            self.invoke(broker, request, &self.session, deadline)
-                .await?,
-        )
+        status::check(self.invoke(broker, request, caller, deadline).await?)
     }
 }
 
@@ -199,7 +232,7 @@ impl Call {
                 )));
             }
         }
-        let response = cluster.invoke(broker, request, self.session(), self.deadline);
+        let response = cluster.invoke(broker, request, &self.caller, self.deadline);
         status::check(response.await?)
     }
 }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::{Cluster, Route};
+use crate::caller::Caller;
 use crate::status::Result;
 use crate::v2::Code;
 
@@ -19,14 +20,14 @@ const REFRESH_WITHIN: Duration = Duration::from_secs(1);
 pub(super) const REFRESHES_MAX: usize = 256;
 const TOPICS_MAX: usize = 32_768;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lookup {
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Lookup<'a> {
     Cached,
-    /// As `Cached`, and a missing topic is created.
-    CachedOrCreate,
+    /// As `Cached`, and a missing topic is created if the caller may use it.
+    CachedOrCreate(&'a Caller),
     /// Asks a nameserver.
     Fresh,
-    FreshOrCreate,
+    FreshOrCreate(&'a Caller),
 }
 
 #[derive(Default)]
@@ -38,10 +39,15 @@ pub(super) struct Entry {
 }
 
 impl Cluster {
-    pub(crate) async fn route(self: &Arc<Self>, topic: &str, lookup: Lookup) -> Result<Arc<Route>> {
+    pub(crate) async fn route(
+        self: &Arc<Self>,
+        topic: &str,
+        lookup: Lookup<'_>,
+    ) -> Result<Arc<Route>> {
         let entry = self.entry(topic);
         let current = entry.current.lock().clone();
-        if let (Some((route, at)), Lookup::Cached | Lookup::CachedOrCreate) = (&current, lookup) {
+        if let (Some((route, at)), Lookup::Cached | Lookup::CachedOrCreate(_)) = (&current, lookup)
+        {
             let age = at.elapsed();
             if age > REFRESH_AFTER || !route.is_complete && age > REFRESH_WITHIN {
                 self.refresh_in_background(topic, &entry);
@@ -50,8 +56,11 @@ impl Cluster {
                 return Ok(Arc::clone(route));
             }
         }
-        let create = matches!(lookup, Lookup::CachedOrCreate | Lookup::FreshOrCreate);
-        let refresh = Box::pin(self.refresh_and_wait(topic, entry, create));
+        let creator = match lookup {
+            Lookup::CachedOrCreate(caller) | Lookup::FreshOrCreate(caller) => Some(caller.clone()),
+            Lookup::Cached | Lookup::Fresh => None,
+        };
+        let refresh = Box::pin(self.refresh_and_wait(topic, entry, creator));
         match current {
             Some((route, _)) => timeout(REFRESH_WITHIN, refresh).await.unwrap_or(Ok(route)),
             None => refresh.await,
@@ -62,7 +71,7 @@ impl Cluster {
         self: &Arc<Self>,
         topic: &str,
         entry: Arc<Entry>,
-        create: bool,
+        creator: Option<Caller>,
     ) -> Result<Arc<Route>> {
         let asked = Instant::now();
         let refreshing = Arc::clone(&entry.refreshing).lock_owned().await;
@@ -75,7 +84,7 @@ impl Cluster {
         // In a task, so that a cancelled call does not leave a topic half created.
         let refresh = tokio::spawn(async move {
             let _held = (refreshing, permit);
-            cluster.refresh(&topic, &entry, create).await
+            cluster.refresh(&topic, &entry, creator.as_ref()).await
         });
         let refreshed = refresh.await;
         refreshed.map_err(|error| Code::InternalServerError.because(error.to_string()))?
@@ -87,15 +96,20 @@ impl Cluster {
         {
             let (cluster, topic, entry) = (Arc::clone(self), topic.to_owned(), Arc::clone(entry));
             tokio::spawn(async move {
-                drop(cluster.refresh(&topic, &entry, false).await);
+                drop(cluster.refresh(&topic, &entry, None).await);
                 drop((refreshing, permit));
             });
         }
     }
 
-    async fn refresh(&self, topic: &str, entry: &Arc<Entry>, create: bool) -> Result<Arc<Route>> {
+    async fn refresh(
+        &self,
+        topic: &str,
+        entry: &Arc<Entry>,
+        creator: Option<&Caller>,
+    ) -> Result<Arc<Route>> {
         let previous = entry.current.lock().clone().map(|(route, _)| route);
-        let route = self.discover(topic, previous.as_deref(), create).await;
+        let route = self.discover(topic, previous.as_deref(), creator).await;
         let route = route.map(Arc::new);
         *entry.current.lock() = route.clone().ok().map(|route| (route, Instant::now()));
         route

@@ -125,7 +125,7 @@ async fn settle(
     let outcome = call.relay(topic, broker, request, invalid).await;
     // Also after a failure: a client that gives up must get the message again.
     if receipt.handle.invisible_time == millis(call.front.options.renewed_invisible)
-        && let Some(client) = call.front.clients.get(&call.client_id)
+        && let Some(client) = call.front.clients.get(call)
     {
         client.renewals.lock().remove(receipt);
     }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::attempts::Attempt;
 use super::change_request;
+use crate::caller::Caller;
 use crate::clients::Client;
 use crate::front::Shared;
 use crate::handle::Receipt;
@@ -32,6 +33,7 @@ pub(crate) struct Origin {
     pub(crate) pop_time: i64,
     pub(crate) invisible_time: i64,
     pub(crate) popped: Instant,
+    pub(crate) caller: Caller,
 }
 
 impl Origin {
@@ -62,6 +64,7 @@ impl Delivery {
     pub(super) fn new(
         front: Arc<Shared>,
         (group, topic, broker): (String, String, Arc<str>),
+        caller: Caller,
         attempt: Option<Attempt>,
         response: RemotingCommand,
     ) -> Result<Self> {
@@ -73,6 +76,7 @@ impl Delivery {
             pop_time: header.pop_time,
             invisible_time: header.invisible_time,
             popped: Instant::now(),
+            caller,
         });
         let bytes = response.body.into_bytes();
         let receipts = records(&bytes).map(|record| {
@@ -137,7 +141,7 @@ impl Delivery {
             let releases = receipts.iter().map(|receipt| {
                 let request =
                     change_request(&origin.group, &origin.topic, &receipt.handle, 0, true);
-                cluster.request(&origin.broker, request)
+                cluster.request(&origin.broker, request, &origin.caller)
             });
             // After a failure, the message returns when its invisible time ends.
             join_all(releases).await;

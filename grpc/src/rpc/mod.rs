@@ -85,9 +85,14 @@ pub(crate) async fn serve(
     if slot.is_none() {
         return ResponseBody::failure(&transport_status(exhausted("calls in flight")));
     }
-    let call = Call::new(Arc::clone(&front), Arc::clone(&connection), &head.headers);
     let (path, stream) = (head.uri.path(), RequestStream::new(body));
     let name = path.strip_prefix(SERVICE).unwrap_or_default();
+    let call = Call::new(
+        Arc::clone(&front),
+        Arc::clone(&connection),
+        name,
+        &head.headers,
+    );
     if name == "Telemetry" {
         return match call.and_then(|call| telemetry::open(call, stream, slot)) {
             Ok(body) => body.into_response(),
@@ -141,6 +146,7 @@ fn rejection(method: Method, status: Status) -> Frames {
 fn transport_status(status: Status) -> tonic::Status {
     let code = match status.code() {
         Code::TooManyRequests => tonic::Code::ResourceExhausted,
+        Code::Unauthorized => tonic::Code::PermissionDenied,
         Code::Unsupported => tonic::Code::Unimplemented,
         _ if status.code < Code::InternalError.into() => tonic::Code::InvalidArgument,
         _ => tonic::Code::Internal,

@@ -16,6 +16,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Filter;
+use crate::call::Call;
+use crate::caller::Caller;
 use crate::cluster::REQUEST_WITHIN;
 use crate::front::Shared;
 use crate::status::{self, Result, exhausted, malformed};
@@ -30,6 +32,8 @@ pub(super) struct Key {
     pub(super) topic: String,
     pub(super) filter: Filter,
     pub(super) broker: Arc<str>,
+    /// A notification is sent with the credentials of one of its receives.
+    pub(super) user: String,
 }
 
 #[derive(Default)]
@@ -43,11 +47,12 @@ struct Watch {
 }
 
 /// Returns when a pop is likely to find a message. Cancel-safe.
-pub(super) async fn wait(front: &Arc<Shared>, key: Key) -> Result<()> {
-    let watch = watch(front, key);
+pub(super) async fn wait(call: &Call, key: Key) -> Result<()> {
+    let watch = watch(&call.front, key);
     let mut in_flight = watch.in_flight.lock().await;
     loop {
-        let task = in_flight.get_or_insert_with(|| tokio::spawn(Arc::clone(&watch).notification()));
+        let start = || tokio::spawn(Arc::clone(&watch).notification(call.caller.detached()));
+        let task = in_flight.get_or_insert_with(start);
         let outcome = task.await;
         *in_flight = None;
         if outcome.map_err(malformed)?? {
@@ -71,7 +76,7 @@ fn watch(front: &Arc<Shared>, key: Key) -> Arc<Watch> {
 }
 
 impl Watch {
-    async fn notification(self: Arc<Self>) -> Result<bool> {
+    async fn notification(self: Arc<Self>, caller: Caller) -> Result<bool> {
         let (key, cluster) = (&self.key, &self.front.cluster);
         let slot = self.front.limits.pops.take(1);
         let _slot = slot.ok_or_else(|| exhausted("long polls"))?;
@@ -87,7 +92,7 @@ impl Watch {
         };
         let request = RemotingCommand::request(request::NOTIFICATION).with_header(&header);
         let deadline = Instant::now() + POLL_TIME + REQUEST_WITHIN;
-        let response = cluster.invoke(&key.broker, request, &cluster.session, deadline);
+        let response = cluster.invoke(&key.broker, request, &caller, deadline);
         let response = status::check(response.await?)?;
         let found = NotificationResponseHeader::decode(&response.ext_fields).map_err(malformed)?;
         match found.polling_full {

@@ -17,7 +17,7 @@ use super::attempts::Attempt;
 use super::notifications::{self, Key};
 use super::{Delivery, Filter, names};
 use crate::call::Call;
-use crate::cluster::{Lookup, REQUEST_WITHIN, Share, plain_session};
+use crate::cluster::{Lookup, REQUEST_WITHIN, Share};
 use crate::status::{self, Result, exhausted, is_transient, ok, quoted};
 use crate::time::{duration_ms, millis, now_ms, timestamp};
 use crate::transport::Frames;
@@ -53,6 +53,7 @@ pub(super) async fn receive(call: &Call, mut request: ReceiveMessageRequest) -> 
     if call.connection.unsent_bytes.is_half_used() {
         return Err(exhausted("unsent responses on this connection"));
     }
+    call.check_subscription(receive.group, receive.topic)?;
     let client = call.client()?;
     client.subscribes(receive.group, receive.topic, &receive.filter);
     let named = queue.broker.as_ref().map_or("", |broker| &broker.name);
@@ -189,6 +190,7 @@ impl<'a> Receive<'a> {
             };
             match popped {
                 Ok(None) => waits.push(self.wait(share, Duration::ZERO)),
+                Err(status) if status.code() == Code::Unauthorized => return Err(status),
                 Err(status) => {
                     failure = Some(status);
                     waits.push(self.wait(share, RETRY_PAUSE));
@@ -209,8 +211,9 @@ impl<'a> Receive<'a> {
             topic: self.topic.to_owned(),
             filter: self.filter.clone(),
             broker: Arc::clone(&share.broker),
+            user: self.call.caller.user().to_owned(),
         };
-        let ready = notifications::wait(&self.call.front, key).await;
+        let ready = notifications::wait(self.call, key).await;
         if ready.as_ref().is_err_and(is_transient) {
             share.mark_failed();
         }
@@ -224,7 +227,8 @@ impl<'a> Receive<'a> {
         let request = self.pop_request(poll_time);
         let broker = Arc::clone(&share.broker);
         let origin = (self.group.into(), self.topic.into(), Arc::clone(&broker));
-        let session = plain_session(self.call.session().peer(), self.call.session().source());
+        let caller = self.call.caller.detached();
+        let session = caller.session.clone();
         let attempt = self
             .attempt_id
             .map(|id| Attempt::begin(&front.attempts, id, session.id()));
@@ -233,7 +237,7 @@ impl<'a> Receive<'a> {
         self.call.front.spawn_delivery(async move {
             let cluster = Arc::clone(&front.cluster);
             let deadline = Instant::now() + poll_time + 3 * REQUEST_WITHIN;
-            let mut response = pin!(cluster.invoke(&broker, request, &session, deadline));
+            let mut response = pin!(cluster.invoke(&broker, request, &caller, deadline));
             let response = tokio::select! {
                 biased;
                 response = &mut response => response,
@@ -255,7 +259,7 @@ impl<'a> Receive<'a> {
                 }
                 let found = Some(status::check(response)?).filter(|it| !it.body.is_empty());
                 found
-                    .map(|it| Delivery::new(front, origin, attempt, it))
+                    .map(|it| Delivery::new(front, origin, caller.clone(), attempt, it))
                     .transpose()
             });
             drop((sender.send(outcome), slot));

@@ -33,7 +33,10 @@ pub(super) async fn query_route(
     let topic = names::topic(&request.topic)?;
     let mut queues = Queues::new(&request.topic, request.endpoints)?;
     let cluster = &call.front.cluster;
-    let route = cluster.route(topic, Lookup::FreshOrCreate).await?;
+    call.check_access(&[("topic", topic)])?;
+    let route = cluster
+        .route(topic, Lookup::FreshOrCreate(&call.caller))
+        .await?;
     queues.template.accept_message_types = match route.message_type {
         Some(MessageType::Lite) => return Err(lite_topics()),
         Some(only) => vec![only.into()],
@@ -58,8 +61,9 @@ pub(super) async fn query_assignment(
     let (topic, group) = (names::topic(&request.topic)?, names::group(&request.group)?);
     let mut queues = Queues::new(&request.topic, request.endpoints)?;
     let cluster = &call.front.cluster;
+    call.check_subscription(group, topic)?;
     let route = cluster.route(topic, Lookup::Cached).await?;
-    let config = settings::group_config(cluster, group, topic, &route).await?;
+    let config = settings::group_config(call, group, topic, &route).await?;
     for share in route.shares.iter().filter(|share| share.readable > 0) {
         // A receive covers all queues. The number of assignments only sets how many receives a
         // consumer keeps open, and a FIFO consumer works through each of them serially.

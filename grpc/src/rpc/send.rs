@@ -42,15 +42,16 @@ pub(super) async fn send(call: &Call, request: Bytes) -> Result<SendMessageRespo
     let (cluster, first) = (&call.front.cluster, &batch.messages[0]);
     if first.message_type == MessageType::Transaction {
         // A producer need not list its topics in its settings.
+        call.check_publishing(&batch.topic)?;
         call.client()?.publishes(&batch.topic);
     }
-    let (mut lookup, mut attempts) = (Lookup::CachedOrCreate, 0);
+    let (mut lookup, mut attempts) = (Lookup::CachedOrCreate(&call.caller), 0);
     loop {
         let route = cluster.route(&batch.topic, lookup).await?;
         batch.check_type(&route)?;
         let (share, queue_id) = route.select(first.message_group.as_deref())?;
         let request = batch.request(queue_id);
-        let outcome = cluster.invoke(&share.broker, request, call.session(), call.deadline);
+        let outcome = cluster.invoke(&share.broker, request, &call.caller, call.deadline);
         let outcome = outcome.await;
         let (is_unstored, is_route_stale) = match &outcome {
             Ok(response) if response.code == response::SUCCESS => {
@@ -71,7 +72,7 @@ pub(super) async fn send(call: &Call, request: Bytes) -> Result<SendMessageRespo
         attempts += 1;
         let has_other_group = first.message_group.is_none() && route.shares.len() > 1;
         if is_route_stale && attempts == 1 {
-            lookup = Lookup::FreshOrCreate;
+            lookup = Lookup::FreshOrCreate(&call.caller);
         } else if is_route_stale || !is_unstored || !has_other_group || attempts == ATTEMPTS_MAX {
             return batch.receipts(&share.broker, &status::check(outcome?)?);
         }
@@ -89,7 +90,7 @@ impl Batch {
         let (max, mut bytes) = (call.front.cluster.body_max(), 0);
         let mut valid = Vec::with_capacity(messages.len());
         for message in messages {
-            let message = Inbound::new(message, &topic, call.session().peer(), max)?;
+            let message = Inbound::new(message, &topic, call.caller.session.peer(), max)?;
             bytes += message.body.len();
             if bytes > max {
                 let text = format!("the bodies together exceed maxMessageSize = {max}");

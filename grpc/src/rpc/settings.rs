@@ -45,6 +45,7 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
         Some(PubSub::Publishing(publishing)) => {
             for topic in &publishing.topics {
                 let topic = names::topic(&Some(topic.clone()))?.to_owned();
+                call.check_publishing(&topic)?;
                 roles.published.insert(topic);
             }
             let body_max = call.front.cluster.body_max();
@@ -57,14 +58,16 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
         }
         Some(PubSub::Subscription(subscription)) => {
             let group = names::group(&subscription.group)?.to_owned();
+            call.check_access(&[("consumerGroup", &group)])?;
             let mut filters = BTreeMap::new();
             for entry in &subscription.subscriptions {
                 let topic = names::topic(&entry.topic)?.to_owned();
+                call.check_subscription(&group, &topic)?;
                 filters.insert(topic, Filter::new(entry.expression.clone())?);
             }
             let cluster = &call.front.cluster;
             let config = match defining_topic(cluster, &filters).await? {
-                Some((topic, route)) => group_config(cluster, &group, topic, &route).await?,
+                Some((topic, route)) => group_config(call, &group, topic, &route).await?,
                 None => SubscriptionGroupConfig::new(&group),
             };
             subscription.fifo = Some(config.consume_message_orderly);
@@ -103,7 +106,7 @@ pub(crate) async fn defining_topic<'a>(
 /// A consumer group's configuration, from the first broker group that responds. If that rejects
 /// the group, the default: each receive then reports the cause.
 pub(super) async fn group_config(
-    cluster: &Cluster,
+    call: &Call,
     group: &str,
     topic: &str,
     route: &Route,
@@ -112,8 +115,10 @@ pub(super) async fn group_config(
     shares.sort_by_cached_key(|share| !share.is_up());
     let mut outcome = Ok(SubscriptionGroupConfig::new(group));
     for share in shares {
-        match cluster
-            .request(&share.broker, polling_info(group, topic))
+        match call
+            .front
+            .cluster
+            .request(&share.broker, polling_info(group, topic), &call.caller)
             .await
         {
             Ok(response) => {

@@ -28,7 +28,7 @@ const SETTINGS_PAUSE: Duration = Duration::from_millis(500);
 
 /// Succeeds for an unknown client too: SDKs would not send their settings again.
 pub(super) async fn heartbeat(call: &Call, request: HeartbeatRequest) -> Result<HeartbeatResponse> {
-    check_group(&request.group)?;
+    check_group(call, &request.group)?;
     call.client()?;
     Ok(HeartbeatResponse { status: Some(ok()) })
 }
@@ -37,15 +37,15 @@ pub(super) async fn terminate(
     call: &Call,
     request: NotifyClientTerminationRequest,
 ) -> Result<NotifyClientTerminationResponse> {
-    check_group(&request.group)?;
-    call.front.clients.terminate(&call.client_id);
+    check_group(call, &request.group)?;
+    call.front.clients.terminate(call);
     Ok(NotifyClientTerminationResponse { status: Some(ok()) })
 }
 
 /// Producers send no group, or an empty one.
-fn check_group(group: &Option<crate::v2::Resource>) -> Result<()> {
+fn check_group(call: &Call, group: &Option<crate::v2::Resource>) -> Result<()> {
     match group.as_ref().is_some_and(|group| !group.name.is_empty()) {
-        true => names::group(group).map(drop),
+        true => call.check_access(&[("consumerGroup", names::group(group)?)]),
         false => Ok(()),
     }
 }

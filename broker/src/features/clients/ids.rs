@@ -2,8 +2,21 @@
 //!
 //! Pure, like the registry around it: a connection is any `C` with a number. There is one row a connection.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+
+use crate::base::principal::Principal;
+
+/// The name under which a client gets replies. Any client can claim any ID, so the name of an
+/// authenticated one ends in a mark of its user, which the broker adds.
+pub(crate) fn reply_address<'a>(client_id: &'a str, principal: &Principal) -> Cow<'a, str> {
+    let mark = |user: &str| format!("#{:08x}", crc32fast::hash(user.as_bytes()));
+    match principal.user().map(mark) {
+        Some(mark) if !client_id.ends_with(&mark) => (client_id.to_owned() + &mark).into(),
+        _ => client_id.into(),
+    }
+}
 
 /// What told this member which client a connection belongs to. A heartbeat overrules a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

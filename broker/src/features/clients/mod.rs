@@ -25,16 +25,19 @@ use raftmq_proto::header::{
     GetConsumerConnectionListRequestHeader, GetConsumerListByGroupRequestHeader,
     NotifyConsumerIdsChangedRequestHeader, SendMessageRequestHeader, UnregisterClientRequestHeader,
 };
-use raftmq_proto::message::{name, properties};
+use raftmq_proto::message::name;
+use raftmq_proto::message::properties::{self, PropertiesBuilder};
 use raftmq_raft::Group;
 use raftmq_remoting::{Session, log_limited};
 
+use crate::base::access::{Action, Resource};
 use crate::base::limits;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::base::runtime::Runtime;
+use crate::features::guard::Guard;
 use crate::features::metadata_writer::{Change, MetadataWriter};
-use ids::Source;
+use ids::{Source, reply_address};
 use registry::{CLIENT_ID_MAX, Client, Registry};
 use subscriptions::PeerSubscriptions;
 
@@ -51,6 +54,7 @@ const OTHERS_WITHIN: Duration = Duration::from_millis(500);
 pub(crate) struct Clients {
     pub(crate) listening: Mutex<Listening>,
     pub(crate) group: Group,
+    pub(crate) guard: Arc<Guard>,
     pub(crate) metadata: MetadataWriter,
     pub(crate) registry: Mutex<Registry<Session>>,
     /// Consumer groups without a heartbeat to this member yet, as other members report them. Emptied once every client must have
@@ -124,6 +128,7 @@ impl Clients {
             connection_id: connection.id(),
             connection: connection.clone(),
             client_id: data.client_id.clone(),
+            principal: pending.principal.clone(),
             language: pending.request.language,
             version: pending.request.version,
             seen: Instant::now(),
@@ -177,7 +182,7 @@ impl Clients {
 
     /// If a message asks for a reply, notes the connection that the reply goes to. After a failover a producer sends to the new
     /// leader at once, and its next heartbeat comes up to 30 s later.
-    pub(crate) fn note_asker(&self, pending: &PendingRequest) {
+    pub(crate) fn note_asker(&self, pending: &mut PendingRequest) {
         let request = &pending.request;
         let field = match SendMessageRequestHeader::is_v2(request.code) {
             true => "i",
@@ -190,14 +195,31 @@ impl Clients {
             && client_id.len() <= CLIENT_ID_MAX
             && let Some(connection) = pending.session()
         {
+            let address = reply_address(client_id, &pending.principal);
             let number = connection.id();
-            let mut registry = self.registry();
-            let ids = &mut registry.ids;
-            ids.note(number, connection, client_id, Source::Message);
-            if !connection.is_open() {
-                ids.closed(number);
+            {
+                let ids = &mut self.registry().ids;
+                ids.note(number, connection, &address, Source::Message);
+                if !connection.is_open() {
+                    ids.closed(number);
+                }
+            }
+            if address != client_id {
+                let mut marked = PropertiesBuilder::from_encoded(given);
+                marked.set(properties::REPLY_TO_CLIENT, &address);
+                pending.request.ext_fields.insert(field, marked.finish());
             }
         }
+    }
+
+    /// Removes consumers from the groups that they may no longer use, so that the others take over
+    /// their queues.
+    pub(crate) fn evict_revoked(&self) {
+        let changes = self.registry().retain_consumers(|group, principal| {
+            let group = Resource::Group(group.into());
+            self.guard.allows(principal, Action::Register, group)
+        });
+        self.notify(changes);
     }
 
     fn accepts(&self, consumer: &ConsumerData) -> bool {

@@ -12,10 +12,11 @@ use raftmq_proto::body::{
 };
 use raftmq_proto::frame::LanguageCode;
 
-use super::ids::{ClientIds, Source};
+use super::ids::{ClientIds, Source, reply_address};
 use super::registrations::{Kind, Registrations};
 use super::subscriptions::Subscriptions;
 use crate::base::limits::{Usage, check_length};
+use crate::base::principal::Principal;
 use crate::base::request::Refusal;
 
 /// Longest client id, in bytes. Some frameworks put the nameserver list into it.
@@ -29,6 +30,8 @@ pub(crate) struct Client<C> {
     pub(crate) connection: C,
     pub(crate) connection_id: u64,
     pub(crate) client_id: String,
+    /// Who sent its last heartbeat.
+    pub(crate) principal: Principal,
     pub(crate) language: LanguageCode,
     pub(crate) version: i32,
     pub(crate) seen: Instant,
@@ -108,7 +111,7 @@ impl<C: Clone> Registry<C> {
         self.ids.note(
             client.connection_id,
             &client.connection,
-            &client.client_id,
+            &reply_address(&client.client_id, &client.principal),
             Source::Heartbeat,
         );
         let mut changes = Vec::new();
@@ -212,6 +215,20 @@ impl<C: Clone> Registry<C> {
             }
         }
         (self.remove(leaving), closing.into_values().collect())
+    }
+
+    /// Removes the consumers that `stays` rejects, given their group and principal.
+    pub(crate) fn retain_consumers(
+        &mut self,
+        stays: impl Fn(&str, &Principal) -> bool,
+    ) -> Vec<Change<C>> {
+        let mut leaving = Vec::new();
+        for (name, group) in &self.consumers {
+            for client in group.members().filter(|it| !stays(name, &it.principal)) {
+                leaving.push((client.connection_id, Kind::Consumer, name.clone()));
+            }
+        }
+        self.remove(leaving)
     }
 
     /// Client ids of a consumer group.
@@ -386,6 +403,7 @@ mod tests {
             connection: id,
             connection_id: id,
             client_id: format!("c{id}"),
+            principal: Principal::default(),
             language: LanguageCode::JAVA,
             version: 479,
             seen,

@@ -14,6 +14,7 @@ use super::hold::{BATCH, HoldTable, Interest, Waiter};
 use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
 use crate::base::request::Refusal;
+use crate::features::metadata_writer::is_forbidden;
 
 /// The longest a pull is held, whatever its client asks for: half the idle time of a connection.
 pub(crate) const HOLD_MAX_MS: u64 = 60_000;
@@ -21,6 +22,8 @@ pub(crate) const HOLD_MAX_MS: u64 = 60_000;
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between two looks for queues that have grown without waking a pull.
 const TICKS_BETWEEN_RECHECKS: u32 = 50;
+/// Bounds how often a bulk import of policies wakes all held pulls.
+const REVOCATION_PAUSE: Duration = Duration::from_millis(300);
 /// Estimated memory of a long poll apart from its request and filter.
 const POLL_OVERHEAD: usize = 1280;
 
@@ -96,6 +99,9 @@ impl PullProcessor {
     /// Reads the queue of a held pull once more. With `may_hold`, a message has woken the pull: it is held again if its SQL92 expression,
     /// which the table does not know, excludes that message. Otherwise its client would pull again for each message that it does not want.
     fn read_again(self: &Arc<Self>, mut pull: Pull, may_hold: bool) {
+        if let Err(refusal) = self.check_still_allowed(&pull) {
+            return pull.pending.refuse(refusal);
+        }
         if let Some(offset) = self.reset_offset(&pull) {
             return self.answer_reset(pull, offset);
         }
@@ -111,6 +117,27 @@ impl PullProcessor {
                 self.hold(pull);
             }
             outcome => self.answer(pull, outcome),
+        }
+    }
+
+    /// A permission may have been revoked while the pull was held.
+    fn check_still_allowed(&self, pull: &Pull) -> Result<(), Refusal> {
+        let (group, topic) = (&pull.group, &pull.topic);
+        if is_forbidden(&self.group.store().state, group, topic) {
+            let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
+            return Err(Refusal::new(response::NO_PERMISSION, text));
+        }
+        self.clients.guard.recheck(&pull.pending)
+    }
+
+    /// Applies each change of the rules to held pulls and registered consumers.
+    pub(crate) async fn run_revocations(self: Arc<Self>) {
+        let guard = &self.clients.guard;
+        let mut changes = guard.rules.changes();
+        while guard.is_enforcing() && changes.changed().await.is_ok() {
+            self.clients.evict_revoked();
+            self.resume_all_held();
+            tokio::time::sleep(REVOCATION_PAUSE).await;
         }
     }
 

@@ -17,6 +17,7 @@ use raftmq_store::State;
 use raftmq_store::pending::PendingRow;
 
 use super::{Claim, Transactions};
+use crate::base::access::{Action, Resource};
 use crate::base::request::{PendingRequest, Refusal};
 use crate::base::runtime::spawn_blocking;
 use crate::features::leader::{LeaderService, Leadership};
@@ -204,7 +205,15 @@ impl Transactions {
 
     /// Asks a producer that is connected to this member; false if there is none.
     fn ask_here(&self, group: &str, question: &RemotingCommand) -> bool {
-        let producers = self.clients.registry().producers(group);
+        let mut producers = self.clients.registry().producers(group);
+        // Any user can join any producer group, and a check contains the message.
+        let topic = question.ext_fields.get("topic").unwrap_or_default();
+        producers.retain(|producer| {
+            let topic = Resource::Topic(topic.into());
+            self.clients
+                .guard
+                .allows(&producer.principal, Action::Pub, topic)
+        });
         let begin = usize::try_from(self.group.clock().now_ms()).unwrap_or_default()
             % producers.len().max(1);
         let (before, from) = producers.split_at(begin);

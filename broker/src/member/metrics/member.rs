@@ -12,6 +12,7 @@ use raftmq_store::durations::BOUNDS_US;
 use raftmq_store::{DurationCounts, State};
 
 use super::pop::write_pop;
+use super::security::write_security;
 use super::top::{NAMES_TOLD, OTHERS, Top};
 use crate::base::counters::Timed;
 use crate::base::time::now_ms;
@@ -135,6 +136,7 @@ impl MemberFigures {
         self.write_messages(page, &dispatch);
         write_later(page, &dispatch.group.store().state);
         write_pop(page, &dispatch.pops);
+        write_security(page, &dispatch);
         if dispatch.group.serves() {
             write_lag(page, &dispatch.group.store().state, &dispatch.pops);
         }

@@ -4,6 +4,7 @@
 
 mod member;
 mod pop;
+mod security;
 mod top;
 
 use std::sync::Arc;

@@ -5,6 +5,7 @@ use raftmq_grpc::v2::messaging_service_client::MessagingServiceClient;
 use raftmq_grpc::v2::receive_message_response::Content;
 use raftmq_grpc::v2::telemetry_command::Command;
 use raftmq_grpc::v2::{self, *};
+use raftmq_proto::signature::Credentials;
 use tokio::sync::mpsc;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};
@@ -15,6 +16,7 @@ use crate::support::within;
 pub(super) struct Client {
     channel: Channel,
     id: String,
+    credentials: Option<Credentials>,
 }
 
 pub(super) fn endpoint(port: u16) -> Endpoint {
@@ -94,7 +96,17 @@ pub(super) fn mapped_endpoints() -> Option<Endpoints> {
 impl Client {
     pub(super) fn over(channel: Channel, id: &str) -> Client {
         let id = id.to_owned();
-        Client { channel, id }
+        let credentials = None;
+        Client {
+            channel,
+            id,
+            credentials,
+        }
+    }
+
+    pub(super) fn signing(mut self, credentials: Credentials) -> Client {
+        self.credentials = Some(credentials);
+        self
     }
 
     pub(super) async fn connect(port: u16, id: &str) -> Client {
@@ -109,6 +121,14 @@ impl Client {
         let mut request = Request::new(message);
         let id = self.id.parse().unwrap();
         request.metadata_mut().insert("x-mq-client-id", id);
+        if let Some(credentials) = &self.credentials {
+            let (user, time) = (&credentials.access_key, "20260101T000000Z");
+            let signature = credentials.sign_time(time);
+            let signed = format!("MQv2-HMAC-SHA1 Credential={user}, Signature={signature}");
+            let metadata = request.metadata_mut();
+            metadata.insert("authorization", signed.parse().unwrap());
+            metadata.insert("x-mq-date-time", time.parse().unwrap());
+        }
         request
     }
 

@@ -1,5 +1,6 @@
 //! The gRPC API, through the generated client.
 
+mod access;
 mod bad_input;
 mod client;
 mod cluster;

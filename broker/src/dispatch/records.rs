@@ -1,0 +1,46 @@
+//! Finds the stored message that a request refers to. The topic that counts for its permission is
+//! the message's, whichever one the request names.
+
+use bytes::Bytes;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::EndTransactionRequestHeader;
+use raftmq_proto::message::id::parse_offset_message_id;
+use raftmq_proto::reason::Reason;
+
+use super::Dispatch;
+use crate::base::request::{Refusal, header};
+
+pub(crate) type FindRecord = fn(&Dispatch, &RemotingCommand) -> Result<Bytes, Refusal>;
+
+/// Only a position that a queue points to counts: bytes within a body can look like a record.
+fn at(dispatch: &Dispatch, position: Option<u64>, given: &str) -> Result<Bytes, Refusal> {
+    let record = position.and_then(|position| dispatch.sends.lookup.message_at(position));
+    record.ok_or_else(|| Refusal::error(format!("can not find message by the offset, {given:.80}")))
+}
+
+pub(super) fn by_offset(dispatch: &Dispatch, request: &RemotingCommand) -> Result<Bytes, Refusal> {
+    let given = request.ext_fields.get("offset").unwrap_or_default();
+    at(dispatch, given.parse().ok(), given)
+}
+
+pub(super) fn by_id(dispatch: &Dispatch, request: &RemotingCommand) -> Result<Bytes, Refusal> {
+    let given = request.ext_fields.get("msgId").unwrap_or_default();
+    let position = parse_offset_message_id(given).ok();
+    at(dispatch, position.map(|(_, position)| position), given)
+}
+
+/// A half message may have been relocated since its producer was told its position.
+pub(super) fn half(dispatch: &Dispatch, request: &RemotingCommand) -> Result<Bytes, Refusal> {
+    let header: EndTransactionRequestHeader = header(request)?;
+    let position = u64::try_from(header.commit_log_offset).ok();
+    let state = &dispatch.group.store().state;
+    let row = position.and_then(|half| match state.open_transaction(half) {
+        Ok(None) => state.given_up_transaction(half).ok()?,
+        open => open.ok()?,
+    });
+    let record = match row.and_then(|row| row.record(state).ok()) {
+        Some(record) => Ok(record),
+        None => at(dispatch, position, &header.commit_log_offset.to_string()),
+    };
+    record.map_err(|refusal| refusal.because(Reason::TransactionId))
+}
