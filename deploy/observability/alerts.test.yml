@@ -19,3 +19,29 @@ tests:
           - {labels: '{group="down"}', value: 1}
           - {labels: '{group="leaderless"}', value: 1}
           - {labels: '{group="starting"}', value: 1}
+
+  # The tests' clock starts at 0, and 14 days are 1209600 s.
+  - interval: 1m
+    input_series:
+      - {series: 'raftmq_tls_certificate_expiry_seconds{setting="valid"}', values: 1300000x30}
+      - {series: 'raftmq_tls_certificate_expiry_seconds{setting="expiring"}', values: 1200000x30}
+      - {series: 'raftmq_tls_certificate_expiry_seconds{setting="expired"}', values: 60x30}
+      - {series: 'raftmq_tls_certificate_expiry_seconds{setting="renewed"}', values: 60x20 9000000x9}
+      - {series: 'raftmq_namesrv_tls_certificate_expiry_seconds', values: 60x30}
+      - {series: 'raftmq_namesrv_access_rejected_total{reason="nameserver"}', values: 0+2x30}
+      - {series: 'raftmq_access_rejected_total{reason="never"}', values: 0x30}
+      - {series: 'raftmq_access_rejected_total{reason="once"}', values: 0x26 1000x3}
+      - {series: 'raftmq_access_rejected_total{reason="ended"}', values: 0+10x20 200x9}
+      - {series: 'raftmq_access_rejected_total{reason="continuing"}', values: 0+2x30}
+    promql_expr_test:
+      - expr: sum by (setting) (ALERTS{alertname="RaftMQCertificateExpires",alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{}', value: 1}
+          - {labels: '{setting="expired"}', value: 1}
+          - {labels: '{setting="expiring"}', value: 1}
+      - expr: sum by (reason) (ALERTS{alertname="RaftMQAccessRejected",alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{reason="continuing"}', value: 1}
+          - {labels: '{reason="nameserver"}', value: 1}

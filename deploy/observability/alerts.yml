@@ -121,3 +121,25 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the time of {{ $labels.group }}"
           action: "Check NTP on this host. The group ignores wrong clocks only while they are a minority."
+
+      - alert: RaftMQCertificateExpires
+        expr: >-
+          (raftmq_tls_certificate_expiry_seconds or raftmq_namesrv_tls_certificate_expiry_seconds)
+          - time() < 14 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 14 days, or has expired"
+          action: "mqadmin doctor names it, and any failed reload. Replace the file; it is reloaded without a restart."
+
+      - alert: RaftMQAccessRejected
+        expr: >-
+          sum by (instance, reason)
+          (rate(raftmq_access_rejected_total[5m]) or rate(raftmq_namesrv_access_rejected_total[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has been rejecting requests for 15 minutes, or would outside audit mode: {{ $labels.reason }}"
+          action: "The server's log names the client's address and the cause. Correct its credentials or its policy, or block the address."
