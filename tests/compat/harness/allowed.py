@@ -53,7 +53,7 @@ _REMOTING: Entries = {
         Rule(r".*\[remark\]", "not set any response code|", ABSENT),
     ],
     "Broker configuration": [
-        Rule(r"broker\.config\[\w+\]", rocketmq=ABSENT),
+        Rule(r"broker\.config\[[\w.]+\]", rocketmq=ABSENT),
         Rule(r"broker\.config\[\w+\]", raftmq=ABSENT),
         Rule(rf"broker\.config\[({_DEPLOYMENT})\]"),
     ],
