@@ -26,6 +26,7 @@ use serde::de::DeserializeOwned;
 use crate::error::{Error, Result};
 use crate::instance::{Instance, InstanceOptions};
 use crate::nameservers::{check, expect_success, read_body, read_header};
+use crate::security::Security;
 
 /// Time for one call, as in RocketMQ.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,8 +45,16 @@ impl Admin {
     /// # Errors
     /// [`Error::Invalid`] for a bad nameserver list.
     pub fn start(name_servers: &str) -> Result<Admin> {
+        Admin::start_secure(name_servers, &Security::new())
+    }
+
+    /// As [`start`](Admin::start), with credentials or TLS.
+    ///
+    /// # Errors
+    /// As for [`start`](Admin::start).
+    pub fn start_secure(name_servers: &str, security: &Security) -> Result<Admin> {
         Ok(Admin {
-            instance: Instance::start_for_brokers(&InstanceOptions::new(name_servers))?,
+            instance: Instance::start_for_brokers(&InstanceOptions::new(name_servers), security)?,
         })
     }
 
@@ -89,6 +98,24 @@ impl Admin {
             .call_address(address, request, timeout)
             .await?;
         read_body(address, reply)
+    }
+
+    /// Sends any request to the broker or nameserver with this address, such as one about users or
+    /// policies, and returns its successful response.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for any other response code; see [`Error`].
+    pub async fn invoke(
+        &self,
+        address: &str,
+        request: RemotingCommand,
+        timeout: Duration,
+    ) -> Result<RemotingCommand> {
+        let inner = &self.instance.inner;
+        check(
+            address,
+            inner.call_address(address, request, timeout).await?,
+        )
     }
 
     pub(crate) async fn tell(&self, address: &str, request: RemotingCommand) -> Result<()> {
@@ -320,7 +347,12 @@ impl Admin {
             all.consume_tps += stats.consume_tps;
             all.offset_table.extend(stats.offset_table);
         }
-        if all.offset_table.is_empty() && self.consumer_connection(group).await.is_err() {
+        if all.offset_table.is_empty()
+            && let Err(error) = self.consumer_connection(group).await
+        {
+            if error.is_access_denied() {
+                return Err(error);
+            }
             return Err(Error::Refused {
                 address: String::new(),
                 code: response::CONSUMER_NOT_ONLINE,

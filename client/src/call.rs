@@ -320,16 +320,16 @@ impl Inner {
         let cause = match outcome {
             Ok(reply) if accepts(reply.code) => return Ok(reply),
             Ok(reply) => {
-                let verdict = judge_code(reply.code);
-                let remark = reply.remark.unwrap_or_default();
-                return Err((
-                    Error::Refused {
-                        address,
-                        code: reply.code,
-                        remark,
-                    },
-                    verdict,
-                ));
+                let error = Error::Refused {
+                    address,
+                    code: reply.code,
+                    remark: reply.remark.unwrap_or_default(),
+                };
+                let verdict = match error.is_access_denied() {
+                    true => Verdict::GiveUp,
+                    false => judge_code(reply.code),
+                };
+                return Err((error, verdict));
             }
             Err(cause) => cause,
         };
@@ -379,7 +379,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_that_found_no_member_names_the_broker() {
-        let instance = Instance::start_for_brokers(&InstanceOptions::new("")).unwrap();
+        let instance =
+            Instance::start_for_brokers(&InstanceOptions::new(""), &crate::Security::new())
+                .unwrap();
         let target = Target {
             topic: "T",
             broker_name: "gone",

@@ -2,6 +2,25 @@
 
 use std::time::Duration;
 
+use raftmq_proto::code::response;
+
+/// Parts of the remarks with which access control rejects a request, in lower case. The code is not
+/// enough: `NO_PERMISSION` also reports a limit or a read-only topic, which another broker group
+/// may not have, and ACL 1.0 uses `SYSTEM_ERROR`.
+const ACCESS_REMARKS: [&str; 11] = [
+    "no accesskey is configured",
+    "no acl config for",
+    "no default permission for",
+    "need admin permission",
+    "check signature failed",
+    "username cannot be null",
+    "has no permission to access",
+    "authentication failed",
+    "authorization failed",
+    "access denied",
+    "super user",
+];
+
 /// Why a call did not succeed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -70,6 +89,24 @@ impl Error {
             } => last.code(),
             _ => None,
         }
+    }
+
+    /// Whether access control rejected the request: credentials are missing or wrong, or no policy
+    /// allows it. The client does not retry such a request.
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        let Error::Refused {
+            code: response::NO_PERMISSION | response::SYSTEM_ERROR,
+            remark,
+            ..
+        } = self
+        else {
+            return false;
+        };
+        let remark = remark.to_ascii_lowercase();
+        let has = |part: &&str| remark.contains(part);
+        ACCESS_REMARKS.iter().any(has)
+            || (has(&"user:") && [" is not found", " is disabled"].iter().any(has))
     }
 }
 

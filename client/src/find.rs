@@ -100,14 +100,16 @@ impl Admin {
             if query.is_unique {
                 request = request.with_field(UNIQUE_KEY_QUERY, "true");
             }
-            let inner = &self.instance().inner;
             // As in RocketMQ, a broker that fails is left out and is no error.
-            match inner.call_address(address, request, TIMEOUT * 3).await {
-                Ok(reply) if reply.code == response::SUCCESS => {
+            match self.invoke(address, request, TIMEOUT * 3).await {
+                Ok(reply) => {
                     let body = reply.body.into_bytes();
                     found.extend(decode_records(&broker.broker_name, &body)?);
                 }
-                Ok(reply) => tracing::debug!(address, code = reply.code, "no message by key"),
+                Err(error) if error.is_access_denied() => return Err(error),
+                Err(Error::Refused { code, .. }) => {
+                    tracing::debug!(address, code, "no message by key")
+                }
                 Err(error) => tracing::warn!(address, %error, "broker not asked for a key"),
             }
         }

@@ -24,12 +24,14 @@ use crate::members::MemberHealth;
 use crate::nameservers::{NameServers, expect_success};
 use crate::progress::Progress;
 use crate::routes::Routes;
+use crate::security::Security;
 use crate::unique_key::UniqueKeys;
 
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
 /// Pause after each round of heartbeats. A lost connection asks for the next round, and a server that
 /// accepts and closes at once would have them follow each other without end.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(100);
+const HEARTBEAT_DENIED_PAUSE: Duration = Duration::from_secs(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUTES_EVERY: Duration = Duration::from_secs(30);
 /// Pause between requests for the route of a topic that has none yet: it is about to be created,
@@ -71,6 +73,7 @@ pub struct Instance {
 pub(crate) struct Inner {
     pub(crate) client_id: String,
     pub(crate) remoting: Client,
+    security: Security,
     pub(crate) name_servers: NameServers,
     pub(crate) routes: Routes,
     pub(crate) unique_keys: UniqueKeys,
@@ -105,25 +108,38 @@ impl Instance {
     /// # Errors
     /// [`Error::Invalid`] when the nameserver list is not usable.
     pub fn start(options: &InstanceOptions) -> Result<Instance> {
-        let instance = Instance::start_for_brokers(options)?;
+        Instance::start_secure(options, &Security::new())
+    }
+
+    /// As [`start`](Instance::start), with credentials or TLS. They apply to every producer,
+    /// consumer and admin call `within` this instance.
+    ///
+    /// # Errors
+    /// As for [`start`](Instance::start).
+    pub fn start_secure(options: &InstanceOptions, security: &Security) -> Result<Instance> {
+        let instance = Instance::start_for_brokers(options, security)?;
         instance.name_servers().require_any()?;
         Ok(instance)
     }
 
     /// As [`start`](Instance::start), but the nameserver list may be empty: for callers that send
     /// to brokers' addresses only.
-    pub(crate) fn start_for_brokers(options: &InstanceOptions) -> Result<Instance> {
-        let name_servers = NameServers::new(&options.name_servers)?;
+    pub(crate) fn start_for_brokers(
+        options: &InstanceOptions,
+        security: &Security,
+    ) -> Result<Instance> {
+        let name_servers = NameServers::new_secure(&options.name_servers, security)?;
         let routes = Routes::new(name_servers.clone(), options.default_topic_queues);
         let remoting = Client::new(ClientOptions {
             connect_timeout: options.connect_timeout,
-            ..ClientOptions::default()
+            ..security.client_options()
         });
         let inner = Arc::new_cyclic(|instance| Inner {
             client_id: new_client_id(),
             remoting: remoting.with_handler(Arc::new(Callbacks {
                 instance: Weak::clone(instance),
             })),
+            security: security.clone(),
             name_servers,
             routes,
             unique_keys: UniqueKeys::new(),
@@ -151,6 +167,12 @@ impl Instance {
     #[must_use]
     pub fn name_servers(&self) -> &NameServers {
         &self.inner.name_servers
+    }
+
+    /// The credentials and TLS settings that this client was started with.
+    #[must_use]
+    pub fn security(&self) -> &Security {
+        &self.inner.security
     }
 
     /// Ends the background work and tells the brokers to forget this client. Calls under way fail.
@@ -339,7 +361,8 @@ impl Inner {
     }
 
     /// Sends one heartbeat to every broker that should know this client and waits for the answers.
-    pub(crate) async fn heartbeat(self: &Arc<Self>) {
+    /// Fails only if access control rejected it and no broker accepted it.
+    pub(crate) async fn heartbeat(self: &Arc<Self>) -> Result<()> {
         if !self.registered.lock().left.is_empty() {
             self.say_goodbye().await;
         }
@@ -347,7 +370,7 @@ impl Inner {
         let (body, everyone) = {
             let registered = self.registered.lock();
             if registered.producer_groups.is_empty() && registered.consumers.is_empty() {
-                return;
+                return Ok(());
             }
             let data = HeartbeatData {
                 client_id: self.client_id.clone(),
@@ -385,17 +408,28 @@ impl Inner {
                         cause,
                     })
                     .and_then(|reply| expect_success(&address, reply));
-                if let Err(error) = outcome {
-                    match error.code() {
-                        Some(response::NO_PERMISSION | response::INVALID_PARAMETER) => {
-                            log_limited!(warn, address, %error, "heartbeat rejected");
-                        }
-                        _ => tracing::debug!(address, %error, "heartbeat failed"),
+                outcome.inspect_err(|error| {
+                    let is_rejected = matches!(
+                        error.code(),
+                        Some(response::NO_PERMISSION | response::INVALID_PARAMETER)
+                    );
+                    if is_rejected || error.is_access_denied() {
+                        log_limited!(warn, address, %error, "heartbeat rejected");
+                    } else {
+                        tracing::debug!(address, %error, "heartbeat failed");
                     }
-                }
+                })
             });
         }
-        while sends.join_next().await.is_some() {}
+        let (mut is_accepted, mut denied) = (false, None);
+        while let Some(outcome) = sends.join_next().await {
+            match outcome {
+                Ok(Ok(())) => is_accepted = true,
+                Ok(Err(error)) if error.is_access_denied() => denied = Some(error),
+                _ => {}
+            }
+        }
+        denied.filter(|_| !is_accepted).map_or(Ok(()), Err)
     }
 }
 
@@ -441,8 +475,11 @@ async fn keep_heartbeats(inner: Weak<Inner>, mut closed: watch::Receiver<bool>) 
             }
         }
         let Some(inner) = inner.upgrade() else { return };
-        inner.heartbeat().await;
+        let pause = match inner.heartbeat().await {
+            Ok(()) => HEARTBEAT_PAUSE,
+            Err(_denied) => HEARTBEAT_DENIED_PAUSE,
+        };
         drop(inner);
-        tokio::time::sleep(HEARTBEAT_PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
 }

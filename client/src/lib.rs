@@ -12,7 +12,8 @@
 //!       routes ◀─ nameservers     members: whom to try, in which order
 //! ```
 //!
-//! Everything runs on the tokio runtime that it is called from.
+//! Everything runs on the tokio runtime that it is called from. [`Security`] has an example with
+//! credentials and TLS.
 
 mod admin;
 pub mod allocate;
@@ -38,6 +39,7 @@ mod reader;
 mod retry;
 pub mod route;
 mod routes;
+mod security;
 mod send_result;
 mod simple_consumer;
 mod subscription;
@@ -57,6 +59,7 @@ pub use push_consumer::{
     ConsumeFrom, ConsumeStatus, Consuming, MessageListener, PushConsumer, PushConsumerOptions,
 };
 pub use raftmq_proto::body::{MessageModel, MessageQueue};
+pub use security::{Security, Tls};
 pub use send_result::{SendResult, SendStatus};
 pub use simple_consumer::{SimpleConsumer, SimpleConsumerOptions};
 pub use subscription::Subscription;

@@ -14,6 +14,7 @@ use raftmq_remoting::{Client, ClientOptions};
 use tokio::task::JoinSet;
 
 use crate::error::{Error, Result};
+use crate::security::Security;
 
 /// A nameserver on the same network accepts at once or is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,6 +38,14 @@ impl NameServers {
     /// # Errors
     /// [`Error::Invalid`] when the list has too many addresses.
     pub fn new(list: &str) -> Result<NameServers> {
+        NameServers::new_secure(list, &Security::new())
+    }
+
+    /// As [`new`](NameServers::new), with credentials or TLS.
+    ///
+    /// # Errors
+    /// As for [`new`](NameServers::new).
+    pub fn new_secure(list: &str, security: &Security) -> Result<NameServers> {
         let addresses: Vec<String> = address::of_list(list).map(str::to_owned).collect();
         if addresses.len() > SERVERS_MAX {
             return Err(Error::Invalid(format!(
@@ -46,7 +55,7 @@ impl NameServers {
         }
         let client = Client::new(ClientOptions {
             connect_timeout: CONNECT_TIMEOUT,
-            ..ClientOptions::default()
+            ..security.client_options()
         });
         Ok(NameServers {
             addresses: Arc::new(addresses),

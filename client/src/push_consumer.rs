@@ -25,6 +25,7 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::GetConsumerListByGroupRequestHeader;
 use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -172,6 +173,8 @@ impl PushConsumer {
     /// # Errors
     /// [`Error::Invalid`] for a bad nameserver list, group or topic name, or no subscription. Brokers
     /// that cannot be reached are not an error: the member looks for them until it is shut down.
+    /// [`Error::Refused`] if they [deny access](Error::is_access_denied). A running member that
+    /// loses access logs a warning and keeps trying.
     pub async fn start(
         name_servers: &str,
         options: PushConsumerOptions,
@@ -244,7 +247,7 @@ impl PushConsumer {
             }
         }
         // Brokers must know this member before it asks them for the members of its group.
-        shared.instance.inner.heartbeat().await;
+        shared.instance.inner.heartbeat().await?;
         consumer.tasks = vec![
             tokio::spawn(keep_balance(
                 Arc::clone(&shared),
@@ -431,6 +434,10 @@ impl Shared {
                 // No heartbeat helps until an operator has created the group.
                 Err(error) if error.code() == Some(response::SUBSCRIPTION_GROUP_NOT_EXIST) => {
                     self.warn_of_missing_group(&group.broker_name, error);
+                }
+                Err(error) if error.is_access_denied() => {
+                    let group = &self.options.group;
+                    log_limited!(warn, group, topic, %error, "rebalance rejected");
                 }
                 Err(_) => inner.heartbeat_soon(),
             }

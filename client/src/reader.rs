@@ -302,6 +302,9 @@ impl Reading {
             );
         }
         self.broker_id = 0;
+        if error.is_access_denied() {
+            self.pause = PAUSE_MAX;
+        }
         if matches!(
             error.code(),
             Some(

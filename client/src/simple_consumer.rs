@@ -113,7 +113,8 @@ impl SimpleConsumer {
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad nameserver list, group or topic name, no subscription, or
-    /// [`ConsumeFrom::Timestamp`]. Unreachable brokers are not an error.
+    /// [`ConsumeFrom::Timestamp`]. Unreachable brokers are not an error. [`Error::Refused`] if
+    /// they [deny access](Error::is_access_denied).
     pub async fn start(
         name_servers: &str,
         options: SimpleConsumerOptions,
@@ -153,7 +154,7 @@ impl SimpleConsumer {
                 tracing::debug!(topic = subscription.topic, %error, "no route yet");
             }
         }
-        inner.heartbeat().await;
+        inner.heartbeat().await?;
         Ok(SimpleConsumer { shared })
     }
 

@@ -63,6 +63,7 @@ impl Admin {
         for (broker, address) in brokers.zip(serving_addresses(&route)) {
             let request = RemotingCommand::request(request::RAFT_POP_STATS).with_header(&header);
             let stats: PopStats = match self.ask(&address, request).await {
+                Err(error) if error.is_access_denied() => return Err(error),
                 Err(error) if error.code().is_some_and(is_unsupported) => continue,
                 outcome => outcome?,
             };

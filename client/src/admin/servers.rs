@@ -22,7 +22,7 @@ use raftmq_proto::properties_file;
 use super::{Admin, TIMEOUT, serving_addresses};
 use crate::error::{Error, Result};
 use crate::message::MessageExt;
-use crate::nameservers::{check, read_header};
+use crate::nameservers::read_header;
 
 /// Timeout of calls that take long: a consumer consumes a message, or the answer is a long table.
 const LONG_TIMEOUT: Duration = Duration::from_secs(15);
@@ -34,9 +34,7 @@ impl Admin {
         address: &str,
         request: RemotingCommand,
     ) -> Result<RemotingCommand> {
-        let inner = &self.instance.inner;
-        let reply = inner.call_address(address, request, TIMEOUT).await?;
-        check(address, reply)
+        self.invoke(address, request, TIMEOUT).await
     }
 
     async fn reply_header<H: Header>(&self, address: &str, request: RemotingCommand) -> Result<H> {
@@ -69,7 +67,7 @@ impl Admin {
             match self.ask::<ProducerConnection>(&address, request).await {
                 Ok(found) => all.connection_set.extend(found.connection_set),
                 // The producer may send to another broker group only.
-                Err(error @ Error::Refused { .. }) => refusal = error,
+                Err(error @ Error::Refused { .. }) if !error.is_access_denied() => refusal = error,
                 Err(error) => return Err(error),
             }
         }

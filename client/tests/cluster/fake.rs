@@ -24,7 +24,9 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::record::{NewRecord, stamp_physical_offset, stamp_queue_offset};
 use raftmq_proto::message::{batch, id, pull_sys_flag};
+use raftmq_proto::signature::{self, Secret};
 use raftmq_remoting::{Connection, Handler, Responder, Server, ServerOptions};
+use raftmq_tls::Acceptor;
 use tokio::sync::Notify;
 
 pub(crate) const GROUP: &str = "RaftNode00";
@@ -37,6 +39,8 @@ pub(crate) enum Mood {
     Serves,
     /// Knows no leader: answers with this code.
     Refuses(i32),
+    /// Access control rejects the request with this code and remark.
+    Denies(i32, &'static str),
     /// Never answers.
     Hangs,
     /// Closes the connection.
@@ -64,6 +68,8 @@ struct State {
     unanswered_saves: BTreeSet<i32>,
     /// Code and member of every request, in the order of arrival.
     log: Vec<(i32, usize)>,
+    /// With which all requests must be signed, also those to the nameserver.
+    secret: Option<Secret>,
 }
 
 /// The cluster; dropping it ends everything.
@@ -83,10 +89,19 @@ impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
+
+    /// The response to a request that lacks the required signature.
+    fn rejection(&self, request: &RemotingCommand) -> Option<RemotingCommand> {
+        let secret = self.state().secret.clone()?;
+        let rejection =
+            RemotingCommand::failure(response::NO_PERMISSION, "check signature failed.");
+        (!signature::verify(request, &secret)).then_some(rejection)
+    }
 }
 
-fn bind(address: SocketAddr, handler: Arc<dyn Handler>) -> Server {
+fn bind(address: SocketAddr, tls: Option<Acceptor>, handler: Arc<dyn Handler>) -> Server {
     let options = ServerOptions {
+        tls,
         drain: Duration::ZERO,
         ..ServerOptions::new(address)
     };
@@ -100,12 +115,18 @@ fn any_port() -> SocketAddr {
 impl Cluster {
     /// Starts `count` members, the first of which leads, and a nameserver that knows `topic`.
     pub(crate) fn start(count: usize, topic: &str) -> Cluster {
+        Cluster::start_with(count, topic, None)
+    }
+
+    /// As `start`, with these TLS settings on every port.
+    pub(crate) fn start_with(count: usize, topic: &str, tls: Option<Acceptor>) -> Cluster {
         let shared = Arc::new(Shared {
             state: Mutex::new(State::default()),
             arrived: Notify::new(),
         });
         let name_server = bind(
             any_port(),
+            tls.clone(),
             Arc::new(NameServer {
                 shared: Arc::clone(&shared),
             }),
@@ -114,6 +135,7 @@ impl Cluster {
             .map(|index| {
                 bind(
                     any_port(),
+                    tls.clone(),
                     Arc::new(Member {
                         shared: Arc::clone(&shared),
                         index,
@@ -163,6 +185,10 @@ impl Cluster {
     /// Has the nameserver refuse to name routes.
     pub(crate) fn refuse_routes(&self) {
         self.shared.state().starting = true;
+    }
+
+    pub(crate) fn require_secret(&self, secret: &str) {
+        self.shared.state().secret = Some(Secret::new(secret));
     }
 
     pub(crate) fn set_mood(&self, index: usize, mood: Mood) {
@@ -258,6 +284,9 @@ struct NameServer {
 
 impl Handler for NameServer {
     fn handle(&self, request: RemotingCommand, responder: Responder) {
+        if let Some(rejection) = self.shared.rejection(&request) {
+            return responder.reply(rejection);
+        }
         if request.code != request::GET_ROUTEINFO_BY_TOPIC {
             return responder.reply(RemotingCommand::failure(3, "not supported"));
         }
@@ -312,6 +341,9 @@ struct Member {
 
 impl Handler for Member {
     fn handle(&self, request: RemotingCommand, responder: Responder) {
+        if let Some(rejection) = self.shared.rejection(&request) {
+            return responder.reply(rejection);
+        }
         let mood = {
             let mut state = self.shared.state();
             state.log.push((request.code, self.index));
@@ -327,6 +359,7 @@ impl Handler for Member {
             Mood::Refuses(code) => {
                 responder.reply(RemotingCommand::failure(code, "no leader right now"));
             }
+            Mood::Denies(code, remark) => responder.reply(RemotingCommand::failure(code, remark)),
             Mood::Closes => responder.connection().close(),
             Mood::Hangs => never_answer(responder),
         }

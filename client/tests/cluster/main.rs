@@ -8,6 +8,7 @@
 mod asking;
 mod consuming;
 mod fake;
+mod security;
 mod sending;
 
 use std::time::Duration;
