@@ -1,5 +1,6 @@
 //! The example at the end of each command's help: a line that can be pasted and changed. Pure.
 
+use crate::command::is_offline;
 use crate::options::{Need, Opt};
 
 /// Options of the examples that need more than the required options, or show more with others.
@@ -8,9 +9,18 @@ const SAID: &[(&str, &str)] = &[
     ("clusterRT", "-c RaftCluster -a 20 -i 10"),
     ("consumerProgress", "-g GroupTest"),
     ("consumerStatus", "-g GroupTest"),
+    ("copyAcl", "-f 192.168.0.1:10911 -t 192.168.0.4:10911"),
+    (
+        "copyUser",
+        "-f 192.168.0.1:10911 -t 192.168.0.4:10911 --passwords passwords.txt",
+    ),
     ("deleteSubGroup", "-c RaftCluster -g GroupTest -r true"),
     ("doctor", ""),
     ("getBrokerConfig", "-c RaftCluster"),
+    (
+        "initSecurity",
+        "-d security --hosts mq1,mq2,mq3 --install-dir /etc/raftmq/security",
+    ),
     (
         "resetOffsetByTime",
         "-g GroupTest -t TopicTest -s 2026-01-31#08:00:00:000",
@@ -33,6 +43,7 @@ const SAID: &[(&str, &str)] = &[
     ("updateSubGroup", "-c RaftCluster -g GroupTest"),
     ("updateTopic", "-c RaftCluster -t TopicTest -r 8 -w 8"),
     ("updateTopicPerm", "-c RaftCluster -t TopicTest -p 4"),
+    ("updateUser", "-c RaftCluster -u alice -s disable"),
 ];
 
 /// The example of a command, as typed in a shell.
@@ -40,7 +51,12 @@ const SAID: &[(&str, &str)] = &[
 pub fn of(command: &str, options: &[Opt]) -> String {
     let said = SAID.iter().find(|(name, _)| *name == command);
     let rest = said.map_or_else(|| required(options), |(_, rest)| (*rest).to_owned());
-    format!("mqadmin {command} -n 127.0.0.1:9876 {rest}")
+    let name_servers = if is_offline(command) {
+        ""
+    } else {
+        "-n 127.0.0.1:9876 "
+    };
+    format!("mqadmin {command} {name_servers}{rest}")
         .trim_end()
         .to_owned()
 }
@@ -86,6 +102,14 @@ fn sample(long: &str) -> &'static str {
         "namespace" => "ORDER_TOPIC_CONFIG",
         "key" => "TopicTest",
         "value" => "RaftNode00:4",
+        "username" => "alice",
+        "accessKey" => "shop-service",
+        "password" | "secretKey" => "-",
+        "subject" => "User:alice",
+        "resources" => "Topic:TopicTest,Group:GroupTest",
+        "actions" => "Pub,Sub",
+        "decision" => "Allow",
+        "globalWhiteRemoteAddresses" => "192.168.0.9",
         _ => "VALUE",
     }
 }

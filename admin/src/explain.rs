@@ -1,10 +1,12 @@
 //! What went wrong, for the person at the terminal: one line that says what was tried, and what to do. Pure.
 
-use raftmq_client::Error;
+use raftmq_client::{Error, Security};
 use raftmq_proto::address;
 use raftmq_proto::code::response;
+use raftmq_remoting::ClientError;
 
 use crate::command::one_line;
+use crate::security;
 
 /// Checks a list of nameserver addresses before anything is asked, so that a slip is not taken for a server that is down.
 ///
@@ -31,28 +33,36 @@ fn is_address(address: &str) -> bool {
 
 /// What went wrong and what to do about it. `name_servers` are the addresses that were to be asked.
 #[must_use]
-pub fn explain(error: &anyhow::Error, name_servers: &str) -> String {
+pub fn explain(error: &anyhow::Error, name_servers: &str, security: &Security) -> String {
     let cause = one_line(error);
     match error
         .chain()
         .find_map(|cause| cause.downcast_ref::<Error>())
-        .and_then(|error| advice(error, name_servers))
-    {
+        .and_then(|error| {
+            security::remedy(error, security).or_else(|| advice(error, name_servers, security))
+        }) {
         Some(advice) => format!("{cause}; {advice}"),
         None => cause,
     }
 }
 
-fn advice(error: &Error, name_servers: &str) -> Option<String> {
+fn advice(error: &Error, name_servers: &str, security: &Security) -> Option<String> {
     let is_name_server =
         |address: &str| address::of_list(name_servers).any(|known| known == address);
+    let hint = match error {
+        Error::Connection {
+            cause: ClientError::Closed { .. },
+            ..
+        } => format!("; {}", security::hint_for_closed(security)),
+        _ => String::new(),
+    };
     match error {
         Error::Connection { address, .. } if is_name_server(address) => Some(format!(
             "name server {address} does not answer (given: {name_servers}): start it, or name others with -n or \
-             NAMESRV_ADDR"
+             NAMESRV_ADDR{hint}"
         )),
         Error::Connection { address, .. } => Some(format!(
-            "no broker answers at {address}: 'mqadmin clusterList' shows those that do"
+            "no broker answers at {address}: 'mqadmin clusterList' shows those that do{hint}"
         )),
         Error::Refused { code, .. } => match *code {
             response::REQUEST_CODE_NOT_SUPPORTED => {
@@ -66,7 +76,7 @@ fn advice(error: &Error, name_servers: &str) -> Option<String> {
         },
         Error::Deadline {
             last: Some(last), ..
-        } => advice(last, name_servers),
+        } => advice(last, name_servers, security),
         _ => None,
     }
 }
@@ -92,11 +102,12 @@ mod tests {
     #[test]
     fn the_nameserver_that_does_not_answer_is_named() {
         let address = "h2:9876".to_owned();
-        let cause = raftmq_remoting::ClientError::Closed {
+        let cause = ClientError::Closed {
             peer: "127.0.0.1:9876".parse().unwrap(),
         };
         let error = Error::Connection { address, cause };
-        let text = explain(&error.into(), "h1:9876; h2:9876");
+        let text = explain(&error.into(), "h1:9876; h2:9876", &Security::new());
+        assert!(text.ends_with("-Dtls.enable=true"), "{text}");
         assert!(
             text.contains("; name server h2:9876 does not answer"),
             "{text}"
@@ -111,7 +122,7 @@ mod tests {
                 code,
                 remark: "no".to_owned(),
             };
-            explain(&error.into(), "h:9876")
+            explain(&error.into(), "h:9876", &Security::new())
         };
         assert_eq!(
             refused(17),

@@ -12,6 +12,7 @@ pub mod moment;
 pub mod nearest;
 pub mod options;
 pub mod program;
+pub mod security;
 pub mod text;
 
 use std::io;

@@ -272,6 +272,10 @@ pub fn parse(options: &[Opt], arguments: &[String]) -> Result<Given, Refused> {
 
 fn stray(word: &str, before: Option<&Opt>, given: &Given) -> Refused {
     Refused(match before {
+        Some(option) if matches!(option.long, "password" | "secretKey") => format!(
+            "a word after the value of -{} belongs to no option: quote a value with blanks",
+            option.key()
+        ),
         Some(option) => format!(
             "'{word}' after -{} {} belongs to no option: quote a value with blanks",
             option.key(),

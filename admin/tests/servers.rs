@@ -402,7 +402,6 @@ async fn what_is_not_here_names_what_is() {
         ("haStatus -c C -i 3", "memberStatus"),
         ("electMaster -a h:1 -b 0 -bn b -c c", "transferLeader"),
         ("cleanBrokerMetadata -a h:1 -bn b -l", "removeMember"),
-        ("createUser -c C -u u -p p", "firewall"),
         ("dumpCompactionLog -f x", "storetool"),
     ] {
         let refused = tools.run(line).await.unwrap_err();

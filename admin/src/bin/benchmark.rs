@@ -9,12 +9,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftmq_admin::command::one_line;
+use raftmq_admin::explain::explain;
 use raftmq_admin::options::{self, COMMON, Given, Need, Opt};
+use raftmq_admin::security;
 use raftmq_client::local_time::{LocalTime, now_ms};
-use raftmq_client::{Message, Producer, ProducerOptions};
+use raftmq_client::{
+    Error, Instance, InstanceOptions, Message, Producer, ProducerOptions, Security,
+};
 use raftmq_proto::frame::SerializeType;
+use raftmq_proto::signature::Credentials;
 
-const OPTIONS: [Opt; 9] = [
+const OPTIONS: [Opt; 12] = [
     COMMON[0],
     COMMON[1],
     Opt::value(
@@ -54,6 +59,24 @@ const OPTIONS: [Opt; 9] = [
         "The number of ms between reports, Default: 10000",
     ),
     Opt::value(
+        "a",
+        "aclEnable",
+        Need::Optional,
+        "Whether to sign, Default: if there are credentials",
+    ),
+    Opt::value(
+        "ak",
+        "accessKey",
+        Need::Optional,
+        "Acl access key, Default: $RAFTMQ_ACCESS_KEY, else from $ROCKETMQ_HOME/conf/tools.yml",
+    ),
+    Opt::value(
+        "sk",
+        "secretKey",
+        Need::Optional,
+        "Acl secret key, Default: $RAFTMQ_SECRET_KEY, else from the same file",
+    ),
+    Opt::value(
         "",
         "duration",
         Need::Optional,
@@ -90,6 +113,24 @@ fn main() -> ExitCode {
     }
 }
 
+fn security_of(given: &Given) -> anyhow::Result<Security> {
+    let signs = given.boolean("a", true)?;
+    let security = match (given.value("ak"), given.value("sk")) {
+        _ if !signs => security::with_credentials(None)?,
+        (Some(user), Some(secret)) => {
+            security::with_credentials(Some(Credentials::new(user, secret)))?
+        }
+        (None, None) => security::from_environment()?,
+        _ => anyhow::bail!("give both -ak and -sk, or neither"),
+    };
+    // RocketMQ falls back to its sample account.
+    anyhow::ensure!(
+        !(given.truth("a") && security.access_key().is_none()),
+        "-a true needs credentials: give -ak and -sk, or set RAFTMQ_ACCESS_KEY and RAFTMQ_SECRET_KEY"
+    );
+    Ok(security)
+}
+
 /// Counts of all senders since the start.
 #[derive(Default)]
 struct Totals {
@@ -103,7 +144,7 @@ struct Totals {
     micros: AtomicU64,
     micros_max: AtomicU64,
     stop: AtomicBool,
-    last_failure: Mutex<Option<String>>,
+    last_failure: Mutex<Option<Error>>,
 }
 
 /// How long sends took, in microseconds: 16 steps per power of two, so that a percentile is at most 7 %
@@ -210,7 +251,9 @@ async fn produce(given: &Given) -> anyhow::Result<()> {
         ..ProducerOptions::new("benchmark_producer")
     };
     let name_servers = raftmq_admin::name_servers(given.value("n"), "127.0.0.1:9876");
-    let producer = Producer::start(&name_servers, options)?;
+    let security = security_of(given)?;
+    let instance = Instance::start_secure(&InstanceOptions::new(&name_servers), &security)?;
+    let producer = Producer::within(instance, options)?;
     let body: Bytes = (0..size)
         .map(|index| b'a' + (index * 7 % 26) as u8)
         .collect();
@@ -281,7 +324,10 @@ async fn produce(given: &Given) -> anyhow::Result<()> {
         .unwrap_or_else(PoisonError::into_inner)
         .take();
     match failure {
-        Some(failure) => anyhow::bail!("last failure: {failure}"),
+        Some(failure) => anyhow::bail!(
+            "last failure: {}",
+            explain(&failure.into(), &name_servers, &security)
+        ),
         None => Ok(()),
     }
 }
@@ -303,10 +349,13 @@ async fn send(producer: &Producer, message: Message, totals: &Totals, histogram:
                 &totals.failed
             };
             counter.fetch_add(1, Ordering::Relaxed);
+            totals
+                .stop
+                .fetch_or(error.is_access_denied(), Ordering::Relaxed);
             *totals
                 .last_failure
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(one_line(&error.into()));
+                .unwrap_or_else(PoisonError::into_inner) = Some(error);
             // The pause limits the load on a cluster that refuses at once. RocketMQ waits 3 s.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use raftmq_client::Admin;
+use raftmq_client::{Admin, Error};
 use raftmq_proto::body::{BrokerData, ClusterInfo};
 use serde_json::json;
 
@@ -195,6 +195,18 @@ impl Done {
     pub(crate) fn everywhere(mut self) -> anyhow::Result<()> {
         if let [_, _, ..] = self.failures.as_slice() {
             let causes: Vec<String> = self.failures.iter().map(one_line).collect();
+            let is_denied = |failure: &anyhow::Error| {
+                failure.downcast_ref().is_some_and(Error::is_access_denied)
+            };
+            // The first one keeps its type, so that it is explained.
+            if self.failures.iter().all(is_denied) {
+                let count = causes.len();
+                let context = format!(
+                    "{count} brokers denied access, the first with {}",
+                    self.failures[0]
+                );
+                return Err(self.failures.swap_remove(0).context(context));
+            }
             anyhow::bail!("{}", causes.join("; "));
         }
         self.failures.pop().map_or(Ok(()), Err)

@@ -1,5 +1,6 @@
 //! The commands of `mqadmin`. Each module holds one: its options, what it asks and how it prints.
 
+mod access;
 mod broker_status;
 mod brokers;
 mod cleaning;
@@ -110,6 +111,7 @@ pub fn all() -> Vec<Command> {
     all.extend(messages::COMMANDS);
     all.extend(live::COMMANDS);
     all.extend(servers::COMMANDS);
+    all.extend(access::COMMANDS);
     all.extend(members::COMMANDS);
     all
 }
@@ -132,6 +134,11 @@ pub fn find(name: &str) -> Option<Command> {
     all()
         .into_iter()
         .find(|command| command.name.eq_ignore_ascii_case(name))
+}
+
+/// Whether the command of this name contacts no server.
+pub(crate) fn is_offline(name: &str) -> bool {
+    name == "initSecurity"
 }
 
 impl Command {

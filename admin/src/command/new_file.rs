@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Writes a file in the place of whatever has its name. A program that reads it meanwhile gets the old one or the new one, whole.
@@ -10,13 +11,33 @@ pub(super) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
+    replace(path, 0o666, |file| file.write_all(content))
+}
+
+/// As [`write()`], for keys and passwords: only the owner can read the file, and it is on disk before
+/// it gets its name. The directory must exist.
+pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace(path, 0o600, |file| {
+        file.write_all(content).and_then(|()| file.sync_all())
+    })
+}
+
+fn replace(
+    path: &Path,
+    mode: u32,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let unfinished = unfinished(path);
     match fs::remove_file(&unfinished) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let written = File::create_new(&unfinished)
-        .and_then(|mut file| file.write_all(content))
+    let written = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(&unfinished)
+        .and_then(|mut file| fill(&mut file))
         .and_then(|()| fs::rename(&unfinished, path));
     if written.is_err() {
         // Nobody must take the unfinished file for a whole one.

@@ -30,7 +30,7 @@ async fn lists(admin: &Admin, topic: &str) -> anyhow::Result<Vec<(String, String
     let mut silent: Option<Error> = None;
     let mut answers = 0;
     for address in addresses(admin)? {
-        let one = Admin::start(address)?;
+        let one = Admin::start_secure(address, admin.instance().security())?;
         let list = one.order_conf(topic).await;
         one.shutdown().await;
         match list {

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use raftmq_client::Admin;
+use raftmq_client::{Admin, Security};
 
 use crate::command::{self, Command};
 use crate::nearest::nearest;
-use crate::{completion, explain, options};
+use crate::{completion, explain, options, security};
 
 /// Runs `mqadmin` with the arguments of a command line, without the program's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -23,7 +23,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 /// What the names of commands begin with that change something, often at one broker after the other.
-const CHANGES: [&str; 4] = ["add", "delete", "update", "wipe"];
+const CHANGES: [&str; 6] = ["add", "copy", "create", "delete", "update", "wipe"];
 
 /// Standard output. Its reader may go before the command ends, as `grep -q` does at the first match.
 struct Output {
@@ -125,11 +125,16 @@ fn execute(command: &Command, arguments: &[String]) -> ExitCode {
     let mut out = Output {
         goes_on: CHANGES.iter().any(|verb| command.name.starts_with(verb)),
     };
+    let mut security = Security::new();
     let outcome = explain::check_addresses(&name_servers)
         .and_then(|()| crate::runtime())
         .and_then(|runtime| {
+            // The environment may name files that an offline command is about to write.
+            if !command::is_offline(command.name) {
+                security = security::from_environment()?;
+            }
             runtime.block_on(async {
-                let admin = Admin::start(&name_servers)?;
+                let admin = Admin::start_secure(&name_servers, &security)?;
                 let outcome = command.run(&given, &admin, &mut out).await;
                 admin.shutdown().await;
                 outcome
@@ -139,7 +144,7 @@ fn execute(command: &Command, arguments: &[String]) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if crate::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            let cause = explain::explain(&error, &name_servers);
+            let cause = explain::explain(&error, &name_servers, &security);
             eprintln!("{} command failed: {cause}", command.class);
             ExitCode::FAILURE
         }

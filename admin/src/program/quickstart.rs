@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use raftmq_client::{
-    ConsumeFrom, ConsumeStatus, Message, MessageExt, Producer, ProducerOptions, PushConsumer,
-    PushConsumerOptions, Subscription,
+    ConsumeFrom, ConsumeStatus, Instance, InstanceOptions, Message, MessageExt, Producer,
+    ProducerOptions, PushConsumer, PushConsumerOptions, Security, Subscription,
 };
 use tokio::sync::watch;
 
-use crate::command::one_line;
+use crate::explain::explain;
 use crate::options::{self, COMMON, Given, Need, Opt};
 
 const NAME_SERVERS: &str = "127.0.0.1:9876";
@@ -79,12 +79,16 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     show_client_warnings();
+    let name_servers = crate::name_servers(given.value("n"), NAME_SERVERS);
+    let mut security = Security::new();
     let outcome = crate::runtime().and_then(|runtime| {
+        security = crate::security::from_environment()?;
         runtime.block_on(async {
+            let instance = Instance::start_secure(&InstanceOptions::new(&name_servers), &security)?;
             if role == "producer" {
-                produce(&given).await
+                produce(&given, instance, &name_servers).await
             } else {
-                consume(&given).await
+                consume(&given, instance).await
             }
         })
     });
@@ -92,18 +96,20 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if crate::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("quickstart {role} failed: {}", one_line(&error));
+            eprintln!(
+                "quickstart {role} failed: {}",
+                explain(&error, &name_servers, &security)
+            );
             ExitCode::FAILURE
         }
     }
 }
 
-async fn produce(given: &Given) -> anyhow::Result<()> {
+async fn produce(given: &Given, instance: Instance, name_servers: &str) -> anyhow::Result<()> {
     let topic = given.value("t").unwrap_or(TOPIC);
     let count: u64 = given.number("c", 1000)?;
-    let name_servers = crate::name_servers(given.value("n"), NAME_SERVERS);
     let group = given.value("g").unwrap_or(PRODUCER_GROUP);
-    let producer = Producer::start(&name_servers, ProducerOptions::new(group))?;
+    let producer = Producer::within(instance, ProducerOptions::new(group))?;
     let (mut failures, mut in_a_row) = (0u64, 0);
     for number in 0..count {
         let message = Message::new(topic, format!("Hello RocketMQ {number}")).with_tag("TagA");
@@ -112,10 +118,12 @@ async fn produce(given: &Given) -> anyhow::Result<()> {
                 in_a_row = 0;
                 writeln!(io::stdout(), "{result}")?;
             }
+            Err(error) if error.is_access_denied() => return Err(error.into()),
             Err(error) => {
                 failures += 1;
                 in_a_row += 1;
-                eprintln!("{}", one_line(&error.into()));
+                let security = producer.instance().security();
+                eprintln!("{}", explain(&error.into(), name_servers, security));
                 anyhow::ensure!(in_a_row < FAILURES_MAX, "{in_a_row} sends in a row failed");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -151,7 +159,7 @@ struct Received {
     count: watch::Sender<u64>,
 }
 
-async fn consume(given: &Given) -> anyhow::Result<()> {
+async fn consume(given: &Given, instance: Instance) -> anyhow::Result<()> {
     let topic = given.value("t").unwrap_or(TOPIC);
     let group = given.value("g").unwrap_or(CONSUMER_GROUP).to_owned();
     let wanted: Option<u64> = given.has("c").then(|| given.number("c", 0)).transpose()?;
@@ -159,7 +167,6 @@ async fn consume(given: &Given) -> anyhow::Result<()> {
         (false, None) => None,
         _ => Some(Duration::from_secs(given.number("d", 120)?)),
     };
-    let name_servers = crate::name_servers(given.value("n"), NAME_SERVERS);
     let options = PushConsumerOptions {
         subscriptions: vec![Subscription::tags(topic, "*")],
         from: ConsumeFrom::FirstOffset,
@@ -177,7 +184,7 @@ async fn consume(given: &Given) -> anyhow::Result<()> {
             std::future::ready(ConsumeStatus::Success)
         }
     };
-    let consumer = PushConsumer::start(&name_servers, options, listener).await?;
+    let consumer = PushConsumer::within(instance, options, listener).await?;
     writeln!(io::stdout(), "Consumer Started.")?;
     let enough = async {
         match wanted {

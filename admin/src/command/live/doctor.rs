@@ -1,15 +1,23 @@
 //! `doctor`: looks for what is wrong in a cluster, and says what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use futures::future::join_all;
 use raftmq_client::Admin;
+use raftmq_client::local_time::now_ms;
 use raftmq_proto::address::is_loopback;
-use raftmq_proto::body::{GroupMember, GroupMembers};
+use raftmq_proto::body::{ClusterInfo, GroupMember, GroupMembers, SecurityStatus};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
+use super::exposure::{self, Server};
 use super::lag::Sample;
 use super::{Call, Command, Running};
+use crate::command::message_text::visible;
 use crate::command::one_line;
+use crate::security;
 
 /// Prefix of the keys in a leader's configuration that name a setting in which its members differ.
 const DIFFERS: &str = "differs.";
@@ -18,6 +26,8 @@ const DISK_HIGH: f64 = 0.85;
 /// Entries by which a member may be behind without a finding. A busy group writes as many in a
 /// moment.
 const ENTRIES_BEHIND_MAX: u64 = 10_000;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys of the runtime information in which a member describes a problem, and the remedies.
 const REPORTED: [(&str, &str); 3] = [
@@ -49,13 +59,13 @@ pub(super) const COMMAND: Command = Command {
 };
 
 /// Something wrong, and its remedy.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Finding {
-    what: String,
-    remedy: String,
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Finding {
+    pub(super) what: String,
+    pub(super) remedy: String,
 }
 
-fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Finding {
+pub(super) fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Finding {
     Finding {
         what: what.into(),
         remedy: remedy.into(),
@@ -63,8 +73,9 @@ fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Finding {
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
-    let mut findings = nameservers(call.admin).await;
     let info = call.admin.cluster_info().await?;
+    let (servers, locked_out) = security_status(call.admin, &info).await;
+    let mut findings = nameservers(call.admin, &locked_out).await;
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
             "the nameserver knows no broker",
@@ -74,12 +85,20 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let mut without_endpoint = Vec::new();
     for (name, group) in &info.broker_addr_table {
         let addresses: Vec<&String> = group.broker_addrs.values().collect();
+        if addresses.iter().any(|it| locked_out.contains_key(*it))
+            && !servers.iter().any(|it| addresses.contains(&&it.address))
+        {
+            continue;
+        }
         findings.extend(broker_group(call.admin, name, &addresses).await);
         if lacks_endpoint(call.admin, &addresses).await {
             without_endpoint.push(name.as_str());
         }
     }
     findings.extend(consumers(call.admin).await);
+    findings.extend(not_checked(&locked_out));
+    let exposure = exposure::assess(&servers, now_ms());
+    findings.extend(exposure.problems);
     let as_json = || {
         let findings = findings.iter();
         let findings = findings.map(|found| json!({"problem": found.what, "remedy": found.remedy}));
@@ -106,6 +125,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 without_endpoint.join(", ")
             )?;
         }
+        for found in &exposure.advice {
+            writeln!(
+                call.out,
+                " advice: {}\n     do: {}",
+                found.what, found.remedy
+            )?;
+        }
     }
     match findings.len() {
         0 => Ok(()),
@@ -114,11 +140,78 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
 }
 
-async fn nameservers(admin: &Admin) -> Vec<Finding> {
+/// By address, why a server did not let this tool in.
+type LockedOut = BTreeMap<String, Finding>;
+
+/// Asks every server how it is protected. One that is down has another finding, and one of an older
+/// version has nothing to report.
+async fn security_status(admin: &Admin, info: &ClusterInfo) -> (Vec<Server>, LockedOut) {
+    let nameservers = admin.instance().name_servers().addresses().iter();
+    let mut all: Vec<_> = nameservers.map(|address| (address, None)).collect();
+    for (name, group) in &info.broker_addr_table {
+        for address in group.broker_addrs.values() {
+            let member = (address, Some((group.cluster.clone(), name.clone())));
+            if !all.contains(&member) {
+                all.push(member);
+            }
+        }
+    }
+    let request = RemotingCommand::request(request::RAFT_SECURITY_STATUS);
+    let mut requests = Vec::new();
+    for (address, _) in &all {
+        requests.push(admin.invoke(address, request.clone(), STATUS_TIMEOUT));
+    }
+    let responses = join_all(requests).await;
+    let (mut servers, mut locked_out) = (Vec::new(), LockedOut::new());
+    for ((address, group), response) in all.into_iter().zip(responses) {
+        let address = address.clone();
+        let failure = match response.map(|it| SecurityStatus::from_json(&it.body.into_bytes())) {
+            Ok(Ok(status)) => {
+                servers.push(Server {
+                    address,
+                    group,
+                    status,
+                });
+                continue;
+            }
+            Ok(Err(error)) => Some(finding(
+                format!("unreadable security status: {error}"),
+                "use the mqadmin of the server's version",
+            )),
+            Err(error) => security::remedy(&error, admin.instance().security())
+                .map(|remedy| finding(error.to_string(), remedy)),
+        };
+        locked_out.extend(failure.map(|failure| (address, failure)));
+    }
+    (servers, locked_out)
+}
+
+/// One finding for each remedy, with the cause at its first server.
+fn not_checked(locked_out: &LockedOut) -> Vec<Finding> {
+    let mut by_remedy = BTreeMap::<&str, (&str, Vec<&str>)>::new();
+    for (address, Finding { what, remedy }) in locked_out {
+        let (_, addresses) = by_remedy
+            .entry(remedy)
+            .or_insert_with(|| (what, Vec::new()));
+        addresses.push(address);
+    }
+    let merged = by_remedy.into_iter().map(|(remedy, (cause, addresses))| {
+        finding(
+            format!("cannot check {}: {}", addresses.join(", "), visible(cause)),
+            remedy,
+        )
+    });
+    merged.collect()
+}
+
+async fn nameservers(admin: &Admin, locked_out: &LockedOut) -> Vec<Finding> {
     let mut findings = Vec::new();
     let addresses = admin.instance().name_servers().addresses().to_vec();
     for address in &addresses {
-        if let Err(error) = admin.name_server_settings(address).await {
+        if !locked_out.contains_key(address)
+            && let Err(error) = admin.name_server_settings(address).await
+            && !error.is_access_denied()
+        {
             findings.push(finding(
                 format!("nameserver {address} does not answer: {}", one_line(&error.into())),
                 "start it, or take it out of namesrvAddr and NAMESRV_ADDR: clients ask it in their turn, and wait",
@@ -293,7 +386,8 @@ async fn consumers(admin: &Admin) -> Vec<Finding> {
     };
     let lags = sample.lags(None);
     for lag in lags.iter().filter(|lag| lag.waiting > 0) {
-        if admin.consumer_connection(&lag.group).await.is_err() {
+        let connection = admin.consumer_connection(&lag.group).await;
+        if connection.is_err_and(|error| !error.is_access_denied()) {
             findings.push(finding(
                 format!(
                     "{} messages of {} wait for consumer group {}, of which no member is connected",

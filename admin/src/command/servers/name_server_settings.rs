@@ -43,6 +43,9 @@ pub(crate) fn addresses(admin: &Admin) -> anyhow::Result<&[String]> {
 pub(super) async fn all_answer(admin: &Admin) -> anyhow::Result<()> {
     for address in addresses(admin)? {
         if let Err(error) = admin.name_server_settings(address).await {
+            if error.is_access_denied() {
+                return Err(error.into());
+            }
             let cause = one_line(&error.into());
             anyhow::bail!(
                 "name server {address} does not answer, so nothing was changed anywhere: {cause}"

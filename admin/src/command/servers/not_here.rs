@@ -22,8 +22,6 @@ macro_rules! not_here {
     };
 }
 
-const NO_USERS: &str =
-    "there are no users and ACLs: let a firewall keep others away from the ports";
 const NO_CONTROLLER: &str = "members elect their leader themselves, without a controller: memberStatus shows who leads, \
                              getBrokerConfig and updateBrokerConfig are for settings";
 const NO_CONTAINER: &str = "there is no container: mqbroker -c ONE.conf -c OTHER.conf runs members of several groups in \
@@ -68,23 +66,6 @@ not_here! {
     "getLiteClientInfo" "GetLiteClientInfoSubCommand" (p parentTopic, g group, c clientId; s showDetail) NO_LITE_TOPICS;
     "getLiteGroupInfo" "GetLiteGroupInfoSubCommand" (p parentTopic, g group, l liteTopic, k topK) NO_LITE_TOPICS;
     "triggerLiteDispatch" "TriggerLiteDispatchSubCommand" (p parentTopic, g group, c clientId, b brokerName) NO_LITE_TOPICS;
-    "createUser" "CreateUserSubCommand" (b brokerAddr, c clusterName, u username, p password, t userType) NO_USERS;
-    "updateUser" "UpdateUserSubCommand" (b brokerAddr, c clusterName, u username, p password, t userType, s userStatus) NO_USERS;
-    "deleteUser" "DeleteUserSubCommand" (b brokerAddr, c clusterName, u username) NO_USERS;
-    "getUser" "GetUserSubCommand" (b brokerAddr, c clusterName, u username) NO_USERS;
-    "listUser" "ListUserSubCommand" (b brokerAddr, c clusterName, f filter) NO_USERS;
-    "copyUser" "CopyUsersSubCommand" (f fromBroker, t toBroker, u usernames) NO_USERS;
-    "createAcl" "CreateAclSubCommand" (b brokerAddr, c clusterName, s subject, r resources, a actions, i sourceIp, d decision) NO_USERS;
-    "updateAcl" "UpdateAclSubCommand" (b brokerAddr, c clusterName, s subject, r resources, a actions, i sourceIp, d decision) NO_USERS;
-    "deleteAcl" "DeleteAclSubCommand" (b brokerAddr, c clusterName, s subject, r resources) NO_USERS;
-    "getAcl" "GetAclSubCommand" (b brokerAddr, c clusterName, s subject) NO_USERS;
-    "listAcl" "ListAclSubCommand" (b brokerAddr, c clusterName, s subject, r resource) NO_USERS;
-    "copyAcl" "CopyAclsSubCommand" (f fromBroker, t toBroker, s subjects) NO_USERS;
-    "updateAclConfig" "UpdateAccessConfigSubCommand" (b brokerAddr, c clusterName, a accessKey, s secretKey, w whiteRemoteAddress, i defaultTopicPerm, u defaultGroupPerm, t topicPerms, g groupPerms, m admin) NO_USERS;
-    "deleteAclConfig" "DeleteAccessConfigSubCommand" (b brokerAddr, c clusterName, a accessKey) NO_USERS;
-    "deleteAccessConfig" "DeleteAccessConfigSubCommand" (b brokerAddr, c clusterName, a accessKey) NO_USERS;
-    "clusterAclConfigVersion" "ClusterAclConfigVersionListSubCommand" (b brokerAddr, c clusterName) NO_USERS;
-    "updateGlobalWhiteAddr" "UpdateGlobalWhiteAddrSubCommand" (b brokerAddr, c clusterName, g globalWhiteRemoteAddresses, p aclFileFullPath) NO_USERS;
 }
 
 #[cfg(test)]
