@@ -4,32 +4,40 @@
 //! bench                                       everything that can be started here
 //! bench --sides ours,earlier --earlier DIR    this version beside the programs in a folder
 //! bench --works send,drain --rounds 3         some of the work, the medians of three turns
+//! bench --security --rounds 5 --kills 20      what signatures, policies and TLS cost
 //! ```
 //!
 //! Sides: `ours`, with `SYNC_FLUSH`; `ours-async`, with `ASYNC_FLUSH`; `earlier`; `original`, RocketMQ in DLedger mode, with the
 //! same client as ours; `kafka`, which does not flush; `nats`, JetStream with three replicas; `echo`, a quorum without log, disk or
 //! codec: the floor.
+//!
+//! Only with `--security` or `--sides`: `signed`, with ACL 2.0 enforced on plain TCP; `policies`,
+//! the same with 10,000 policy entries; `tls`, signed and with TLS to brokers, to nameservers and
+//! between members.
 
 mod cost;
 mod echo;
+mod failover;
 mod kafka;
 mod nats;
 mod pop;
 mod report;
 mod rocket;
+mod secure;
 mod side;
 mod work;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use clap::{Arg, ArgMatches, Command, value_parser};
-use raftmq_tests::figures::say;
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use raftmq_tests::figures::{Series, ms, say};
 use raftmq_tests::serial::turn;
 
 use cost::Cost;
 use report::{Figures, Report};
-use side::{Kind, Side};
+use side::{Kind, Servers, Side};
 use work::{Load, Work};
 
 fn main() -> Result<()> {
@@ -39,8 +47,18 @@ fn main() -> Result<()> {
     }
     let _turn = turn()?;
     let seconds = number(&matches, "seconds");
-    let works = chosen(&matches, "works", Work::all(), Work::kind)?;
-    let sides = chosen(&matches, "sides", Kind::ALL.to_vec(), Kind::name)?;
+    let mut works = chosen(&matches, "works", Work::all(), Work::kind)?;
+    let mut sides = chosen(&matches, "sides", Kind::ALL.to_vec(), Kind::name)?;
+    let of_security = matches.get_flag("security");
+    if !matches.contains_id("sides") {
+        sides.retain(|kind| *kind == Kind::Ours || kind.is_secure() == of_security);
+    }
+    if of_security && !matches.contains_id("works") {
+        works = vec![Work::Send {
+            callers: 64,
+            bytes: 1024,
+        }];
+    }
     let earlier = matches.get_one::<PathBuf>("earlier").cloned();
     let runtime = tokio::runtime::Runtime::new().context("start a runtime")?;
     let mut running = Vec::new();
@@ -72,11 +90,30 @@ fn main() -> Result<()> {
             }
         }
     }
+    // Last, because it replaces the processes whose cost is measured.
+    let mut failovers = BTreeMap::<Kind, Series>::new();
+    for _ in 0..matches.get_one("kills").copied().unwrap_or(0_u64) {
+        for Running { side, load } in &mut running {
+            if let (Servers::Ours(cluster), Some(producer)) = (&mut side.servers, load.producer()) {
+                let name = side.kind.name();
+                match runtime.block_on(failover::measure(cluster, producer)) {
+                    Ok(time) => {
+                        say(format!("  {name:10} failover in {}", ms(time)));
+                        failovers.entry(side.kind).or_default().add(time);
+                    }
+                    Err(error) => say(format!("  {name:10} failed: {error:#}")),
+                }
+            }
+        }
+    }
     for one in running {
         runtime.block_on(one.load.end());
         one.side.end()?;
     }
-    let text = report.table();
+    let mut text = report.table();
+    if !failovers.is_empty() {
+        text += &failover::table(&failovers);
+    }
     println!("{text}");
     if let Some(folder) = matches.get_one::<PathBuf>("out") {
         report.write(folder, &text)?;
@@ -102,12 +139,25 @@ fn command() -> Command {
         .about("RaftMQ and others at the same work, in turn on this machine")
         .arg(list(
             "sides",
-            "Only these: ours, ours-async, earlier, original, kafka, nats, echo",
+            "Only these: ours, ours-async, signed, policies, tls, earlier, original, kafka, nats, echo",
         ))
         .arg(list(
             "works",
             "Only these: send, batch, drain, pop, latency, topics",
         ))
+        .arg(
+            Arg::new("security")
+                .long("security")
+                .action(ArgAction::SetTrue)
+                .help("Other defaults: the sides ours, signed, policies and tls; sends of 1 KiB from 64 callers"),
+        )
+        .arg(
+            Arg::new("kills")
+                .long("kills")
+                .value_name("N")
+                .value_parser(value_parser!(u64))
+                .help("Then kills the leader of each RaftMQ side so often, and times the next send"),
+        )
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(
             "rounds",

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use raftmq_client::{
-    ConsumeFrom, ConsumeStatus, Message, MessageExt, Producer, ProducerOptions, PushConsumer,
-    PushConsumerOptions, Subscription,
+    ConsumeFrom, ConsumeStatus, Instance, InstanceOptions, Message, MessageExt, Producer,
+    ProducerOptions, PushConsumer, PushConsumerOptions, Security, Subscription,
 };
 use raftmq_tests::calls;
 use raftmq_tests::wait::wait_ok;
@@ -30,7 +30,7 @@ const A_MOMENT: Duration = Duration::from_secs(3);
 /// A producer, and consumers as the work asks for them.
 pub(crate) struct RocketClient {
     nameservers: String,
-    producer: Producer,
+    pub(crate) producer: Producer,
     /// How many consumers there were: each reads from the beginning.
     groups: usize,
     /// Topics of [`Work::Topics`].
@@ -38,14 +38,15 @@ pub(crate) struct RocketClient {
 }
 
 impl RocketClient {
-    pub(crate) fn start(nameservers: &str) -> Result<RocketClient> {
+    pub(crate) fn start(nameservers: &str, security: &Security) -> Result<RocketClient> {
         let options = ProducerOptions {
             send_timeout: PATIENCE,
             ..ProducerOptions::new("bench")
         };
+        let instance = Instance::start_secure(&InstanceOptions::new(nameservers), security)?;
         Ok(RocketClient {
             nameservers: nameservers.to_owned(),
-            producer: Producer::start(nameservers, options)?,
+            producer: Producer::within(instance, options)?,
             groups: 0,
             topics: Arc::default(),
         })
@@ -146,7 +147,9 @@ impl RocketClient {
             drop(tell.send(take(&messages)));
             std::future::ready(ConsumeStatus::Success)
         };
-        let consumer = PushConsumer::start(&self.nameservers, options, listener).await?;
+        let security = self.producer.instance().security();
+        let instance = Instance::start_secure(&InstanceOptions::new(&self.nameservers), security)?;
+        let consumer = PushConsumer::within(instance, options, listener).await?;
         Ok((consumer, told))
     }
 

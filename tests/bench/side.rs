@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use raftmq_client::Security;
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::original::RocketMqCluster;
@@ -22,6 +23,9 @@ const SEGMENT_BYTES: u64 = 1 << 30;
 pub(crate) enum Kind {
     Ours,
     OursAsync,
+    Signed,
+    Policies,
+    Tls,
     Earlier,
     RocketMqCluster,
     Kafka,
@@ -30,9 +34,12 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 7] = [
+    pub(crate) const ALL: [Kind; 10] = [
         Kind::Ours,
         Kind::OursAsync,
+        Kind::Signed,
+        Kind::Policies,
+        Kind::Tls,
         Kind::Earlier,
         Kind::RocketMqCluster,
         Kind::Kafka,
@@ -40,10 +47,17 @@ impl Kind {
         Kind::Echo,
     ];
 
+    pub(crate) fn is_secure(self) -> bool {
+        matches!(self, Kind::Signed | Kind::Policies | Kind::Tls)
+    }
+
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Kind::Ours => "ours",
             Kind::OursAsync => "ours-async",
+            Kind::Signed => "signed",
+            Kind::Policies => "policies",
+            Kind::Tls => "tls",
             Kind::Earlier => "earlier",
             Kind::RocketMqCluster => "original",
             Kind::Kafka => "kafka",
@@ -58,6 +72,7 @@ pub(crate) struct Side {
     pub(crate) kind: Kind,
     /// The address that its client is given.
     pub(crate) address: String,
+    pub(crate) security: Security,
     pub(crate) servers: Servers,
     pub(crate) processes: Vec<u32>,
 }
@@ -78,7 +93,15 @@ impl Side {
             segment_bytes: SEGMENT_BYTES,
             ..Options::default()
         };
+        let mut security = Security::new();
         let (address, servers) = match kind {
+            Kind::Signed | Kind::Policies | Kind::Tls => {
+                let options = options.with("flushDiskType", "SYNC_FLUSH");
+                let cluster;
+                (cluster, security) = crate::secure::start(kind, options)?;
+                let address = cluster.nameserver_addresses();
+                (address, Servers::Ours(Box::new(cluster)))
+            }
             Kind::Ours | Kind::OursAsync | Kind::Earlier => {
                 let flush = if kind == Kind::OursAsync {
                     "ASYNC_FLUSH"
@@ -125,6 +148,7 @@ impl Side {
             kind,
             processes,
             address,
+            security,
             servers,
         })
     }

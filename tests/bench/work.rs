@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use raftmq_client::Producer;
 use serde_json::Value;
 
 use crate::echo::EchoClient;
@@ -150,6 +151,8 @@ pub(crate) struct Load {
     warm_up: Duration,
     /// Whether the side takes part in [`Work::Pop`].
     pops: bool,
+    /// Whether it takes part in [`Work::Topics`], whose setup cannot sign.
+    creates_topics: bool,
     has_backlog: bool,
 }
 
@@ -163,9 +166,9 @@ enum Client {
 impl Load {
     pub(crate) async fn new(side: &Side, seconds: u64) -> Result<Load> {
         let client = match &side.servers {
-            Servers::Ours(_) | Servers::RocketMqCluster(_) => {
-                Client::Rocket(Box::new(RocketClient::start(&side.address)?))
-            }
+            Servers::Ours(_) | Servers::RocketMqCluster(_) => Client::Rocket(Box::new(
+                RocketClient::start(&side.address, &side.security)?,
+            )),
             Servers::Echo(_) => Client::Echo(EchoClient::connect(&side.address).await?),
             Servers::Kafka(kafka) => Client::Kafka(kafka.client()?),
             Servers::Nats(nats) => Client::Nats(nats.client()),
@@ -182,6 +185,7 @@ impl Load {
             time: Duration::from_secs(seconds),
             warm_up: Duration::from_secs(warm_up),
             pops: matches!(side.kind, Kind::Ours | Kind::OursAsync | Kind::Nats),
+            creates_topics: !side.kind.is_secure(),
             has_backlog: false,
         })
     }
@@ -207,6 +211,9 @@ impl Load {
 
     /// Does the part of the work that is not measured. False if this side does not know the work.
     pub(crate) async fn prepare(&mut self, mut work: Work) -> Result<bool> {
+        if matches!(work, Work::Topics { .. }) && !self.creates_topics {
+            return Ok(false);
+        }
         if matches!(work, Work::Pop(_)) {
             if !self.pops || self.has_backlog {
                 return Ok(self.pops);
@@ -235,6 +242,13 @@ impl Load {
     pub(crate) fn process(&self) -> Option<u32> {
         match &self.client {
             Client::Kafka(client) => Some(client.process),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn producer(&self) -> Option<&Producer> {
+        match &self.client {
+            Client::Rocket(client) => Some(&client.producer),
             _ => None,
         }
     }

@@ -40,7 +40,8 @@ pub struct Nameserver {
     /// Running or ended.
     pub process: Option<Process>,
     log: PathBuf,
-    conf: PathBuf,
+    /// The config file.
+    pub conf: PathBuf,
 }
 
 /// One member of the group.
