@@ -9,12 +9,17 @@ use std::fmt;
 use std::path::Path;
 
 use raftmq_proto::properties_file::{self, Parsed};
+use raftmq_remoting::mentions_secret;
 
 use keys::{Kind, find};
 
 /// Default of `configBlackList`. `updateNamesrvConfig` refuses these keys even if a configured list
 /// leaves them out.
 const BLACK_LIST: &str = "configBlackList;configStorePath;kvConfigPath";
+
+const RESTART: &str = "set it in the conf file, and start the nameserver again";
+/// Shown in place of a secret.
+const HIDDEN: &str = "******";
 
 /// Checked values of the keys that have an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +62,12 @@ pub struct Settings {
     pub metrics_host: String,
     /// Port for metrics (`metricsPromExporterPort`); 0: none are served.
     pub metrics_port: u64,
+    /// The accounts, in the format of ACL 1.0 (`namesrvAclFile`); empty: nothing is checked.
+    pub acl_file: String,
+    /// `accessAuditOnly` as written. Anything but `true` or `false` stops the start.
+    pub access_audit_only: String,
+    /// Addresses and CIDR blocks whose PROXY headers count, separated by commas.
+    pub trusted_proxies: String,
     /// Folder for log files; empty: log to stderr.
     pub log_dir: String,
     /// Least severe level that is logged, or a filter like `info,raftmq_namesrv=debug`.
@@ -88,6 +99,9 @@ impl Default for Settings {
             forget_missing_topics: false,
             metrics_host: "127.0.0.1".to_owned(),
             metrics_port: 5556,
+            acl_file: String::new(),
+            access_audit_only: "false".to_owned(),
+            trusted_proxies: String::new(),
             log_dir: String::new(),
             log_level: "info".to_owned(),
             log_files_max: 10,
@@ -109,6 +123,8 @@ pub struct Config {
     settings: Settings,
     /// Values given for keys without an effect here, known or not.
     others: BTreeMap<String, String>,
+    /// The TLS settings, in the order of the file.
+    tls: Vec<(String, String)>,
 }
 
 /// Something in a configuration that has no effect, or not the one its author expects. Never fatal.
@@ -221,6 +237,11 @@ impl Config {
         &mut self.settings
     }
 
+    /// The TLS settings, for [`raftmq_tls::Settings::read`].
+    pub(crate) fn tls(&self) -> &[(String, String)] {
+        &self.tls
+    }
+
     /// Whether `updateNamesrvConfig` may change a key.
     ///
     /// # Errors
@@ -234,8 +255,9 @@ impl Config {
         match find(key.trim()) {
             Some(known) if !known.changeable => match known.kind {
                 Kind::NotApplicable(_) | Kind::Accepted(_) => Err("it has no effect in RaftMQ"),
-                _ => Err("set it in the conf file, and start the nameserver again"),
+                _ => Err(RESTART),
             },
+            None if raftmq_tls::Settings::is_key(key.trim()) => Err(RESTART),
             _ => Ok(()),
         }
     }
@@ -264,13 +286,25 @@ impl Config {
                 }
             }
         }
-        for (key, value) in self.others.iter().filter(|(key, _)| find(key).is_none()) {
-            line(key, value);
+        let unknown = self.others.iter().filter(|(key, _)| find(key).is_none());
+        for (key, value) in unknown.chain(self.tls.iter().map(|(key, value)| (key, value))) {
+            line(key, if mentions_secret(key) { HIDDEN } else { value });
         }
         lines
     }
 
+    /// The size of the values that [`lines`](Self::lines) hides and a request can set.
+    pub(crate) fn hidden_bytes(&self) -> usize {
+        let hidden = self.others.iter().filter(|(key, _)| mentions_secret(key));
+        hidden.map(|(_, value)| value.len()).sum()
+    }
+
     fn set(&mut self, name: &str, value: &str) -> Option<Warning> {
+        if raftmq_tls::Settings::is_key(name) {
+            let value = properties_file::clean_value(value);
+            self.tls.push((name.to_owned(), value.to_owned()));
+            return None;
+        }
         let Some(key) = find(name) else {
             self.others.insert(name.to_owned(), value.to_owned());
             return Some(Warning::UnknownKey {
@@ -428,6 +462,12 @@ mod tests {
             " kvConfigPath ",
             "clusterTest",
             "serverWorkerThreads",
+            "namesrvAclFile",
+            "accessauditonly",
+            "trustedProxies",
+            "tls.server.mode",
+            " TLS.CONFIG.FILE",
+            "tlsKeyPath",
         ] {
             assert!(config.may_change(key).is_err(), "{key}");
         }

@@ -8,6 +8,7 @@
 //!                                                          ├─▶ KvConfig     a file, written whole
 //!                                                          └─▶ Config       keys of the conf file
 //!  scan task  ─▶ RouteTable::expire
+//!  Security: checks each request first, and follows the ACL file
 //! ```
 
 pub mod config;
@@ -16,6 +17,7 @@ mod metrics;
 pub mod process;
 mod processor;
 pub mod route_table;
+mod security;
 mod server;
 
 pub use config::Config;

@@ -30,6 +30,33 @@ impl RequestMetrics {
             requests: Mutex::default(),
         }
     }
+
+    fn write_security(&self, page: &mut Page) {
+        let security = &self.processor.security;
+        for (reason, count) in security.rejections() {
+            let help =
+                "Requests that access control rejected, or in audit mode would have rejected.";
+            page.counter(
+                "raftmq_namesrv_access_rejected_total",
+                help,
+                &[("reason", reason)],
+                count,
+            );
+        }
+        let plain = security.acceptor.plain_connections();
+        page.gauge(
+            "raftmq_namesrv_plain_connections",
+            "Connections without TLS.",
+            &[],
+            plain,
+        );
+        let certificates = security.acceptor.certificates().into_iter();
+        if let Some(expiry_ms) = certificates.map(|it| it.not_after_ms).min() {
+            let name = "raftmq_namesrv_tls_certificate_expiry_seconds";
+            let help = "When the first of the certificates in use expires, as Unix time.";
+            page.gauge(name, help, &[], expiry_ms / 1000);
+        }
+    }
 }
 
 impl Handler for RequestMetrics {
@@ -85,6 +112,7 @@ impl Source for RequestMetrics {
         ] {
             page.gauge(name, help, &[], value);
         }
+        self.write_security(page);
         for (code, count) in &*self.requests.lock() {
             let help = "Requests that came in, by request code.";
             page.counter(

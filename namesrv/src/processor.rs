@@ -21,6 +21,7 @@ use tracing::{debug, info};
 use crate::config::{Config, Settings};
 use crate::kv_config::KvConfig;
 use crate::route_table::{Expired, Limits, RouteTable};
+use crate::security::{Security, Verdict};
 use admin::Admin;
 
 /// Most config changes that wait for the disk. Each occupies a thread.
@@ -28,6 +29,7 @@ const WRITES_MAX: usize = 128;
 
 /// The route table, the configurations and the connections, on which all requests work.
 pub(crate) struct Processor {
+    pub(crate) security: Arc<Security>,
     table: RwLock<RouteTable>,
     admin: Arc<Admin>,
     /// Open connections by number, so that those of expired brokers can be closed.
@@ -72,8 +74,9 @@ impl From<JsonError> for Failure {
 }
 
 impl Processor {
-    pub(crate) fn new(config: Config, kv: KvConfig) -> Self {
+    pub(crate) fn new(config: Config, kv: KvConfig, security: Arc<Security>) -> Self {
         Self {
+            security,
             table: RwLock::new(RouteTable::new(Limits::default())),
             admin: Arc::new(Admin::new(config, kv)),
             connections: Mutex::default(),
@@ -137,6 +140,9 @@ impl Processor {
             code::GET_KV_CONFIG => self.admin.kv_value(request),
             code::GET_KVLIST_BY_NAMESPACE => self.admin.kv_namespace(request),
             code::GET_NAMESRV_CONFIG => Ok(self.admin.config_lines()),
+            code::RAFT_SECURITY_STATUS => {
+                Ok(RemotingCommand::success().with_body(self.security.status().to_json()))
+            }
             other => Err(Failure::new(
                 response::REQUEST_CODE_NOT_SUPPORTED,
                 format!(" request type {other} not supported"),
@@ -149,6 +155,12 @@ impl Handler for Processor {
     fn handle(&self, request: RemotingCommand, responder: Responder) {
         let peer = responder.connection().peer();
         debug!(%peer, code = request.code, opaque = request.opaque, "request");
+        let source = responder.connection().source().ip();
+        let Verdict { user, rejection } = self.security.check(&request, source);
+        if let Some(remark) = rejection {
+            let denied = Failure::new(response::NO_PERMISSION, remark);
+            return reply(responder, user.as_deref(), &request, Err(denied));
+        }
         // These requests wait for the disk. The task that reads from the connection must not.
         let change: Option<fn(&Admin, &RemotingCommand) -> Answer> = match request.code {
             code::PUT_KV_CONFIG => Some(Admin::put_kv),
@@ -161,18 +173,18 @@ impl Handler for Processor {
                 let Ok(permit) = Arc::clone(&self.writes).try_acquire_owned() else {
                     let text = format!("{WRITES_MAX} configuration changes are pending, try again");
                     let busy = Failure::new(response::SYSTEM_BUSY, text);
-                    return reply(responder, &request, Err(busy));
+                    return reply(responder, user.as_deref(), &request, Err(busy));
                 };
                 let admin = Arc::clone(&self.admin);
                 tokio::task::spawn_blocking(move || {
                     let answer = change(&admin, &request);
                     drop(permit);
-                    reply(responder, &request, answer);
+                    reply(responder, user.as_deref(), &request, answer);
                 });
             }
             None => {
                 let answer = self.answer(&request, responder.connection());
-                reply(responder, &request, answer);
+                reply(responder, user.as_deref(), &request, answer);
             }
         }
     }
@@ -192,7 +204,7 @@ impl Handler for Processor {
     }
 }
 
-fn reply(responder: Responder, request: &RemotingCommand, answer: Answer) {
+fn reply(responder: Responder, user: Option<&str>, request: &RemotingCommand, answer: Answer) {
     let answer =
         answer.unwrap_or_else(|failure| RemotingCommand::failure(failure.code, failure.remark));
     let is_change = matches!(
@@ -208,7 +220,7 @@ fn reply(responder: Responder, request: &RemotingCommand, answer: Answer) {
     if is_change {
         audit(
             responder.connection().source(),
-            None,
+            user,
             request,
             None,
             &answer,

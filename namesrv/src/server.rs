@@ -14,6 +14,7 @@ use crate::config::{Config, Settings};
 use crate::kv_config::{KvConfig, KvError};
 use crate::metrics::{self, RequestMetrics};
 use crate::processor::Processor;
+use crate::security::Security;
 
 /// Longest pause before the first scan for silent brokers, however long the interval is.
 const FIRST_SCAN: Duration = Duration::from_secs(5);
@@ -40,6 +41,17 @@ pub enum StartError {
     /// The key-value configuration cannot be read.
     #[error(transparent)]
     Kv(#[from] KvError),
+    /// A setting of access control, or the file that it names, cannot be used.
+    #[error("configuration key {key}: {why}")]
+    Setting {
+        /// The key.
+        key: &'static str,
+        /// What is wrong.
+        why: String,
+    },
+    /// A TLS setting, a certificate or a key cannot be used.
+    #[error(transparent)]
+    Tls(#[from] raftmq_tls::Error),
 }
 
 /// A running nameserver. Dropping it stops it without waiting.
@@ -58,10 +70,15 @@ impl NameServer {
     /// When the port is in use or a file cannot be read.
     pub fn start(config: Config) -> Result<Self, StartError> {
         let settings = config.settings().clone();
+        let security = Arc::new(Security::new(&config)?);
         let kv = KvConfig::open(&settings.kv_config_path)?;
-        let processor = Arc::new(Processor::new(config, kv));
+        let processor = Arc::new(Processor::new(config, kv, Arc::clone(&security)));
         let figures = Arc::new(RequestMetrics::new(Arc::clone(&processor)));
-        let server = bind(&settings, Arc::clone(&figures) as Arc<dyn Handler>)?;
+        let server = bind(
+            &settings,
+            &security,
+            Arc::clone(&figures) as Arc<dyn Handler>,
+        )?;
         let exporter = metrics::export(&settings, &figures).map_err(|source| {
             let (host, port) = (&settings.metrics_host, settings.metrics_port);
             StartError::Metrics {
@@ -71,6 +88,7 @@ impl NameServer {
         })?;
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(scan(processor)));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(security.follow()));
         Ok(Self {
             server,
             stop,
@@ -96,7 +114,11 @@ impl Drop for NameServer {
     }
 }
 
-fn bind(settings: &Settings, handler: Arc<dyn Handler>) -> Result<Server, StartError> {
+fn bind(
+    settings: &Settings,
+    security: &Security,
+    handler: Arc<dyn Handler>,
+) -> Result<Server, StartError> {
     let Settings {
         bind_address,
         listen_port,
@@ -109,6 +131,8 @@ fn bind(settings: &Settings, handler: Arc<dyn Handler>) -> Result<Server, StartE
         let options = ServerOptions {
             idle: Duration::from_secs(settings.idle_seconds),
             backlog: u32::try_from(settings.backlog).unwrap_or(u32::MAX),
+            tls: Some(security.acceptor.clone()),
+            proxies: security.proxies.clone(),
             ..ServerOptions::new(address)
         };
         Server::bind(options, handler)

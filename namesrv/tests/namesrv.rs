@@ -1,6 +1,9 @@
 //! A nameserver over real sockets, asked by the remoting client as brokers, clients and tools ask it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "namesrv/security.rs"]
+mod security;
+
 use std::path::Path;
 use std::time::Duration;
 

@@ -169,7 +169,13 @@ impl Admin {
             new.lines().count(),
             SETTINGS_MAX.max(old.lines().count()),
         )?;
-        check_limit("bytes", new.len(), SETTINGS_BYTES_MAX.max(old.len()))?;
+        let size = |config: &Config, lines: &str| lines.len() + config.hidden_bytes();
+        let old_size = size(&self.config.read(), &old);
+        check_limit(
+            "bytes",
+            size(&config, &new),
+            SETTINGS_BYTES_MAX.max(old_size),
+        )?;
         let changes: Vec<(&str, &str)> = parsed
             .effective()
             .map(|entry| (entry.key.trim(), properties_file::clean_value(&entry.value)))
@@ -184,7 +190,8 @@ impl Admin {
                 path.display()
             ))
         })?;
-        info!(keys = ?changes, path = %path.display(), "configuration changed");
+        let keys: Vec<&str> = changes.iter().map(|(key, _)| *key).collect();
+        info!(?keys, path = %path.display(), "configuration changed");
         *self.config.write() = config;
         Ok(RemotingCommand::success())
     }
