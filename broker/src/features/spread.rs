@@ -103,7 +103,6 @@ impl TopicPropagation {
 
     /// Uses TLS and credentials. Without them, a group that requires either gets no queues of new
     /// topics from this one.
-    #[allow(dead_code, reason = "not wired yet")]
     pub(crate) fn with_client(self, options: ClientOptions) -> TopicPropagation {
         let client = Client::new(options);
         TopicPropagation { client, ..self }

@@ -185,11 +185,14 @@ impl Processors {
                 addresses: Arc::clone(&addresses),
                 lookup: GroupLookup::new(group.clone(), Arc::clone(&locks)),
                 metadata: metadata.clone(),
-                spread: Arc::new(TopicPropagation::new(
-                    names.clone(),
-                    Arc::clone(&registered),
-                    !node.nameservers.addresses.is_empty(),
-                )),
+                spread: Arc::new(
+                    TopicPropagation::new(
+                        names.clone(),
+                        Arc::clone(&registered),
+                        !node.nameservers.addresses.is_empty(),
+                    )
+                    .with_client(node.client_options()),
+                ),
                 registered: Arc::clone(&registered),
                 unique_keys: UniqueKeys::new(addresses.own().ip()),
                 stats: Arc::clone(&stats),
