@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _,
 };
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -49,7 +49,7 @@ impl Authority {
         let mut parameters = parameters(name, &[], AUTHORITY_VALID)?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(Error::new)?;
+        let key = new_key()?;
         let pem = Issued {
             cert_pem: parameters.self_signed(&key).map_err(Error::new)?.pem(),
             key_pem: key.serialize_pem(),
@@ -100,13 +100,17 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        let key = KeyPair::generate().map_err(Error::new)?;
+        let key = new_key()?;
         let certificate = parameters.signed_by(&key, &self.issuer);
         Ok(Issued {
             cert_pem: certificate.map_err(Error::new)?.pem(),
             key_pem: key.serialize_pem(),
         })
     }
+}
+
+fn new_key() -> Result<KeyPair, Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Error::new)
 }
 
 fn parameters(subject: &str, hosts: &[&str], valid: Duration) -> Result<CertificateParams, Error> {
@@ -124,9 +128,13 @@ fn parameters(subject: &str, hosts: &[&str], valid: Duration) -> Result<Certific
 
 /// The certificate of the test mode.
 pub(crate) fn self_signed() -> Result<CertifiedKey, Error> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(Error::new)?;
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let (pair, parameters) = (
+        new_key()?,
+        parameters("localhost", &["localhost"], AUTHORITY_VALID)?,
+    );
+    let certificate = parameters.self_signed(&pair).map_err(Error::new)?;
+    let key = PrivatePkcs8KeyDer::from(pair.serialize_der());
     let key = suites::ring().key_provider.load_private_key(key.into());
-    let chain = vec![made.cert.der().clone()];
+    let chain = vec![certificate.der().clone()];
     Ok(CertifiedKey::new(chain, key.map_err(Error::new)?))
 }
