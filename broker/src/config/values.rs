@@ -290,13 +290,13 @@ mod tests {
     #[test]
     fn names_unknown_keys_bad_numbers_and_features_that_do_not_exist() {
         let values = values(
-            "listenprt=1\nmaxMessageSize=4M\naclEnable=true\nbrokerRole=SLAVE\nslaveReadEnable=yes\n",
+            "listenprt=1\nmaxMessageSize=4M\nmaxTopicLength=200\nbrokerRole=SLAVE\nslaveReadEnable=yes\n",
         );
         let text = values.warnings.join("\n");
         for part in [
             "listenprt is not known",
             "maxMessageSize = '4M' is not a whole number; the default stays: 4194304",
-            "aclEnable = 'true': this release does not have the feature yet",
+            "maxTopicLength = '200': this release does not have the feature yet",
             "brokerRole = 'SLAVE' does not apply",
             "slaveReadEnable = 'yes' is not true or false",
         ] {
