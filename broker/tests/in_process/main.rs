@@ -18,3 +18,4 @@ mod rewind;
 mod room;
 mod single_member;
 mod support;
+mod tls;
