@@ -18,7 +18,7 @@ const ACCESS_REMARKS: [&str; 11] = [
     "authentication failed",
     "authorization failed",
     "access denied",
-    "super user",
+    "by super user",
 ];
 
 /// Why a call did not succeed.

@@ -110,10 +110,12 @@ fn problems(server: &Server, now_ms: i64) -> Vec<Finding> {
              host certificates",
         ));
     }
-    // Servers warn of expiry too, in a line that starts with the setting.
+    // Servers warn of the Raft port and of expiry too, in lines that start with the setting.
     let is_new = |warning: &&String| {
         let mut settings = status.certificates.iter().map(|it| &it.setting);
-        !settings.any(|setting| warning.starts_with(&format!("{setting}: the certificate '")))
+        !warning.starts_with("raftTlsMode is not enforcing")
+            && !settings
+                .any(|setting| warning.starts_with(&format!("{setting}: the certificate '")))
     };
     let remedy = "change that setting or file";
     found.extend(
@@ -243,7 +245,14 @@ mod tests {
                 |it| (it.access, it.would_reject) = ("audit".into(), 7),
                 "7 would have been rejected",
             ),
-            (3, |it| it.raft_tls_mode = "preferred".into(), "Raft port"),
+            (
+                3,
+                |it| {
+                    it.raft_tls_mode = "preferred".into();
+                    it.warnings.push("raftTlsMode is not enforcing: ...".into());
+                },
+                "Raft port",
+            ),
             (1, |it| it.warnings.push("sample".into()), "a0: sample"),
             (
                 2,
