@@ -66,6 +66,10 @@ pub(crate) fn start(kind: Kind, options: Options) -> Result<(Cluster, Security)>
     admin(&format!(
         "createUser -c RaftCluster -u {USER} -p {PASSWORD}"
     ))?;
+    // Failovers need the status of the members.
+    admin(&format!(
+        "createAcl -c RaftCluster -s User:{USER} -a Get -d Allow -r Cluster:*"
+    ))?;
     let mut resources = vec!["Group:bench*".to_owned()];
     for topic in TOPICS {
         admin(&format!(
