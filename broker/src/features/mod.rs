@@ -21,6 +21,7 @@ pub(crate) mod stalled;
 pub(crate) mod stats;
 pub(crate) mod stored;
 pub(crate) mod system;
+pub(crate) mod system_topics;
 pub mod timers;
 pub mod transactions;
 pub(crate) mod unique_key;

@@ -13,10 +13,10 @@ use crate::config::NodeConfig;
 use crate::features::leader::broker_name::BrokerName;
 use crate::features::leader::feature_level::FeatureLevel;
 use crate::features::leader::preferred::Preferred;
-use crate::features::leader::system_topics::SystemTopics;
 use crate::features::leader::{self, LeaderService};
 use crate::features::retention::relocate::Relocator;
 use crate::features::system;
+use crate::features::system_topics::SystemTopics;
 use crate::member::processors::Processors;
 
 /// How often counters are sampled.

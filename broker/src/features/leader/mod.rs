@@ -7,7 +7,6 @@
 pub(crate) mod broker_name;
 pub(crate) mod feature_level;
 pub(crate) mod preferred;
-pub(crate) mod system_topics;
 
 use std::sync::Arc;
 

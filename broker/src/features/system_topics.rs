@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use raftmq_raft::Group;
 use tokio::sync::watch;
 
-use super::{LeaderService, Leadership};
 use crate::features::clients::Clients;
+use crate::features::leader::{LeaderService, Leadership};
 use crate::features::metadata_writer::{Change, MetadataWriter};
 
 /// Pause before another attempt to create the missing topics.
