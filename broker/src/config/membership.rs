@@ -101,7 +101,7 @@ fn check_controller(values: &Values, is_member: bool) -> Result<(), ConfigError>
 /// How to turn this config into that of a group member.
 fn migration(values: &Values, replaced: &str, self_id: &str) -> String {
     format!(
-        "A group has three members that elect their leader; docs/confs.md has the migration \
+        "A group has three members that elect their leader; docs/configuration.md has the migration \
          steps. Replace {replaced} with these lines, each HOST being a member's:\n\
          enableDLegerCommitLog=true\n\
          dLegerGroup={}\n\
