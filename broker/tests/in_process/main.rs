@@ -16,6 +16,7 @@ mod pop;
 mod ports;
 mod rewind;
 mod room;
+mod rules;
 mod single_member;
 mod support;
 mod tls;
