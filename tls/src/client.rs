@@ -72,6 +72,8 @@ impl Connector {
             let trust = trust.as_ref().map(|file| Trust::load(file, found));
             let mut verifier = Verifier::new(trust.transpose()?);
             verifier.verify_host = verify_host;
+            // A leader that cannot register leaves its group without a route.
+            verifier.tolerates_slow_clock = true;
             suites.client(key, Arc::new(verifier))
         })?;
         Ok(Self {

@@ -397,7 +397,7 @@ fn members_need_a_ca_of_their_own() {
 }
 
 #[test]
-fn only_members_tolerate_a_slow_clock() {
+fn a_slow_clock_can_be_tolerated() {
     let files = Files::new();
     let file = |name| File::new("test", files.path(name));
     let chain = file("server.pem").certificates(&mut Vec::new()).unwrap();
