@@ -111,7 +111,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         if !self.answered {
             let text = format!(
-                "request {} was dropped without an answer",
+                "outcome unknown: request {} was dropped without an answer",
                 self.request.code
             );
             self.answer(RemotingCommand::failure(response::SYSTEM_ERROR, text), 0);

@@ -156,7 +156,10 @@ struct Callback(Option<Reply>);
 impl Drop for Callback {
     fn drop(&mut self) {
         if let Some(reply) = self.0.take() {
-            reply(Refusal::error("the request was dropped without an answer").into_response());
+            reply(
+                Refusal::error("outcome unknown: the request was dropped without an answer")
+                    .into_response(),
+            );
         }
     }
 }

@@ -105,7 +105,15 @@ pub(crate) async fn serve(
     };
     drop(head);
     let mut chunk = |frames| Chunk::new(frames, &connection, &front.limits, &mut slot);
-    let outcome = respond(method, call, stream).await.and_then(&mut chunk);
+    let outcome = respond(method, call, stream).await.and_then(|frames| {
+        chunk(frames).map_err(|status| match method {
+            // The messages are stored, so the status must not say that nothing was done.
+            Method::Send => {
+                Code::InternalServerError.because(format!("outcome unknown: {}", status.message))
+            }
+            _ => status,
+        })
+    });
     match outcome.or_else(|status| chunk(rejection(method, status))) {
         Ok(chunk) => ResponseBody::Single(chunk).into_response(),
         Err(status) => ResponseBody::failure(&transport_status(status)),
