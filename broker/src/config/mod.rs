@@ -16,6 +16,8 @@ pub mod keys;
 pub mod later;
 mod membership;
 pub mod peers;
+#[cfg(test)]
+mod reference;
 pub mod retention;
 pub mod running;
 pub mod tls;
