@@ -6,4 +6,6 @@ NAME=$(basename "$(readlink -f "$0")")
 # In an unpacked package the programs stand beside this folder; a checkout builds them first when there are none.
 PROGRAM="$HERE/../lib/$NAME"
 [ -x "$PROGRAM" ] || PROGRAM=$(bash "$HERE/program.sh" "$NAME") || exit 1
+# As in RocketMQ: conf/plain_acl.yml, conf/acl and conf/tools.yml are looked up below it.
+export ROCKETMQ_HOME="${ROCKETMQ_HOME:-$(dirname "$HERE")}"
 exec "$PROGRAM" "$@"
