@@ -34,6 +34,8 @@ usage: fast-try.sh ACTION [OPTIONS]
   --no-leader-endpoint
                     only with start: clients are told the address of the member that leads, and not one address that
                     follows leadership; they then learn of a new leader from their route, which most poll every 30 s
+  --secure          only with start: access control, TLS for clients that ask for it, mutual TLS between the members, and
+                    nameserver accounts. Certificates and passwords are generated into DIR/security
   --namesrv ADDR    only with start: register in this nameserver and start none
   --set KEY=VALUE   only with start: a line for every broker's conf, before the first start of a folder; may be repeated
 
@@ -51,11 +53,13 @@ NAMESRV=""
 SETTINGS=()
 GROUP_COUNT=""
 ENDPOINT=""
+SECURE=""
 
 parse() {
     while [ $# -gt 0 ]; do
         case "$1" in
             --no-leader-endpoint) ENDPOINT=no ;;
+            --secure) SECURE=yes ;;
             --dir | --port-base | --namesrv | --set | --groups)
                 [ $# -ge 2 ] || die "$1 needs a value"
                 case "$1" in
@@ -105,6 +109,7 @@ recall_one() {
         [ -z "$variable" ] || [ "$variable" = "$(cat "$file")" ] || case "$option $(cat "$file")" in
             "leader-endpoint yes") die "$DIR was started without --no-leader-endpoint; another folder: --dir" ;;
             "leader-endpoint "*) die "$DIR was started with --no-leader-endpoint" ;;
+            "secure no") die "$DIR was started without --secure; another directory: --dir" ;;
             *) die "$DIR was started with --$option $(cat "$file")" ;;
         esac
         variable="$(cat "$file")"
@@ -119,7 +124,13 @@ recall() {
     recall_one port-base BASE ""
     recall_one groups GROUP_COUNT 1
     recall_one leader-endpoint ENDPOINT yes
+    recall_one secure SECURE no
     recall_one namesrv-addr NAMESRV ""
+    if [ "$SECURE" = yes ]; then
+        [ -z "$NAMESRV" ] || die "--secure starts its own nameserver and cannot be combined with --namesrv"
+        # Config files contain passwords.
+        umask 077
+    fi
     NAMESRV_ADDR="${NAMESRV:-127.0.0.1:${BASE:-$DEFAULT_BASE}}"
 }
 
@@ -128,7 +139,43 @@ remember() {
     echo "$BASE" >"$DIR/run/port-base"
     echo "$GROUP_COUNT" >"$DIR/run/groups"
     echo "$ENDPOINT" >"$DIR/run/leader-endpoint"
+    echo "$SECURE" >"$DIR/run/secure"
     echo "$NAMESRV" >"$DIR/run/namesrv-addr"
+}
+
+# ---- security
+
+# A later run keeps the CAs and passwords.
+init_security() {
+    local output
+    output="$("$BIN_DIR/mqadmin" initSecurity -d "$DIR/security" --hosts 127.0.0.1 2>&1)" || die "$output"
+}
+
+# Prints config file $1 and, on a secure cluster, the generated lines for $2 (broker or namesrv).
+with_security() {
+    cat "$1"
+    [ "$SECURE" = no ] || cat "$DIR/security/127.0.0.1/$2.conf"
+}
+
+# Runs mqadmin or quickstart; on a secure cluster as its admin, over TLS. The subshell keeps those
+# settings from the servers.
+tool() (
+    if [ "$SECURE" = yes ]; then
+        unset RAFTMQ_ACCESS_KEY RAFTMQ_SECRET_KEY
+        . "$DIR/security/admin/env.sh"
+    fi
+    exec "$BIN_DIR/$1" "${@:2}"
+)
+
+security_usage() {
+    [ "$SECURE" = yes ] || return 0
+    cat <<TEXT
+Access control is on. To use the tools as the admin, and to add a user for an application:
+  . $(printf %q "$DIR/security/admin/env.sh"); export NAMESRV_ADDR=$NAMESRV_ADDR
+  mqadmin createUser -c RaftCluster -u shop -p PASSWORD
+  mqadmin createAcl -c RaftCluster -s User:shop -r Topic:orders,Group:shop -a Pub,Sub -d Allow
+TLS clients trust $DIR/security/ca.pem
+TEXT
 }
 
 # ---- confs: copies of those in deploy/conf with some keys changed
@@ -158,7 +205,7 @@ metrics_port() {
 
 write_confs() {
     local group n
-    replace_keys "$CONF/namesrv.conf" "listenPort=${BASE:-$DEFAULT_BASE}" \
+    replace_keys <(with_security "$CONF/namesrv.conf" namesrv) "listenPort=${BASE:-$DEFAULT_BASE}" \
         "kvConfigPath=$DIR/namesrv/kvConfig.json" "configStorePath=$DIR/namesrv/namesrv.properties" \
         "logDir=$DIR/logs/namesrv" "metricsPromExporterPort=$(metrics_port 0)" >"$DIR/conf/namesrv.conf"
     for ((group = 0; group < GROUP_COUNT; group++)); do
@@ -194,7 +241,7 @@ write_conf() {
     [ "$group" != 0 ] || lines+=("leaderEndpointGrpcPort=$((BASE ? BASE + 7 : 8081))")
     [ "$ENDPOINT" = no ] || lines+=("leaderEndpoint=127.0.0.1:$((above + (BASE ? BASE + 5 : 30905)))")
     [ "$GROUP_COUNT" = 1 ] || lines+=("preferredLeaderId=n$((group % 3))")
-    replace_keys "$CONF/dledger/broker-n$n.conf" "${lines[@]}" ${SETTINGS[@]+"${SETTINGS[@]}"}
+    replace_keys <(with_security "$CONF/dledger/broker-n$n.conf" broker) "${lines[@]}" ${SETTINGS[@]+"${SETTINGS[@]}"}
 }
 
 # The port that a key of a conf names.
@@ -279,7 +326,7 @@ wait_stopped() {
 # ---- the cluster
 
 cluster_list() {
-    "$BIN_DIR/mqadmin" clusterList -n "$NAMESRV_ADDR" 2>/dev/null
+    tool mqadmin clusterList -n "$NAMESRV_ADDR" 2>/dev/null
 }
 
 # The process whose member leads a group. clusterList shows the leader as active; where it also lists the leader endpoint, that
@@ -369,6 +416,7 @@ kill_one() {
 start_all() {
     local name started group
     ensure_built
+    [ "$SECURE" = no ] || init_security
     remember
     write_confs
     started="$(date +%s%3N)"
@@ -388,6 +436,7 @@ start_all() {
     [ "$GROUP_COUNT" = 1 ] || wait_preferred
     leaders
     grpc_endpoint
+    security_usage
     echo "serving after $(($(date +%s%3N) - started)) ms; export NAMESRV_ADDR=$NAMESRV_ADDR; logs are in $DIR/logs"
 }
 
@@ -403,6 +452,7 @@ status() {
         fi
     done
     grpc_endpoint
+    security_usage
     cluster_list || die "nameserver $NAMESRV_ADDR cannot be asked"
 }
 
@@ -417,8 +467,8 @@ main() {
             ;;
         status) status ;;
         quickstart)
-            "$BIN_DIR/quickstart" producer -n "$NAMESRV_ADDR" || die "the producer failed"
-            "$BIN_DIR/quickstart" consumer -n "$NAMESRV_ADDR" -c 1000 || die "the consumer failed"
+            tool quickstart producer -n "$NAMESRV_ADDR" || die "the producer failed"
+            tool quickstart consumer -n "$NAMESRV_ADDR" -c 1000 || die "the consumer failed"
             ;;
         kill-leader)
             [[ "${TARGET:-RaftNode00}" =~ ^RaftNode0([0-9])$ ]] || die "$TARGET is no group: RaftNode00, RaftNode01, ..."

@@ -8,7 +8,8 @@
 # port of its own, which is published under the same number, and brokerIP1 is this machine.
 #
 # For clients on other machines: set brokerIP1 in the three confs to the address by which they reach this one, and take "127.0.0.1:"
-# out of all ports below. There is no access control: any client that reaches the ports may use the brokers.
+# out of all ports below. Access control is off in these config files: any client that reaches the ports may use the brokers.
+# docs/security.md shows how to turn it on. The health checks use the metrics ports, and need neither credentials nor TLS.
 name: raftmq
 
 x-program: &program
