@@ -60,6 +60,8 @@ class Cluster:
     defaults: tuple[str, ...] = ()
     # Servers outlive the harness, so an interrupted run has to stop those of its running cases.
     created: list["Cluster"] = []
+    # Who the harness signs its own requests as.
+    admin: remoting.Login | None = None
 
     def __init__(self, folder: Path, base: int | None = None):
         self.folder = folder
@@ -79,6 +81,10 @@ class Cluster:
 
     def __exit__(self, *_):
         self.stop()
+
+    def tool(self, name: str) -> list[object]:
+        """The command that runs one of our tools with the rights of the cluster's admin."""
+        return [binaries() / name]
 
     def leader(self) -> str | None:
         """Id of the member registered as broker 0, if there is one."""
@@ -105,6 +111,7 @@ class OurCluster(Cluster):
     """A nameserver and three members of ours, through fast-try.sh."""
 
     kind = "ours"
+    start_options: tuple[str, ...] = ()
 
     def __init__(
         self,
@@ -125,7 +132,7 @@ class OurCluster(Cluster):
             self.namesrv = namesrv
 
     def start(self) -> None:
-        options = ["--port-base", self.ports.base, "--groups", self.groups]
+        options = ["--port-base", self.ports.base, "--groups", self.groups, *self.start_options]
         if not self.endpoint:
             # As RocketMQ's: clients are told the address of the member that leads.
             options.append("--no-leader-endpoint")

@@ -127,20 +127,22 @@ class Jars:
             return resident.Driver(name, words, log, self.version, lambda: self.command("Warm", ["Resident"], home, namesrv))
         return Child(name, self.command(main, arguments, home, namesrv), log)
 
-    def mqadmin(self, work: Path, namesrv: str) -> "MqAdmin":
-        """The published mqadmin, ready to be called."""
-        return MqAdmin(self, work, namesrv)
+    def mqadmin(self, work: Path, namesrv: str, options: tuple[str, ...] = ()) -> "MqAdmin":
+        """The published mqadmin, ready to be called. `options` are for its JVM."""
+        return MqAdmin(self, work, namesrv, options)
 
 
 class MqAdmin:
     """The published mqadmin; call it with a command and its options to get what it prints."""
 
-    def __init__(self, jars: Jars, work: Path, namesrv: str):
+    def __init__(self, jars: Jars, work: Path, namesrv: str, options: tuple[str, ...]):
         home = work / "mqadmin.home"
         (home / "conf").mkdir(parents=True, exist_ok=True)
         (home / "conf" / "logback_tools.xml").write_text(TOOLS_LOGBACK, encoding="utf-8")
-        (home / "conf" / "tools.yml").write_text("", encoding="utf-8")
-        command = jars.command("Warm", ["Admin"], home, namesrv, (*SMALL_HEAP, f"-Drocketmq.home.dir={home}"))
+        # Read for each command.
+        self.tools_file = home / "conf" / "tools.yml"
+        self.tools_file.write_text("", encoding="utf-8")
+        command = jars.command("Warm", ["Admin"], home, namesrv, (*SMALL_HEAP, *options, f"-Drocketmq.home.dir={home}"))
         self._child = Child("mqadmin", command, work / "mqadmin.log", env={"ROCKETMQ_HOME": str(home)})
         self._namesrv = namesrv
         self._calls = 0

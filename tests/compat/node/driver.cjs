@@ -49,7 +49,14 @@ function show(kind, client, message) {
 function create(verb, command) {
   const { client, topic } = command;
   const requestTimeout = Number(command.timeout) * 1000;
-  const common = { endpoints: command.endpoint, namespace: "", requestTimeout };
+  const credentials = { accessKey: command.user, accessSecret: command.password };
+  const common = {
+    endpoints: command.endpoint,
+    namespace: "",
+    requestTimeout,
+    sslEnabled: "tls" in command,
+    sessionCredentials: command.user ? credentials : undefined,
+  };
   if (verb === "producer") {
     const check = async (/** @type {sdk.MessageView} */ message) => {
       show("check", client, message);

@@ -1,5 +1,6 @@
 """Drives rocketmq-python-client. The protocol is described in harness/v5/driver.py."""
 
+import asyncio
 import itertools
 import os
 import sys
@@ -11,6 +12,7 @@ from typing import Any
 
 import rocketmq
 from rocketmq.grpc_protocol import FilterType
+from rocketmq.v5.client.connection.rpc_client import RpcClient
 
 Fields = dict[str, Any]
 
@@ -63,17 +65,20 @@ class Callbacks(rocketmq.MessageListener, rocketmq.TransactionChecker):  # type:
 
 
 def create(verb: str, command: Fields) -> Any:
+    credentials = rocketmq.Credentials(command.get("user"), command.get("password"))
+    tls = {"tls_enable": "tls" in command}
     config = rocketmq.ClientConfiguration(
-        command["endpoint"], rocketmq.Credentials(), request_timeout=int(command["timeout"])
+        command["endpoint"], credentials, request_timeout=int(command["timeout"])
     )
     callbacks = Callbacks(command["client"])
     if verb == "producer":
-        return rocketmq.Producer(config, (command["topic"],), callbacks)
+        return rocketmq.Producer(config, (command["topic"],), callbacks, **tls)
     selector = (command["sql"], FilterType.SQL) if "sql" in command else (command["tags"],)
     subscription = {command["topic"]: rocketmq.FilterExpression(*selector)}
     if verb == "push":
-        return rocketmq.PushConsumer(config, command["group"], callbacks, subscription)
-    return rocketmq.SimpleConsumer(config, command["group"], subscription, int(command["wait"]))
+        return rocketmq.PushConsumer(config, command["group"], callbacks, subscription, **tls)
+    wait = int(command["wait"])
+    return rocketmq.SimpleConsumer(config, command["group"], subscription, wait, **tls)
 
 
 def send(producer: Any, command: Fields) -> Fields:
@@ -104,6 +109,8 @@ def run(verb: str, command: Fields) -> Fields:
     match verb:
         case "producer" | "push" | "simple":
             clients[name] = create(verb, command)
+            # The SDK sets the loop only in the thread that creates a channel, which may be its own.
+            asyncio.set_event_loop(RpcClient.get_channel_io_loop())
             clients[name].startup()
         case "send":
             return send(clients[name], command)

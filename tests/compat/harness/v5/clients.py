@@ -30,11 +30,13 @@ class Sdk:
     lacks: tuple[str, ...] = ()
     largest_received: int = MAX_BODY
 
-    def start(self, work: Path, namesrv: str = "") -> Driver:
+    def start(self, work: Path, namesrv: str = "", more: dict[str, str] | None = None) -> Driver:
+        """`more` adds to the driver's environment."""
         home = work / f"{self.name}.home"
         home.mkdir(parents=True, exist_ok=True)
         command, env = self.launcher(home, namesrv)
-        return Driver(self.name, command, work / f"{self.name}.log", {"HOME": str(home), **env})
+        env = {"HOME": str(home), **env, **(more or {})}
+        return Driver(self.name, command, work / f"{self.name}.log", env)
 
 
 def _must(*command: object) -> None:
@@ -42,7 +44,7 @@ def _must(*command: object) -> None:
     check(done.returncode == 0, f"{command} failed:\n{done.stdout[-3000:]}")
 
 
-def _java(
+def launch_java(
     pom: str, classes: tuple[str, ...], home: Path, namesrv: str
 ) -> tuple[list[str], dict[str, str]]:
     jars = SdkJars([SOURCES / "sdk" / f"{name}.java" for name in ("Commands", *classes)], pom, "")
@@ -82,7 +84,7 @@ def _rust(_home: Path, _namesrv: str) -> tuple[list[str], dict[str, str]]:
 
 
 def _java_sdk(version: str, main: str = "SdkDriver") -> Launcher:
-    return partial(_java, f"sdk-{version}", ("Views", main))
+    return partial(launch_java, f"sdk-{version}", ("Views", main))
 
 
 # "plaintext" is switching TLS off. The SDKs without it have only one mode here: Java 5.0.4 always
@@ -109,6 +111,6 @@ SDKS = (
 REMOTING = Sdk(
     "pop",
     JAVA,
-    partial(_java, SERVER_VERSION, ("RemotingDriver",)),
+    partial(launch_java, SERVER_VERSION, ("RemotingDriver",)),
     ("grpc", "simple", "plaintext", "list", "priority", "recall"),
 )

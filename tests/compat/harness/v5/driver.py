@@ -5,7 +5,7 @@ Each ends with `@response call=N`, which has `error` if the SDK reported a failu
 
 | verb | fields |
 |---|---|
-| producer | endpoint, timeout (s), topic; optional: plaintext |
+| producer | endpoint, timeout (s), topic; optional: plaintext or tls, user and password |
 | push, simple | the same, and group, wait (s), tags or sql |
 | send | topic, body, size (the body is padded with dots), tag, keys, p.NAME for each property; |
 | | optional: group, due (ms), recallable, priority, transaction (commit, rollback or open) |
@@ -13,6 +13,11 @@ Each ends with `@response call=N`, which has `error` if the SDK reported a failu
 | receive | topic, max, invisible (s) |
 | ack, change | delivery; change also invisible (s) |
 | close | |
+
+Drivers of remoting clients have `producer`, `push`, `send` and `request` (which responds with
+`reply`). Their clients also take `trace`, and `eager` for short route and heartbeat intervals.
+`producer` takes `transactional`; `push` takes `orderly`, and `replier`, the name of the producer
+that sends its replies; `send` takes `copies` for a batch.
 
 Each delivery prints `@got`, and each transaction check `@check`. A push consumer fails as many
 attempts as the property `failures` says, and a producer answers a check with the property `check`.

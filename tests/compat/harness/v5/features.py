@@ -4,7 +4,6 @@ import re
 from collections import Counter
 from collections.abc import Callable
 
-from .. import remoting
 from ..forwarder import forward
 from ..process import check, wait_until
 from .clients import MAX_BODY, PYTHON_SDK, REMOTING
@@ -67,7 +66,7 @@ def normal(s: Session) -> None:
     def send_to_all() -> bool:
         sent.extend(producer.send(f"m{len(sent)}", keys="one two") for _ in range(24))
         leaders = s.leaders().values()
-        return all(any(remoting.stored(at, s.name, queue) for queue in range(8)) for at in leaders)
+        return all(any(s.stored(at, s.name, queue) for queue in range(8)) for at in leaders)
 
     wait_until(send_to_all, PATIENCE, "messages in every broker group", 1)
     for consumer in consumers:
@@ -217,7 +216,7 @@ def require_dead_letter(s: Session, consumer: Client, message: Record, expected:
     def is_dead() -> bool:
         if consumer.kind == "simple":
             consumer.receive(INVISIBLE_SECONDS)
-        return any(remoting.stored(leader, topic) for leader in s.leaders().values())
+        return any(s.stored(leader, topic) for leader in s.leaders().values())
 
     wait_until(is_dead, PATIENCE, f"a message in {topic}", 0.3)
     s.wait_until_acknowledged(consumer.kind)

@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 from .. import remoting
 from ..clusters import CLUSTER
-from ..paths import binaries
 from ..process import Failure, check, run, wait_until
 from ..registry import Context
 from .clients import REMOTING, Sdk
@@ -20,12 +19,16 @@ RETRY_DELAY_MS = 1000
 
 @dataclasses.dataclass
 class Session:
-    """`name` is the scenario's topic, and the prefix of its other topics and its groups."""
+    """`name` is the scenario's topic, and the prefix of its other topics and its groups.
+
+    All its clients get `options`.
+    """
 
     ctx: Context
     sdk: Sdk
     driver: Driver
     name: str
+    options: dict[str, object] = dataclasses.field(default_factory=dict)
 
     def has(self, feature: str) -> bool:
         return feature not in self.sdk.lacks
@@ -39,9 +42,12 @@ class Session:
         return [kind for kind in ("push", "simple") if self.has(kind)]
 
     def admin(self, *words: object) -> str:
-        done = run([binaries() / "mqadmin", *words, "-n", self.ctx.namesrv])
+        done = run([*self.ctx.cluster.tool("mqadmin"), *words, "-n", self.ctx.namesrv])
         check(done.returncode == 0, f"mqadmin {words} failed:\n{done.stdout}")
         return str(done.stdout)
+
+    def stored(self, broker: str, topic: str, queue: int = 0) -> int:
+        return remoting.stored(broker, topic, queue, self.ctx.cluster.admin)
 
     def leaders(self) -> dict[str, str]:
         """The address of broker ID 0 in each broker group."""
@@ -74,14 +80,15 @@ class Session:
         return f"{self.name}-{kind}"
 
     def producer(self, **options: object) -> Client:
-        fields: dict[str, object] = {"endpoint": self.ctx.cluster.grpc, **options}
+        fields: dict[str, object] = {"endpoint": self.ctx.cluster.grpc, **self.options, **options}
         return Client(self.driver, "producer", self.name, **fields)
 
     def consumer(self, kind: str, topic: str | None = None, **options: object) -> Client:
-        """A consumer in the group of its kind. That of the remoting client pops."""
-        fields = {"endpoint": self.ctx.cluster.grpc, "group": self.group(kind), **options}
+        """A consumer in the group of its kind. That of the client `REMOTING` pops."""
+        fields: dict[str, object] = {"endpoint": self.ctx.cluster.grpc, "group": self.group(kind)}
+        fields |= self.options | options
         topic = topic or self.name
-        if not self.has("grpc"):
+        if self.sdk is REMOTING:
             self.set_mode(topic, str(fields["group"]), "POP")
             fields["assigned"] = True
         return Client(self.driver, kind, topic, **fields)
@@ -90,8 +97,8 @@ class Session:
         body = {"topic": topic, "consumerGroup": group, "mode": mode, "popShareQueueNum": 0}
         request = json.dumps(body).encode()
         for broker in self.route(topic):
-            leader = self.leaders()[broker]
-            remoting.call(leader, remoting.SET_MESSAGE_REQUEST_MODE, {}, request, PATIENCE)
+            leader, admin = self.leaders()[broker], self.ctx.cluster.admin
+            remoting.call(leader, remoting.SET_MESSAGE_REQUEST_MODE, {}, request, PATIENCE, admin)
 
     def wait_until_acknowledged(self, kind: str) -> None:
         """Waits until the brokers report no lag for the group of that kind."""

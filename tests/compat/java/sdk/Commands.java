@@ -81,12 +81,17 @@ final class Commands {
                     handler.run(command, response);
                 } catch (Throwable failure) {
                     failure.printStackTrace();
-                    response.put("error", failure + ", caused by " + failure.getCause());
+                    response.put("error", causes(failure));
                 }
                 print("response", response);
             });
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    private static String causes(Throwable failure) {
+        Throwable cause = failure.getCause();
+        return failure + (cause == null ? "" : ", caused by " + causes(cause));
     }
 
     /** The fields of a message's record that do not depend on the client's API. */

@@ -5,6 +5,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientConfigurationBuilder;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
+import org.apache.rocketmq.client.apis.StaticSessionCredentialsProvider;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.apis.consumer.FilterExpressionType;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
@@ -80,6 +81,10 @@ public final class SdkDriver {
         ClientConfigurationBuilder builder = ClientConfiguration.newBuilder()
             .setEndpoints(command.text("endpoint"))
             .setRequestTimeout(Duration.ofSeconds(command.number("timeout")));
+        if (command.has("user")) {
+            builder.setCredentialProvider(new StaticSessionCredentialsProvider(
+                command.text("user"), command.text("password")));
+        }
         if (command.has("plaintext")) {
             builder.getClass().getMethod("enableSsl", boolean.class).invoke(builder, false);
         }

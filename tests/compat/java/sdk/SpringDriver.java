@@ -116,6 +116,10 @@ public final class SpringDriver {
             properties.put(prefix + "tag", command.text(command.has("sql") ? "sql" : "tags"));
             properties.put(prefix + "filter-expression-type", command.has("sql") ? "sql92" : "tag");
         }
+        if (command.has("user")) {
+            properties.put(prefix + "access-key", command.text("user"));
+            properties.put(prefix + "secret-key", command.text("password"));
+        }
         if (command.has("plaintext")) {
             properties.put(prefix + "ssl-enabled", false);
         }

@@ -82,6 +82,11 @@ async fn create(verb: &str, command: &Command) -> Result<Client> {
     let mut common = ClientOption::default();
     common.set_access_url(command.text("endpoint")?);
     common.set_timeout(Duration::from_secs(command.number("timeout")?));
+    common.set_enable_tls(command.text("tls").is_ok());
+    if let Ok(user) = command.text("user") {
+        common.set_access_key(user);
+        common.set_secret_key(command.text("password")?);
+    }
     let topics = vec![command.text("topic")?];
     if verb == "producer" {
         let mut option = ProducerOption::default();
