@@ -1,0 +1,1 @@
+"""Access control and TLS, as the published clients and tools use them."""
