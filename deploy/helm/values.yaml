@@ -60,7 +60,7 @@ spread:
   nodes: required
   zones: preferred
 
-# Access from outside the cluster. RaftMQ has no access control: restrict who reaches these ports.
+# Access from outside the cluster. Without `security`, restrict who reaches these ports.
 external:
   # None, NodePort or LoadBalancer.
   type: None
@@ -73,6 +73,33 @@ external:
   domain: ""
   sourceRanges: []
   annotations: {}
+
+# Each part is turned on by naming an existing Secret. For a running release, see "Securing a running
+# release" in docs/kubernetes.md.
+security:
+  # TLS on the client ports of brokers and nameservers.
+  tls:
+    # Keys: tls.crt, tls.key, ca.crt.
+    secret: ""
+    # permissive: accept TLS and plaintext. preferred: brokers and mqadmin also connect with TLS.
+    # enforcing: accept only TLS, which the Go and Python remoting clients do not support.
+    mode: preferred
+  # Mutual TLS between members. Use a CA that issues nothing else.
+  raftTls:
+    # Keys: tls.crt, tls.key, ca.crt.
+    secret: ""
+    # permissive, preferred or enforcing.
+    mode: enforcing
+  access:
+    # Keys: broker.conf, with initAuthenticationUser and innerClientAuthenticationCredentials; and
+    # tools.yml, with the admin that probes and tests sign as.
+    credentialsSecret: ""
+    # Key: plain_acl.yml, with accounts of ACL 1.0.
+    aclSecret: ""
+    # Key: namesrv_acl.yml, with the accounts that may register brokers and change the nameservers.
+    namesrvAclSecret: ""
+    # enforce, or audit: log what would be rejected, and allow it.
+    mode: enforce
 
 metrics:
   # A PodMonitor for the Prometheus operator, instead of prometheus.io annotations.

@@ -1,7 +1,7 @@
 {{/*
 Three pods with their config files, volumes and disruption budget. Arguments: root; name; component
 (broker or namesrv); files (of the ConfigMap); container (YAML: args, ports and probes);
-metricsPort.
+metricsPort; security (see raftmq.security).
 */}}
 {{- define "raftmq.statefulSet" }}
 {{- $root := .root }}
@@ -37,6 +37,9 @@ metadata:
   labels:
     {{- include "raftmq.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .component }}
+    {{- with .security.config.raftTlsMode }}
+    raftmq/raft-tls-mode: {{ . }}
+    {{- end }}
 spec:
   replicas: 3
   serviceName: {{ .name }}
@@ -93,6 +96,9 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - name: NAMESRV_ADDR
               value: {{ include "raftmq.nameservers" $root | quote }}
+            {{- with include "raftmq.security.env" .security }}
+            {{- trim . | nindent 12 }}
+            {{- end }}
             {{- range $values.env }}
             - {{ toJson . }}
             {{- end }}
@@ -100,9 +106,15 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/raftmq, readOnly: true}
             - {name: data, mountPath: /var/lib/raftmq}
+            {{- if .security.files }}
+            {{- include "raftmq.security.mounts" .security | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ .name }}}
+        {{- if .security.files }}
+        {{- include "raftmq.security.volumes" .security | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -1,5 +1,9 @@
 {{- define "raftmq.broker.container" -}}
+{{ if .credentials -}}
+args: [bash, /etc/raftmq/start.sh]
+{{- else -}}
 args: [mqbroker, -c, /etc/raftmq/$(POD_NAME).conf]
+{{- end }}
 ports:
   - {name: remoting, containerPort: 10911}
   - {name: fast, containerPort: 10909}
@@ -21,6 +25,7 @@ readinessProbe:
   failureThreshold: 4
 {{- end }}
 
+{{- $security := include "raftmq.security" (dict "root" $ "component" "broker") | fromYaml }}
 {{- $external := .Values.external }}
 {{- $byNode := eq $external.type "NodePort" }}
 {{- $domain := printf "%s.svc" .Release.Namespace }}
@@ -63,6 +68,9 @@ readinessProbe:
 {{- end }}
 
 {{- $files := dict "caught-up.sh" ($.Files.Get "files/caught-up.sh") }}
+{{- if $security.credentials }}
+{{- $_ := set $files "start.sh" ($.Files.Get "files/start.sh") }}
+{{- end }}
 {{- range $i := until 3 }}
 {{- $pod := printf "%s-%d" $name $i }}
 {{- $id := printf "n%d" $i }}
@@ -95,7 +103,8 @@ readinessProbe:
 
 {{- /* Not `merge`, which would let a more general value replace false or 0. */}}
 {{- $config := dict }}
-{{- range list $.Values.broker.config $group.config (dig "memberConfig" $id dict $group) $own }}
+{{- range list $.Values.broker.config $group.config (dig "memberConfig" $id dict $group) $own
+  $security.config }}
 {{- range $key, $value := . }}
 {{- $_ := set $config $key $value }}
 {{- end }}
@@ -104,5 +113,7 @@ readinessProbe:
 {{- end }}
 
 {{- $set := dict "root" $ "name" $name "component" "broker" "files" $files "metricsPort" 5557 }}
-{{- include "raftmq.statefulSet" (set $set "container" (include "raftmq.broker.container" $)) }}
+{{- $_ := set $set "security" $security }}
+{{- $_ := set $set "container" (include "raftmq.broker.container" $security) }}
+{{- include "raftmq.statefulSet" $set }}
 {{- end }}

@@ -5,7 +5,17 @@
 {{- $reserved := list "broker(Name|ClusterName|IP1?)" "raftJoin" "storePath.*" "kvConfigPath"
   "(enable)?dLed?ger(Group|Peers|SelfId|CommitLog)" "(listen|advertised|metricsPromExporter)Port"
   "leaderEndpoint(GrpcPort)?" "grpcServerPort" "namesrvAddr" "metricsExporterType" }}
+{{- $secret := "initAuthenticationUser|innerClientAuthenticationCredentials|tls.*KeyPassword" }}
+{{- $managed := include "raftmq.security" (dict "root" .root "component" .component) | fromYaml }}
 {{- range $key, $_ := .config }}
+{{- if regexMatch (printf "(?i)^(%s)$" $secret) $key }}
+{{- fail (printf "%s.%s is not allowed: it would be stored in a ConfigMap. Use the Secrets of the security values" $.path $key) }}
+{{- end }}
+{{- range $name, $_ := $managed.config }}
+{{- if eq (lower $name) (lower $key) }}
+{{- fail (printf "%s.%s is not allowed: the security values set it" $.path $key) }}
+{{- end }}
+{{- end }}
 {{- if regexMatch (printf "(?i)^(%s)$" (join "|" $reserved)) $key }}
 {{- fail (printf "%s.%s is not allowed: the chart manages identity, ports and paths" $.path $key) }}
 {{- end }}
@@ -15,8 +25,22 @@
 {{- end }}
 {{- end }}
 
-{{- include "raftmq.checkConfig" (dict "path" "broker.config" "config" .Values.broker.config) }}
-{{- include "raftmq.checkConfig" (dict "path" "namesrv.config" "config" .Values.namesrv.config) }}
+{{- range $component := list "broker" "namesrv" }}
+{{- $check := dict "root" $ "component" $component "path" (print $component ".config") }}
+{{- include "raftmq.checkConfig" (set $check "config" (get $.Values $component).config) }}
+{{- end }}
+{{- $broker := dict "root" $ "component" "broker" }}
+
+{{- $security := default dict .Values.security }}
+{{- $access := default dict $security.access }}
+{{- $raftTlsMode := include "raftmq.raftTlsMode" $ }}
+{{- if and (or $access.aclSecret $access.namesrvAclSecret) (not $access.credentialsSecret) }}
+{{- fail "security.access needs credentialsSecret: probes, tests and brokers sign with it" }}
+{{- end }}
+{{- $raftSecret := dig "raftTls" "secret" "" $security }}
+{{- if and $raftSecret (eq $raftSecret (dig "tls" "secret" "" $security)) }}
+{{- fail "security.raftTls.secret must differ from security.tls.secret: any certificate of its CA is a member" }}
+{{- end }}
 
 {{- $external := .Values.external }}
 {{- if and (eq $external.type "NodePort") (not $external.host) }}
@@ -37,10 +61,11 @@
 {{- range $i, $group := .Values.groups }}
 {{- $sets = append $sets (printf "%s-%s" $.Release.Name $group.name) }}
 {{- $path := printf "groups[%d]" $i }}
-{{- include "raftmq.checkConfig" (dict "path" (print $path ".config") "config" $group.config) }}
+{{- $check := dict "path" (print $path ".config") "config" $group.config }}
+{{- include "raftmq.checkConfig" (merge $check $broker) }}
 {{- range $id, $config := $group.memberConfig }}
 {{- $path := printf "%s.memberConfig.%s" $path $id }}
-{{- include "raftmq.checkConfig" (dict "path" $path "config" $config "member" true) }}
+{{- include "raftmq.checkConfig" (merge (dict "path" $path "config" $config "member" true) $broker) }}
 {{- end }}
 {{- if eq $external.type "NodePort" }}
 {{- $base := required (print "external.type=NodePort needs " $path ".nodePort") $group.nodePort }}
@@ -76,6 +101,13 @@
   (eq (get $labels "app.kubernetes.io/component") "broker") }}
 {{- if not (has $name $sets) }}
 {{- fail (printf "%s is missing from groups, so its messages would become unreachable. To remove it, drain it and run: kubectl -n %s delete statefulset %s" $name $.Release.Namespace $name) }}
+{{- end }}
+{{- /* Members can reach each other only while their modes are at most one step apart. */}}
+{{- $steps := dict "disabled" 0 "permissive" 1 "preferred" 2 "enforcing" 3 }}
+{{- $running := default "disabled" (get $labels "raftmq/raft-tls-mode") }}
+{{- if not (or $.Values.allowDegradedUpgrade
+  (has (sub (get $steps $raftTlsMode) (get $steps $running) | int) (list -1 0 1))) }}
+{{- fail (printf "%s cannot change its Raft TLS mode from %s to %s while it runs. Upgrade one step at a time: disabled, permissive, preferred, enforcing" $name $running $raftTlsMode) }}
 {{- end }}
 {{- /* An update replaces pod 2 first, whatever the state of the other two. */}}
 {{- $first := lookup "v1" "Pod" $.Release.Namespace (print $name "-2") }}

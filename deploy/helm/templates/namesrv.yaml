@@ -13,9 +13,11 @@ readinessProbe:
 {{- $name := printf "%s-namesrv" .Release.Name }}
 {{- /* The KV config binds each broker name to its commit log, so it has to be on the volume. */}}
 {{- $config := dict "kvConfigPath" "/var/lib/raftmq/namesrv/kvConfig.json" }}
-{{- $config = merge $config .Values.namesrv.config }}
+{{- $security := include "raftmq.security" (dict "root" . "component" "namesrv") | fromYaml }}
+{{- $config = merge $config $security.config .Values.namesrv.config }}
 {{- $files := dict "namesrv.conf" (include "raftmq.properties" $config) }}
 {{- $set := dict "root" . "name" $name "component" "namesrv" "files" $files "metricsPort" 5556 }}
+{{- $_ := set $set "security" $security }}
 {{- include "raftmq.statefulSet" (set $set "container" (include "raftmq.namesrv.container" .)) }}
 
 {{- $ports := dict "remoting" 9876 }}

@@ -1,3 +1,4 @@
+{{- $security := include "raftmq.security" (dict "root" . "component" "test") | fromYaml -}}
 # `helm test`: sends a message to each group and reads it back, at the advertised addresses.
 apiVersion: v1
 kind: Pod
@@ -11,6 +12,9 @@ spec:
   restartPolicy: Never
   nodeSelector: {{ toJson .Values.namesrv.nodeSelector }}
   tolerations: {{ toJson .Values.namesrv.tolerations }}
+  {{- if $security.files }}
+  volumes: {{- include "raftmq.security.volumes" $security | nindent 4 }}
+  {{- end }}
   containers:
     - name: test
       {{- include "raftmq.image" . | nindent 6 }}
@@ -18,6 +22,12 @@ spec:
       env:
         - name: NAMESRV_ADDR
           value: {{ include "raftmq.nameservers" . | quote }}
+        {{- with include "raftmq.security.env" $security }}
+        {{- trim . | nindent 8 }}
+        {{- end }}
+      {{- if $security.files }}
+      volumeMounts: {{- include "raftmq.security.mounts" $security | nindent 8 }}
+      {{- end }}
       args:
         - bash
         - -c

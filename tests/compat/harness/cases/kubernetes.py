@@ -10,6 +10,7 @@ from ..kubernetes import tools
 from ..paths import COMPAT
 from ..process import check, run
 from ..registry import JAVA, Context, plain_case
+from ..security.clients import JAVA_CLIENT
 from ..v5.clients import fetch_python_sdk
 from .deploy import require_namespaces
 
@@ -27,6 +28,9 @@ def scenario(name: str, ctx: Context) -> None:
     if ctx.jars:
         for jars in all_versions():
             jars.fetch()
+    if name == "secure":
+        # Builds its driver while there is a network.
+        JAVA_CLIENT.launcher(ctx.work, "")
     env = {
         "PATH": tools.search_path(*needed),
         "PYTHONPATH": f"{COMPAT}{os.pathsep}{python.fetch('PyYAML==6.0.3')}",
@@ -46,5 +50,5 @@ def register(name: str, needs: tuple[str, ...], is_long: bool = False) -> None:
 register("chart", ("pip3",))
 register("install", NODE)
 register("catch_up", (*NODE, "tc"), is_long=True)
-for long in ("upgrade", "faults", "second_group", "external"):
+for long in ("upgrade", "faults", "second_group", "external", "secure"):
     register(long, (*NODE, *JAVA), is_long=True)

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from ..process import Failure
-from . import chart, scenarios
+from . import chart, scenarios, secure
 from .release import Release
 
 
@@ -16,6 +16,8 @@ def main(name: str, work: Path) -> int:
     try:
         if name == "chart":
             chart.check_chart(work)
+        elif name == "secure":
+            secure.secure(Release(work))
         else:
             getattr(scenarios, name)(Release(work))
     except Failure as failure:

@@ -39,8 +39,13 @@ LOAD_BALANCER = {
     "sourceRanges": ["192.0.2.0/24"],
     "annotations": {"note": TEXT},
 }
+SECURITY: Json = {
+    "tls": {"secret": "tls"},
+    "raftTls": {"secret": "raft"},
+    "access": {"credentialsSecret": "123", "aclSecret": "no", "namesrvAclSecret": "123"},
+}
 # Together they use every template but the PodMonitor, whose CRD a plain API server lacks.
-VARIANTS = [NODE_PORT, {**CONFIGURED, "external": LOAD_BALANCER}]
+VARIANTS = [{**NODE_PORT, "security": SECURITY}, {**CONFIGURED, "external": LOAD_BALANCER}]
 
 REJECTED: list[tuple[str, Json]] = [
     ("image is required", {"image": ""}),
@@ -54,6 +59,13 @@ REJECTED: list[tuple[str, Json]] = [
     ("two Services", {"groups": [{"name": "grpc"}]}),
     ("grpcServerPort is not allowed", {"broker": {"config": {"grpcServerPort": 0}}}),
     ("30081 is in use", {**NODE_PORT, "groups": [{"name": "a", "nodePort": 30080}]}),
+    ("stored in a ConfigMap", {"broker": {"config": {"initAuthenticationUser": "{}"}}}),
+    ("needs credentialsSecret", {"security": {"access": {"aclSecret": "a"}}}),
+    ("must differ", {"security": {"tls": {"secret": "a"}, "raftTls": {"secret": "a"}}}),
+    (
+        "the security values set it",
+        {"security": SECURITY, "groups": [{"name": "a", "config": {"RaftTlsMode": "disabled"}}]},
+    ),
     ("at most 51", {"groups": [{"name": "a" * 51}]}),
     ("needs external.domain", {"external": {"type": "LoadBalancer"}}),
     ("needs groups[0].nodePort", {**NODE_PORT, "groups": [{"name": "a"}]}),

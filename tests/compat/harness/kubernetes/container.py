@@ -14,6 +14,7 @@ from ..paths import binaries
 from ..process import Child, Failure, check, run
 from .control_plane import CORE, NAMESPACE, ControlPlane
 from .network import Host, etc_files
+from .secret_volume import SecretVolume
 from .tools import Json
 
 START = """
@@ -42,6 +43,7 @@ class Container:
     def __init__(self, api: ControlPlane, pod: Json, host: Host, root: Path):
         (self.spec,) = pod["spec"]["containers"]
         self._host = host
+        self.secret_volumes: list[SecretVolume] = []
         security = pod["spec"]["securityContext"]
         self._user = security["runAsUser"], security["runAsGroup"]
         image = Image()
@@ -72,7 +74,7 @@ class Container:
         self._pid = run(["pgrep", "-P", self.child.pid]).stdout.strip()
 
     def _mounts(self, api: ControlPlane, pod: Json, root: Path) -> list[object]:
-        """Writes ConfigMaps into the root, and returns sources and targets of the other volumes."""
+        """Writes ConfigMaps and Secrets into the root; returns sources and targets of the rest."""
         volumes = {volume["name"]: volume for volume in pod["spec"].get("volumes", [])}
         mounts: list[object] = []
         for mount in self.spec.get("volumeMounts", []):
@@ -82,6 +84,15 @@ class Container:
                 files = api.call("GET", f"{CORE}/configmaps/{volume['configMap']['name']}")["data"]
                 for name, text in files.items():
                     (target / name).write_text(text, encoding="utf-8")
+                continue
+            if "projected" in volume:
+                check("subPath" not in mount, f"{mount} would not follow its Secrets")
+                owner = pod["spec"]["securityContext"].get("fsGroup", 0)
+                self.secret_volumes.append(SecretVolume(api, volume["projected"], target, owner))
+                continue
+            if "emptyDir" in volume:
+                target.chmod(0o777)
+                mounts += [target, mount["mountPath"]]
                 continue
             claim = volume["persistentVolumeClaim"]["claimName"]
             name = api.call("GET", f"{CORE}/persistentvolumeclaims/{claim}")["spec"]["volumeName"]

@@ -85,6 +85,8 @@ class Pod:
         """Returns when the container has exited or has to be stopped."""
         startup, live, ready = (Probe(container, k) for k in ("startup", "liveness", "readiness"))
         while container.child.running() and not self.deleted.wait(0.1):
+            for volume in container.secret_volumes:
+                volume.poll()
             started = startup.result or startup.poll()
             if started is False or (started and live.poll() is False):
                 return
