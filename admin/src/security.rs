@@ -1,4 +1,5 @@
-//! Where the tools get their credentials and TLS settings, and what to set if a server rejects them.
+//! Where the tools get their credentials and TLS settings, and what to set if a server rejects
+//! them.
 
 use std::path::Path;
 

@@ -236,7 +236,12 @@ fn survives_bytes_that_are_no_frames() {
         let mut answer = Vec::new();
         // The connection may also end with a reset.
         let read = stream.read_to_end(&mut answer);
-        assert!(answer.is_empty() || read.is_err(), "{bytes:?}: {answer:?}");
+        // A broken TLS handshake gets one alert record, of 7 bytes.
+        let is_alert = bytes[0] == 0x16 && answer.len() == 7 && answer[0] == 0x15;
+        assert!(
+            answer.is_empty() || is_alert || read.is_err(),
+            "{bytes:?}: {answer:?}"
+        );
     }
     let half_open = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let header = br#"{"code":28,"flag":0,"language":"JAVA","opaque":7,"version":479}"#;

@@ -28,7 +28,8 @@ use crate::{Handler, transport};
 /// How a [`Client`] connects and what it allows on one connection.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
-    /// Longest time for name resolution, connecting and the TLS handshake together. The addresses of a host share it.
+    /// Longest time for name resolution, connecting and the TLS handshake together. The addresses
+    /// of a host share it.
     pub connect_timeout: Duration,
     /// A connection without a byte in either direction for this long is closed.
     pub idle: Duration,

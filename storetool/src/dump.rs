@@ -244,7 +244,8 @@ fn operation(op: &Op) -> Fields {
     fields
 }
 
-/// `table key=value`, or `table -key` for a row that is deleted; in hexadecimal. Secrets are masked.
+/// `table key=value`, or `table -key` for a row that is deleted; in hexadecimal. Secrets are
+/// masked.
 fn write(write: &Write) -> String {
     let hex = |bytes: &[u8]| {
         bytes

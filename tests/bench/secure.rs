@@ -79,7 +79,8 @@ pub(crate) fn start(kind: Kind, options: Options) -> Result<(Cluster, Security)>
         resources.push(format!("Topic:{topic}"));
     }
     if kind == Kind::Policies {
-        // All belong to the sender, and half are prefixes: the most that a check could have to search.
+        // All belong to the sender, and half are prefixes: the most that a check could have to
+        // search.
         let other = |nth: usize| format!("Topic:Bench-{nth}{}", ["", "-*"][nth % 2]);
         resources.extend((resources.len()..POLICY_ENTRIES).map(other));
     }

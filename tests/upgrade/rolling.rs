@@ -187,7 +187,8 @@ impl Upgrade {
         })
     }
 
-    /// Restarts one member after the other with these programs, as `docs/membership.md` says; the leader is the last.
+    /// Restarts one member after the other with these programs, as `docs/membership.md` says; the
+    /// leader is the last.
     fn restart_members(&mut self, programs: &Binaries) -> Result<()> {
         let mut left: Vec<usize> = (0..self.trial.cluster.members.len()).collect();
         while !left.is_empty() {

@@ -22,7 +22,8 @@ const READ_AHEAD: usize = 64 * 1024;
 /// Read-ahead buffers of the whole process, 16 MiB. Without one, reads are only smaller.
 static READ_AHEADS: Semaphore = Semaphore::const_new(256);
 
-/// How long a rejected peer gets to read the alert. Closing with unread input resets the connection.
+/// How long a rejected peer gets to read the alert. Closing with unread input resets the
+/// connection.
 const ALERT_LINGER: Duration = Duration::from_millis(500);
 
 /// Whether the first bytes of a connection start a TLS handshake.

@@ -14,8 +14,8 @@ pub(super) fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     replace(path, 0o666, |file| file.write_all(content))
 }
 
-/// As [`write()`], for keys and passwords: only the owner can read the file, and it is on disk before
-/// it gets its name. The directory must exist.
+/// As [`write()`], for keys and passwords: only the owner can read the file, and it is on disk
+/// before it gets its name. The directory must exist.
 pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     replace(path, 0o600, |file| {
         file.write_all(content).and_then(|()| file.sync_all())

@@ -15,7 +15,8 @@ use crate::base::request::{Outcome, Refusal};
 const REPLICATED: &str = "(replicated)";
 
 impl AccessRules {
-    /// Responds from this member's rules. As in RocketMQ, finding nothing is a success without body.
+    /// Responds from this member's rules. As in RocketMQ, finding nothing is a success without
+    /// body.
     pub(crate) fn query(&self, request: &RemotingCommand) -> Outcome {
         let rules = self.current();
         let filter = |name| field(request, name).unwrap_or_default();
