@@ -82,11 +82,12 @@ impl<S> Replies<S>
 where
     S: Stream<Item = AppendEntriesRequest> + Send + Unpin + 'static,
 {
-    /// Connects to a follower. No request is taken from `input` while `in_flight_max` requests are
-    /// unanswered. openraft forms a request when it is taken, so a request that is taken later
-    /// holds more entries.
+    /// Connects to a follower, unless `idle` is recent. No request is taken from `input` while
+    /// `in_flight_max` requests are unanswered. openraft forms a request when it is taken, so a
+    /// request that is taken later holds more entries.
     pub(super) async fn open(
         link: &Link,
+        idle: Option<Idle>,
         hello: pb::AppendRequest,
         in_flight_max: usize,
         input: S,
@@ -95,12 +96,15 @@ where
             input: input.fuse(),
             held: None,
         };
-        let connection = link.connect().await.map_err(|error| broken(&error))?;
-        let connection = greet(connection, &hello).await;
-        Ok(match connection.map_err(|error| broken(&error))? {
-            Some((reading, writing)) => Replies::Framed(Box::new(Framed {
+        // The follower closes a connection that stays silent.
+        let halves = match idle.filter(|idle| idle.since.elapsed() < KEEPALIVE_INTERVAL) {
+            Some(idle) => Some(idle.halves),
+            None => greet(link, &hello).await.map_err(|error| broken(&error))?,
+        };
+        Ok(match halves {
+            Some((replies, writing)) => Replies::Framed(Box::new(Framed {
                 requests,
-                replies: Frames::new(reading, MESSAGE_BYTES_MAX),
+                replies,
                 writing,
                 in_flight: 0,
                 in_flight_max,
@@ -121,18 +125,41 @@ where
             Replies::Called(called) => called.next().await,
         }
     }
+
+    /// The connection, for the next stream. To be called after [`next`](Self::next) has returned
+    /// `None`, and only if the follower has accepted every request: a rejection ends its stream.
+    pub(super) fn into_idle(self) -> Option<Idle> {
+        let Replies::Framed(framed) = self else {
+            return None;
+        };
+        // A late response would be taken for that of another request.
+        assert_eq!(framed.in_flight, 0, "requests are in flight");
+        Some(Idle {
+            halves: (framed.replies, framed.writing),
+            since: Instant::now(),
+        })
+    }
 }
 
-type Halves = (ReadHalf<Connection>, WriteHalf<Connection>);
+/// A connection between two streams. A new leader bisects each follower's log, and openraft opens a
+/// stream for every step. With a connection for each, a failover would wait for as many handshakes.
+pub(super) struct Idle {
+    halves: Halves,
+    since: Instant,
+}
 
-/// Sends preface and hello. `None` when the other member does not know plain connections.
-async fn greet(connection: Connection, hello: &pb::AppendRequest) -> io::Result<Option<Halves>> {
-    let (mut reading, mut writing) = tokio::io::split(connection);
+type Halves = (Frames<ReadHalf<Connection>>, WriteHalf<Connection>);
+
+/// Connects, and sends preface and hello. `None` when the other member does not know plain
+/// connections.
+async fn greet(link: &Link, hello: &pb::AppendRequest) -> io::Result<Option<Halves>> {
+    let (mut reading, mut writing) = tokio::io::split(link.connect().await?);
     writing.write_all(&PREFACE).await?;
     frames::append(&mut writing, hello.clone()).await?;
     let mut preface = [0; PREFACE.len()];
     let known = timeout(PREFACE_TIMEOUT, reading.read_exact(&mut preface)).await;
-    Ok((matches!(known, Ok(Ok(_))) && preface == PREFACE).then_some((reading, writing)))
+    let known = matches!(known, Ok(Ok(_))) && preface == PREFACE;
+    Ok(known.then(|| (Frames::new(reading, MESSAGE_BYTES_MAX), writing)))
 }
 
 /// Entries and answers on a plain connection.
@@ -238,6 +265,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+    use crate::network::{Lane, Links};
     use crate::types::{Entry, Payload, Vote, log_id};
     use openraft::entry::RaftEntry;
 
@@ -284,5 +312,46 @@ mod tests {
         drop(tell);
         assert_eq!(commit(requests.next().await), Some(5));
         assert!(requests.next().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn successive_streams_share_a_connection_until_it_was_idle_for_long() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [(1, listener.local_addr().unwrap().to_string())];
+        let link = Links::new(0, addresses.into(), Default::default()).link(1, Lane::Append);
+        // A follower that accepts one connection only.
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            drop(listener);
+            socket.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+            socket.write_all(&PREFACE).await.unwrap();
+            let (reading, mut writing) = tokio::io::split(socket);
+            let mut requests = Frames::new(reading, MESSAGE_BYTES_MAX);
+            while let Ok(Some(request)) = requests.next::<pb::AppendRequest>().await {
+                if request.hello.is_none() {
+                    let reply = wire::to_append_reply(&Ok(None), false);
+                    frames::answer(&mut writing, &reply).await.unwrap();
+                }
+            }
+        });
+        let hello = pb::AppendRequest {
+            hello: Some(pb::Hello::default()),
+            ..pb::AppendRequest::default()
+        };
+        let probe = async |idle| {
+            let input = stream::iter([request(1, &[2])]);
+            let mut replies = Replies::open(&link, idle, hello.clone(), 1, input).await?;
+            replies.next().await.unwrap()?;
+            assert!(replies.next().await.is_none());
+            Ok::<_, Status>(replies.into_idle())
+        };
+        let mut idle = None;
+        for _ in 0..3 {
+            idle = probe(idle).await.unwrap();
+            // Recent, however slow the machine is.
+            idle.as_mut().unwrap().since = Instant::now() + KEEPALIVE_INTERVAL * 60;
+        }
+        idle.as_mut().unwrap().since = Instant::now() - KEEPALIVE_INTERVAL;
+        assert!(probe(idle).await.is_err());
     }
 }

@@ -15,10 +15,11 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::SnapshotResponse;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::append::Replies;
+use super::append::{Idle, Replies};
 use super::election_window::ElectionWindow;
 use super::forward::cause;
 use super::link::Link;
@@ -149,6 +150,7 @@ impl Network {
             lane,
             link: self.links.link(member, lane),
             control: self.links.link(member, Lane::Control),
+            idle: Mutex::new(None),
         }
     }
 }
@@ -174,6 +176,7 @@ pub(crate) struct Peer {
     lane: Lane,
     link: Arc<Link>,
     control: Arc<Link>,
+    idle: Mutex<Option<Idle>>,
 }
 
 /// Logs a refusal once and turns any failure of a request to `address` into openraft's "try again after a while".
@@ -304,14 +307,19 @@ impl NetStreamAppend<Types> for Peer {
             peer.link.due().await;
             let hello = peer.stream_hello();
             let address = peer.link.address();
-            let replies = Replies::open(&peer.link, hello, peer.appends_in_flight, input)
+            let idle = peer.idle.lock().take();
+            let replies = Replies::open(&peer.link, idle, hello, peer.appends_in_flight, input)
                 .await
                 .map_err(|status| failed(&peer.identity, &peer.link, &address, &status))?;
             let replies = stream::unfold(Some((replies, address)), move |open| async move {
                 let (mut replies, address) = open?;
-                let result = match replies.next().await? {
-                    Ok(reply) => peer.result(reply).await,
-                    Err(status) => Err(status),
+                let result = match replies.next().await {
+                    Some(Ok(reply)) => peer.result(reply).await,
+                    Some(Err(status)) => Err(status),
+                    None => {
+                        *peer.idle.lock() = replies.into_idle();
+                        return None;
+                    }
                 };
                 match result {
                     Ok(result) => {
