@@ -53,7 +53,19 @@ impl ProducerOptions {
     }
 }
 
-/// A producer. Cheap to clone; any number of sends may be under way at once.
+/// A producer. Cheap to clone; any number of sends may be in flight.
+///
+/// ```no_run
+/// use raftmq_client::{Message, Producer, ProducerOptions};
+///
+/// # async fn example() -> raftmq_client::Result<()> {
+/// let producer = Producer::start("127.0.0.1:9876", ProducerOptions::new("shop"))?;
+/// let order = Message::new("Orders", "hello").with_keys("order-1");
+/// println!("sent {}", producer.send(order).await?.msg_id);
+/// producer.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Producer {
     instance: Instance,

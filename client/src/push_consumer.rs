@@ -138,6 +138,23 @@ where
 
 /// A running member of a consumer group. Dropping it stops the work without waiting for anything; see
 /// [`shutdown`](PushConsumer::shutdown).
+///
+/// ```no_run
+/// use raftmq_client::{ConsumeStatus, MessageExt, PushConsumer, PushConsumerOptions, Subscription};
+///
+/// # async fn example() -> raftmq_client::Result<()> {
+/// let mut options = PushConsumerOptions::new("billing");
+/// options.subscriptions.push(Subscription::tags("Orders", "*"));
+/// let listener = |messages: Vec<MessageExt>| async move {
+///     messages.iter().for_each(|message| println!("{message}"));
+///     ConsumeStatus::Success
+/// };
+/// let consumer = PushConsumer::start("127.0.0.1:9876", options, listener).await?;
+/// tokio::signal::ctrl_c().await.ok();
+/// consumer.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
 pub struct PushConsumer {
     shared: Arc<Shared>,
     stop: watch::Sender<bool>,

@@ -1,0 +1,68 @@
+"""The commands of `examples/README.md`, as a user types them."""
+
+import re
+import shlex
+import shutil
+from functools import partial
+from pathlib import Path
+
+from ..clusters import CLUSTER
+from ..paths import CACHE, PROJECT, binaries
+from ..process import Child, check, run
+from ..registry import JAVA, Context, plain_case
+
+EXAMPLES = PROJECT / "examples"
+TOOLS = {
+    "java": JAVA,
+    "spring-boot": JAVA,
+    "go": ("go",),
+    "python": ("pip3",),
+    "node": ("node", "npm"),
+    "rust": ("cargo",),
+}
+# Includes the first download and build.
+SECONDS = 900
+
+
+def _documented(name: str) -> tuple[Path, list[list[str]]]:
+    """The example's directory and its commands."""
+    text = (EXAMPLES / "README.md").read_text(encoding="utf-8")
+    ((link, line),) = re.findall(rf"^\| \[{name}\]\((.+?)\) .* `(.+)` \|$", text, re.M)
+    return (EXAMPLES / link).resolve(), [shlex.split(part) for part in line.split("&&")]
+
+
+def _received_own(example: Child) -> bool:
+    output = example.log.read_text(encoding="utf-8")
+    sent = re.search(r"sent (\w+)$", output, re.M)
+    return sent is not None and f"received {sent[1]} hello from " in output
+
+
+def _run_example(name: str, ctx: Context) -> None:
+    directory, (*installs, command) = _documented(name)
+    # Builds and logs stay out of the project and the user's home directory.
+    if directory.is_relative_to(EXAMPLES):
+        directory = Path(shutil.copytree(directory, ctx.work / name))
+    env = {
+        "NAMESRV_ADDR": ctx.namesrv,
+        "GRPC_ENDPOINT": ctx.cluster.grpc,
+        "PIP_TARGET": str(ctx.work / "packages"),
+        "PYTHONPATH": str(ctx.work / "packages"),
+        "MAVEN_OPTS": f"-Drocketmq.log.root={ctx.work}/logs",
+        "CARGO_TARGET_DIR": str(CACHE / "examples"),
+    }
+    topic = [binaries() / "mqadmin", "updateTopic", "-c", CLUSTER, "-t", "orders"]
+    for step in (topic, *installs):
+        done = run(step, SECONDS, env, directory)
+        check(done.returncode == 0, f"{step} failed:\n{done.stdout[-3000:]}")
+    if installs:
+        env["HOME"] = str(ctx.work)
+    with Child(name, command, ctx.work / f"{name}.log", env, directory) as example:
+        example.wait_for(_received_own, SECONDS, "the example to receive its message")
+        if name != "spring-boot":
+            check(example.wait(60) == 0, f"the example failed (log: {example.log})")
+
+
+for _name, _tools in TOOLS.items():
+    # Only Go needs no download or build beyond those of the other cases.
+    _register = plain_case(f"examples/{_name}", _tools, only="ours", is_long=_name != "go")
+    _register(partial(_run_example, _name))
