@@ -50,7 +50,7 @@ def _run_example(name: str, ctx: Context) -> None:
         "MAVEN_OPTS": f"-Drocketmq.log.root={ctx.work}/logs",
         "CARGO_TARGET_DIR": str(CACHE / "examples"),
     }
-    topic = [binaries() / "mqadmin", "updateTopic", "-c", CLUSTER, "-t", "orders"]
+    topic = [str(binaries() / "mqadmin"), "updateTopic", "-c", CLUSTER, "-t", "orders"]
     for step in (topic, *installs):
         done = run(step, SECONDS, env, directory)
         check(done.returncode == 0, f"{step} failed:\n{done.stdout[-3000:]}")
