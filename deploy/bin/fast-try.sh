@@ -15,31 +15,36 @@ usage() {
     cat <<'TEXT'
 usage: fast-try.sh ACTION [OPTIONS]
 
-  start             start what does not run yet; wait until all have booted and a leader is registered
-  stop              shut all down (SIGTERM, and kill -9 for what is still there after 45 s)
-  status            what runs, and mqadmin clusterList
-  quickstart        send 1,000 messages and consume them
-  kill-leader       kill -9 the member that leads; with several groups, that leads RaftNode00 or the group that follows
-  kill MEMBER       kill -9 a member: n0, n1, n2 or namesrv, or its listen port
-  restart MEMBER    shut a member down if it runs, and start it
+  start             start the servers that are not running, and wait until a leader is registered
+  stop              stop all servers (SIGTERM, then kill -9 after 45 s)
+  status            list the servers, and run mqadmin clusterList
+  quickstart        send and consume 1,000 messages
+  kill-leader       kill -9 the leader of RaftNode00, or of the group named after the action
+  kill MEMBER       kill -9 a server: n0, n1, n2, namesrv, or its listen port
+  restart MEMBER    stop a server if it is running, and start it
 
-  --dir DIR         folder of stores, logs and process ids (default /tmp/rmqstore)
-  --port-base PORT  only with start: the nameserver listens on PORT, the brokers on PORT+11, +21, +31 and for their peers on
-                    +41, +42, +43, so that several clusters run side by side; without it the ports of deploy/conf/dledger.
-                    The leader also listens on PORT+5 (30905); each further group takes the ports 100 above. Metrics are exposed
-                    on PORT+50 (30950) by the nameserver, and on +51, +52 and +53 by the brokers; status names the addresses.
-                    5.x SDKs (gRPC) connect to PORT+7 (8081), which the leader of RaftNode00 serves for all groups
-  --groups N        only with start: N groups (RaftNode00, RaftNode01, ...) with a member of each in every process; process i
-                    prefers to lead group i (default 1, at most 9)
+  --dir DIR         directory for stores, logs and process IDs (default /tmp/rmqstore)
+
+Options of start:
+  --port-base PORT  other ports, to run several clusters side by side (defaults in parentheses):
+                      PORT              nameserver (9876)
+                      PORT+5            leader endpoint (30905)
+                      PORT+7            gRPC, for 5.x SDKs and all groups (8081)
+                      PORT+11, 21, 31   brokers (30911, 30921, 30931)
+                      PORT+41, 42, 43   Raft (40911, 40912, 40913)
+                      PORT+50 to 53     metrics of the nameserver and the brokers (30950 to 30953)
+                    Each further group adds 100
+  --groups N        N broker groups (RaftNode00, RaftNode01, ...), each with a member in every
+                    process; process i is the preferred leader of group i (default 1, at most 9)
   --no-leader-endpoint
-                    only with start: clients are told the address of the member that leads, and not one address that
-                    follows leadership; they then learn of a new leader from their route, which most poll every 30 s
-  --secure          only with start: access control, TLS for clients that ask for it, mutual TLS between the members, and
-                    nameserver accounts. Certificates and passwords are generated into DIR/security
-  --namesrv ADDR    only with start: register in this nameserver and start none
-  --set KEY=VALUE   only with start: a line for every broker's conf, before the first start of a folder; may be repeated
+                    advertise the leader's own address instead of one that follows the leader;
+                    most clients then need up to 30 s to find a new leader
+  --secure          access control, optional TLS for clients, mutual TLS between members, and
+                    nameserver accounts; certificates and passwords are written to DIR/security
+  --namesrv ADDR    use this nameserver instead of starting one
+  --set KEY=VALUE   add a line to each broker's config file, at the first start in DIR; repeatable
 
-A folder remembers the options it was started with: the other actions, and a later start, need only --dir.
+DIR stores these options, so other actions and later starts need only --dir.
 TEXT
 }
 

@@ -44,7 +44,7 @@ fn command() -> Command {
     Command::new("mqnamesrv")
         .about("RaftMQ nameserver")
         .arg(file.help("Name server config properties file"))
-        .arg(address.help("Accepted for the sake of scripts, has no effect"))
+        .arg(address.help("Accepted for compatibility; has no effect"))
         .arg(print.help("Print all config items and exit"))
 }
 

@@ -232,7 +232,7 @@ fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(
             Command::new("dump")
-                .about("Prints the entries of a segment file, also beside a running member")
+                .about("Prints the entries of a segment file, also while its member runs")
                 .arg(
                     Arg::new("segment")
                         .value_name("FILE")
@@ -252,14 +252,14 @@ fn command() -> Command {
         )
         .subcommand(
             Command::new("verify")
-                .about("Checks everything in a store; exit code 1 when something is wrong")
+                .about("Checks a store; exit code 1 if it is corrupt or inconsistent")
                 .arg(store.clone())
                 .arg(commit_log.clone())
                 .arg(json.clone()),
         )
         .subcommand(
             Command::new("marks")
-                .about("Prints how far a store's log and state reach, and whose it is")
+                .about("Prints a store's owner and the positions of its log and state")
                 .arg(store)
                 .arg(commit_log)
                 .arg(json.clone()),
@@ -277,7 +277,7 @@ fn import_command(json: Arg) -> Command {
     };
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("import")
-        .about("Makes a member's store from that of a RocketMQ broker, plain or DLedger")
+        .about("Creates a member's store from that of a plain or DLedger RocketMQ broker")
         .arg(
             folder("from")
                 .required(true)

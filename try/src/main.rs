@@ -100,7 +100,7 @@ fn command() -> Command {
         .subcommand(program("nameserver", "Runs a nameserver: mqnamesrv"))
         .subcommand(program(
             "storetool",
-            "Looks at the store of a member that is stopped",
+            "Inspects, backs up, restores and imports stores: storetool",
         ))
 }
 

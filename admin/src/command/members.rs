@@ -43,7 +43,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
     command(
         "memberStatus",
         "MemberStatusCommand",
-        "Who belongs to a broker group, and how far each member is.",
+        "List a broker group's members and their replication progress.",
         &[clusters::MEMBER, clusters::GROUP],
         |call| Box::pin(status(call)),
     ),
@@ -57,7 +57,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
     command(
         "promoteMember",
         "PromoteMemberCommand",
-        "Give a member that has caught up a vote.",
+        "Promote a learner that has caught up to a voter.",
         &[clusters::MEMBER, clusters::GROUP, ID],
         |call| Box::pin(change(call, "promote")),
     ),
@@ -71,7 +71,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
     command(
         "replaceMember",
         "ReplaceMemberCommand",
-        "Put a new member, started with raftJoin=true, in the place of a dead one.",
+        "Replace a failed member with a new one, started with raftJoin=true.",
         &[
             clusters::MEMBER,
             clusters::GROUP,
@@ -105,7 +105,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
     command(
         "updateMember",
         "UpdateMemberCommand",
-        "Tell a broker group that a member is at another address now.",
+        "Change a member's address.",
         &[clusters::MEMBER, clusters::GROUP, ID, ADDRESS],
         |call| Box::pin(change(call, "move")),
     ),

@@ -120,7 +120,7 @@ pub fn all() -> Vec<Command> {
 pub const BUILT_IN: [(&str, &str); 2] = [
     (
         "completion",
-        "Print what lets bash, zsh or fish complete commands and options.",
+        "Print a completion script for bash, zsh or fish.",
     ),
     (
         "help",

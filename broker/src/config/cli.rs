@@ -75,13 +75,13 @@ fn command() -> Command {
                 .value_name("file")
                 .value_parser(clap::value_parser!(PathBuf))
                 .action(ArgAction::Append)
-                .help("Broker configuration file (properties); once for each group that this process has a member of"),
+                .help("Broker configuration file (properties); repeat for each broker group"),
         )
         .arg(
             Arg::new("settings")
                 .value_name("key=value")
                 .num_args(0..)
-                .help("Configuration keys, such as autoCreateTopicEnable=true; they count before those of the file"),
+                .help("Configuration keys, such as autoCreateTopicEnable=true; they override the file"),
         )
         .arg(
             Arg::new("namesrv")
@@ -108,7 +108,7 @@ fn command() -> Command {
                 .short('m')
                 .long("printImportantConfig")
                 .action(ArgAction::SetTrue)
-                .help("Print the configuration keys that are obeyed with their effective values, and exit"),
+                .help("Print the configuration keys that take effect, with their effective values, and exit"),
         )
 }
 

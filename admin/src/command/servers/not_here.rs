@@ -10,7 +10,7 @@ macro_rules! not_here {
         pub(super) const COMMANDS: &[Command] = &[$(Command {
             name: $name,
             class: $class,
-            description: "Not supported here; says what there is instead.",
+            description: "Not supported; prints the alternative.",
             own_options: &[
                 $(Opt::value(stringify!($short), stringify!($long), Need::Optional, "ignored"),)*
                 $(Opt::flag(stringify!($flag), stringify!($long_flag), "ignored"),)?
