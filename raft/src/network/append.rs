@@ -339,7 +339,7 @@ mod tests {
             ..pb::AppendRequest::default()
         };
         let probe = async |idle| {
-            let input = stream::iter([request(1, &[2])]);
+            let input = stream::iter([request(1, &[])]);
             let mut replies = Replies::open(&link, idle, hello.clone(), 1, input).await?;
             replies.next().await.unwrap()?;
             assert!(replies.next().await.is_none());
