@@ -114,6 +114,19 @@ impl Delivery {
         }
     }
 
+    /// When its consumer certainly held the message. A change that takes effect after the invisible
+    /// time starts a second span: in between, the message group was free.
+    fn held(&self) -> Vec<Span> {
+        let until = self.visible_from();
+        let original = self.first_sent + self.invisible.saturating_sub(TOLERANCE);
+        match self.change.map(|(call, _)| call.outcome) {
+            Some(Outcome::Done(at)) if at > original => {
+                vec![(self.received, original.min(until)), (at, until)]
+            }
+            _ => vec![(self.received, until)],
+        }
+    }
+
     /// The earliest time at which an ack may have taken effect.
     fn maybe_acked(&self) -> Option<Time> {
         let acks = self.acks.iter();
@@ -259,16 +272,18 @@ impl Checker<'_> {
         let mut holds = Vec::new();
         for (place, message) in group {
             let acked = message.maybe_acked().unwrap_or(Time::MAX);
-            let hold = |one| (*place, one, Delivery::visible_from(one).min(acked));
-            holds.extend(message.deliveries.iter().map(hold));
+            for one in &message.deliveries {
+                let hold = |(from, until): Span| (*place, one, from, until.min(acked));
+                holds.extend(one.held().into_iter().map(hold));
+            }
         }
-        holds.retain(|(_, delivery, until)| delivery.received < *until);
-        holds.sort_by_key(|(_, delivery, _)| delivery.received);
-        for (index, (_, holder, until)) in holds.iter().enumerate() {
+        holds.retain(|(.., from, until)| from < until);
+        holds.sort_by_key(|(.., from, _)| *from);
+        for (index, (_, holder, _, until)) in holds.iter().enumerate() {
             let later = holds[index + 1..].iter();
-            let mut during = later.take_while(|(_, other, _)| other.received < *until);
-            if let Some((place, other, _)) = during.find(|(_, other, _)| other.pop != holder.pop)
-                && !self.is_excused(holder.first_sent.min(other.first_sent), other.received)
+            let mut during = later.take_while(|(.., from, _)| from < until);
+            if let Some((place, other, from, _)) = during.find(|it| it.1.pop != holder.pop)
+                && !self.is_excused(holder.first_sent.min(other.first_sent), *from)
             {
                 self.report(Violation::Shared, *place, (holder, other));
             }

@@ -175,3 +175,19 @@ fn a_message_group_with_two_consumers_is_found() {
     });
     assert_eq!(found, [Shared]);
 }
+
+#[test]
+fn a_late_change_holds_a_message_only_from_then_on() {
+    // Message 0 is with a second consumer from 1005 to 1200.
+    let changed_to = |time| {
+        ordered(|all| {
+            all[0][0].acks.clear();
+            all[0].push(delivery(1000, 0, 1, &[done(1200)]));
+            all[1][0].change = Some((done(1100), time));
+            all[1][1] = delivery(1300, 0, 1, &[done(1400)]);
+            all[2][0] = delivery(1500, 0, 0, &[done(1600)]);
+        })
+    };
+    assert_eq!(changed_to(Duration::ZERO), []);
+    assert_eq!(changed_to(at(150)), [Shared]);
+}
