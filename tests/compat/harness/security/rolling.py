@@ -112,7 +112,7 @@ def rolling(ctx: Context) -> None:
                 wait_until(lambda: is_encrypted()[:3] == [0] * 3, PATIENCE, "only TLS connections")
 
                 roll(new, "accessAuditOnly=false", "tls.server.mode=enforcing")
-                restart_namesrv(new, "accessAuditOnly=false", "tls.server.mode=enforcing")
+                restart_namesrv(new, "accessAuditOnly=false")
                 count = len(after)
         check(statuses("access") == ["enforce"] * 4, f"the modes are {statuses('access')}")
         check(statuses("raftTlsMode")[:3] == ["enforcing"] * 3, "the Raft port accepts plaintext")
