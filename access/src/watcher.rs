@@ -95,8 +95,8 @@ impl Watcher {
     /// Reads the files again, and returns whether [`files`](Self::files) has changed. It blocks.
     ///
     /// New content counts once two consecutive polls have found it, as a half-written file may be
-    /// valid and lack a `DENY`. A file that is missing, empty or malformed keeps its previous rules
-    /// and adds a warning; the other files still reload.
+    /// valid and lack a `DENY`. A file that is empty or malformed keeps its previous rules and
+    /// adds a warning; the other files still reload. A deleted file takes its rules with it.
     pub fn poll(&mut self) -> bool {
         self.scan(true)
     }
@@ -111,8 +111,8 @@ impl Watcher {
             budget -= bytes.iter().flatten().map(Vec::len).sum::<usize>();
             has_changed |= watched.observe(path, bytes, is_reload);
         }
-        // Forgets files that are gone and never had rules.
-        let is_void = |it: &Watched| it.content.is_none() && it.accepted == Some(Ok(None));
+        // Forgets files that are gone.
+        let is_void = |it: &Watched| it.accepted == Some(Ok(None));
         (self.watched).retain(|(is_main, _), watched| *is_main || !is_void(watched));
         if has_changed {
             self.files = Arc::new(self.combine());
@@ -170,6 +170,9 @@ impl Watched {
         if (wait && !is_stable) || self.accepted.as_ref() == Some(&observed) {
             return false;
         }
+        if observed == Ok(None) {
+            self.content = None;
+        }
         self.accepted = Some(observed);
         let parse = |bytes: Vec<u8>| plain::acl_file(&bytes).map_err(|it| located(path, it));
         let parsed = read.and_then(|bytes| bytes.map_or(Ok(None), parse));
@@ -179,7 +182,7 @@ impl Watched {
                 self.content = Some(Arc::new(file));
                 None
             }
-            Ok(None) => Some(Error(format!("{} is missing or empty", path.display()))),
+            Ok(None) => Some(Error(format!("{} is empty", path.display()))),
             Err(error) => Some(error),
         };
         true

@@ -177,10 +177,8 @@ fn a_reload_takes_only_stable_and_valid_content() {
     settle(&mut watcher);
     assert_eq!((topics(&watcher), watcher.poll()), (3, false));
 
-    for content in [Some("accounts: ["), Some("# nothing\n"), None] {
-        content
-            .map_or_else(|| fs::remove_file(&main), |it| fs::write(&main, it))
-            .unwrap();
+    for content in ["accounts: [", "# nothing\n"] {
+        fs::write(&main, content).unwrap();
         settle(&mut watcher);
         assert_eq!(topics(&watcher), 3);
         assert!(watcher.files().warnings[0].contains("previous rules stay"));
@@ -200,6 +198,14 @@ fn a_reload_takes_only_stable_and_valid_content() {
     fs::write(&main, "accounts: []").unwrap();
     settle(&mut watcher);
     assert_eq!(watcher.files().warnings, [""; 0]);
+
+    // As in RocketMQ, deleting a file revokes its accounts.
+    fs::remove_dir_all(&directory).unwrap();
+    settle(&mut watcher);
+    assert!(watcher.files().accounts.is_empty());
+    fs::remove_file(&main).unwrap();
+    settle(&mut watcher);
+    assert!(!watcher.has_content());
 }
 
 #[test]
