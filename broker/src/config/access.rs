@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftmq_access::{Local, Watcher, check_credentials};
@@ -15,6 +16,7 @@ use super::{ConfigError, keys, refused};
 
 const INIT_USER: &str = "initAuthenticationUser";
 const INNER: &str = "innerClientAuthenticationCredentials";
+const MAX_AGE: &str = "accessRulesMaxAgeMillis";
 const MIGRATE: &str = "migrateAuthFromV1Enabled";
 /// Replaces a value with a password wherever settings are shown.
 const HIDDEN: &str = "******";
@@ -35,6 +37,9 @@ pub struct AccessConfig {
     pub authorize: bool,
     /// `accessAuditOnly`: log and count what would be rejected, and allow it.
     pub audit_only: bool,
+    /// `accessRulesMaxAgeMillis`: how long rules are used without a confirmation by the group.
+    /// `None` is without limit.
+    pub(crate) max_age: Option<Duration>,
     /// Only `aclEnable` is set, so rejections have the code and the remarks of ACL 1.0.
     pub is_v1_only: bool,
     /// Signs this member's own requests.
@@ -114,6 +119,7 @@ pub(super) fn access(
         authenticate: is_v1 || is_v2,
         authorize: is_v1 || authorize_v2,
         audit_only,
+        max_age: max_age(values)?,
         is_v1_only: is_v1 && !is_v2,
         local: Local {
             supers: init.into_iter().chain(inner.clone()).collect(),
@@ -129,6 +135,16 @@ pub(super) fn access(
         watcher: watcher.map(|watcher| Arc::new(Mutex::new(watcher))),
         is_raft_secured: values.text("raftTlsMode").eq_ignore_ascii_case("enforcing"),
     })
+}
+
+/// A value out of range is not adjusted: a negative one would become the override.
+fn max_age(values: &Values) -> Result<Option<Duration>, ConfigError> {
+    let text = values.text(MAX_AGE);
+    match text.parse() {
+        Ok(0) => Ok(None),
+        Ok(millis @ 1000..) => Ok(Some(Duration::from_millis(millis))),
+        _ => Err(refused(MAX_AGE, text, "1000 or more, or 0 for no limit")),
+    }
 }
 
 /// A custom class has rules of its own, which would silently not be enforced.

@@ -227,6 +227,7 @@ pub const KEYS: &[Key] = &[
     key("transactionCheckInterval", Int, "30000", Changeable),
     key("aclEnable", Flag, "false", Applied),
     key("accessAuditOnly", Flag, "false", Applied),
+    key("accessRulesMaxAgeMillis", Int, "1000", Applied),
     key("storeReplyMessageEnable", Flag, "true", Applied),
     key("useServerSideResetOffset", Flag, "true", NotApplicable),
     key("lockInStrictMode", Flag, "false", NotApplicable),

@@ -64,10 +64,22 @@ pub(crate) struct Dispatch {
 
 impl Dispatch {
     /// Takes a request to the member and the handler that answer it. On the leader this starts no task for a send or a pull.
-    pub(crate) fn handle(self: &Arc<Self>, mut pending: PendingRequest) {
+    pub(crate) fn handle(self: &Arc<Self>, pending: PendingRequest) {
         let Some(row) = requests::row_of(&pending.request) else {
             return not_supported(pending);
         };
+        if !self.guard.lacks_fresh_rules(&pending, row.access) {
+            return self.route(pending, row);
+        }
+        // An election or a start should delay requests, not fail them.
+        let dispatch = Arc::clone(self);
+        self.runtime.spawn(async move {
+            dispatch.guard.rules.await_fresh(pending.arrived()).await;
+            dispatch.route(pending, row);
+        });
+    }
+
+    fn route(self: &Arc<Self>, mut pending: PendingRequest, row: Row) {
         if let Some(rejection) = self.rejection(&mut pending, row.access) {
             return pending.answer(rejection);
         }

@@ -106,6 +106,12 @@ impl Member {
     }
 
     async fn start_in(folder: TempDir, conf: String, port: u16) -> Member {
+        let member = Member::listen_in(folder, conf, port).await;
+        within("a role", member.broker.role_known()).await;
+        member
+    }
+
+    async fn listen_in(folder: TempDir, conf: String, port: u16) -> Member {
         let text = format!("{conf}storePathRootDir={}\n", folder.path().display());
         let config = checked::read(text.as_bytes(), &[], &Environment::default()).unwrap();
         // The threads of a member that was stopped a moment ago may still hold the store.
@@ -121,7 +127,6 @@ impl Member {
             }
         };
         let broker = within("a free store", start).await;
-        within("a role", broker.role_known()).await;
         Member {
             broker,
             client: Client::new(ClientOptions::default()),
@@ -147,6 +152,13 @@ impl Member {
         let (conf, port) = (self.conf.clone(), self.port);
         let folder = self.stop().await;
         Member::start_in(folder, conf, port).await
+    }
+
+    /// Starts again with an empty store, and does not wait for a role.
+    pub(crate) async fn restart_empty(self) -> Member {
+        let (conf, port) = (self.conf.clone(), self.port);
+        self.stop().await;
+        Member::listen_in(TempDir::new().unwrap(), conf, port).await
     }
 
     /// Asks on the client port.

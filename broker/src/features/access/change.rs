@@ -22,8 +22,8 @@ use crate::base::runtime::{spawn, spawn_blocking};
 use crate::base::time::now_ms;
 use crate::features::metadata_writer::{propose_in_term, refusal_of};
 
-/// Field of 41009: the counter of the version to wait for.
-const VERSION_FIELD: &str = "version";
+/// Field of 41009: the counter of the version to wait for; in the response, the one in force.
+pub(super) const VERSION_FIELD: &str = "version";
 /// Together, the two limits stay below the 5 s that tools wait.
 const APPLIED_WITHIN: Duration = Duration::from_millis(2500);
 const ENFORCED_WITHIN: Duration = Duration::from_millis(1500);
@@ -58,14 +58,15 @@ impl AccessRules {
     pub(crate) async fn await_rules(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let wanted = field(request, VERSION_FIELD).and_then(|text| text.parse::<u64>().ok());
         let wanted = wanted.ok_or_else(|| Refusal::invalid("the request names no version"))?;
-        let reached = async {
-            while !(self.refresh().await).is_ok_and(|rules| rules.version().counter >= wanted) {
-                sleep(AWAIT_STEP).await;
-            }
-        };
-        match timeout(ENFORCED_WITHIN, reached).await {
-            Ok(()) => Ok(RemotingCommand::success()),
+        match timeout(ENFORCED_WITHIN, self.reach(wanted)).await {
+            Ok(()) => Ok(self.with_confirmation(RemotingCommand::success())),
             Err(_elapsed) => Err(Refusal::busy("this member has not applied the change yet")),
+        }
+    }
+
+    pub(super) async fn reach(self: &Arc<Self>, version: u64) {
+        while !(self.refresh().await).is_ok_and(|rules| rules.version().counter >= version) {
+            sleep(AWAIT_STEP).await;
         }
     }
 

@@ -5,12 +5,14 @@
 
 mod change;
 mod configured;
+mod freshness;
 mod query;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use raftmq_access::{Error, Files, POLL_PERIOD, Row, Rules, Tables, Version};
 use raftmq_proto::body::SecurityStatus;
@@ -36,6 +38,8 @@ pub(crate) struct AccessRules {
     advertised: Live<Advertised>,
     current: ArcSwap<Rules>,
     changed: watch::Sender<()>,
+    /// When `current` was last known to be the group's newest rules.
+    confirmed: watch::Sender<Option<Instant>>,
     /// The last rules that were read. The lock orders the updates of `current`.
     loaded: Mutex<Arc<Rules>>,
     /// Why the rows cannot be read. `current` then allows nothing; both change under this lock.
@@ -72,6 +76,7 @@ impl AccessRules {
             advertised: node.advertised.clone(),
             current: ArcSwap::default(),
             changed: watch::Sender::new(()),
+            confirmed: watch::Sender::new(None),
             loaded: Mutex::new(Arc::new(Rules::new(local))),
             failure: Mutex::default(),
             changing: tokio::sync::Mutex::default(),
@@ -114,6 +119,10 @@ impl AccessRules {
             return vec![format!("all users are rejected: {error}")];
         }
         let mut warnings = rules.warnings();
+        if config.max_age.is_none() {
+            let text = "accessRulesMaxAgeMillis is 0: a partitioned member serves revoked users";
+            warnings.push(text.to_owned());
+        }
         if !config.is_raft_secured && self.group.peers().len() > 1 {
             let text = "raftTlsMode is not enforcing: anyone who reaches the Raft port can bypass \
                         access control";
@@ -202,7 +211,13 @@ impl AccessRules {
                 drop(self.refresh().await);
             }
         };
-        tokio::join!(follow_rows, self.follow_files(), self.store_configured());
+        let confirm = OptionFuture::from(self.config.authenticate.then(|| self.keep_confirming()));
+        tokio::join!(
+            follow_rows,
+            confirm,
+            self.follow_files(),
+            self.store_configured()
+        );
     }
 
     async fn follow_files(self: &Arc<Self>) {

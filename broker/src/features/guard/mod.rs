@@ -103,6 +103,18 @@ impl Guard {
         Principal::Client(identity)
     }
 
+    /// Whether a request cannot be decided now, as this member may have missed a revocation. A
+    /// forwarded request has passed this at its client's member. Routes are public at the
+    /// nameservers, and gRPC clients need them to leave a partitioned member.
+    pub(crate) fn lacks_fresh_rules(&self, pending: &PendingRequest, access: Access) -> bool {
+        self.is_outdated() && !pending.is_forwarded() && access.action != Action::Route
+    }
+
+    /// Whether rules are enforced, and may lack a revocation.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_enforcing() && !self.rules.is_fresh()
+    }
+
     /// The check of every request.
     pub(crate) fn check(&self, pending: &PendingRequest, access: Access) -> Result<(), Refusal> {
         if !self.is_on() {
@@ -110,8 +122,11 @@ impl Guard {
         }
         let (request, client) = (&pending.request, pending.client());
         let resources = || (access.resources)(request);
-        self.enforce(&pending.principal, request, access.action, resources)
-            .inspect_err(|refusal| self.denied_queries.note(request.code, client, refusal))?;
+        let checked = match self.lacks_fresh_rules(pending, access) {
+            true => Err(self.rules.outdated()),
+            false => self.enforce(&pending.principal, request, access.action, resources),
+        };
+        checked.inspect_err(|refusal| self.denied_queries.note(request.code, client, refusal))?;
         self.denied_queries.check(request.code, client)
     }
 

@@ -19,16 +19,21 @@ pub(crate) fn farewell(request: &RemotingCommand) -> Option<RemotingCommand> {
         return None;
     }
     let pull = PullMessageRequestHeader::decode(&request.ext_fields).ok()?;
+    let remark = "this connection is closed: ask again";
+    Some(pull_again(pull.queue_offset, remark))
+}
+
+/// A response without messages, after which a client pulls from `offset` at once.
+pub(super) fn pull_again(offset: i64, remark: &str) -> RemotingCommand {
     let header = PullMessageResponseHeader {
         suggest_which_broker_id: MASTER_ID,
-        next_begin_offset: pull.queue_offset,
+        next_begin_offset: offset,
         min_offset: 0,
-        max_offset: pull.queue_offset,
+        max_offset: offset,
         ..PullMessageResponseHeader::default()
     };
-    let remark = "this connection is closed: ask again".to_owned();
-    let answer = RemotingCommand::response(response::PULL_RETRY_IMMEDIATELY, Some(remark));
-    Some(answer.with_header(&header))
+    RemotingCommand::response(response::PULL_RETRY_IMMEDIATELY, Some(remark.to_owned()))
+        .with_header(&header)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use raftmq_raft::QuorumState;
 use raftmq_remoting::{Session, log_limited, weight};
 use raftmq_store::state::{ApplyObserver, Arrival};
 
+use super::farewell::pull_again;
 use super::hold::{BATCH, HoldTable, Interest, Waiter};
 use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
@@ -99,6 +100,13 @@ impl PullProcessor {
     /// Reads the queue of a held pull once more. With `may_hold`, a message has woken the pull: it is held again if its SQL92 expression,
     /// which the table does not know, excludes that message. Otherwise its client would pull again for each message that it does not want.
     fn read_again(self: &Arc<Self>, mut pull: Pull, may_hold: bool) {
+        // The next pull waits for fresh rules, whereas an error would pause the consumer for 3 s.
+        if self.clients.guard.is_outdated() {
+            let offset = pull.header.queue_offset;
+            return pull
+                .pending
+                .answer(pull_again(offset, "rules are outdated"));
+        }
         if let Err(refusal) = self.check_still_allowed(&pull) {
             return pull.pending.refuse(refusal);
         }

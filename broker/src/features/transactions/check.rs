@@ -210,9 +210,8 @@ impl Transactions {
         let topic = question.ext_fields.get("topic").unwrap_or_default();
         producers.retain(|producer| {
             let topic = Resource::Topic(topic.into());
-            self.clients
-                .guard
-                .allows(&producer.principal, Action::Pub, topic)
+            let guard = &self.clients.guard;
+            !guard.is_outdated() && guard.allows(&producer.principal, Action::Pub, topic)
         });
         let begin = usize::try_from(self.group.clock().now_ms()).unwrap_or_default()
             % producers.len().max(1);

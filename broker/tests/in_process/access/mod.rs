@@ -3,6 +3,7 @@
 mod indirect;
 mod matrix;
 mod modes;
+mod outdated;
 mod revocation;
 
 use raftmq_proto::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
