@@ -25,6 +25,9 @@ use crate::voter_state::VoterState;
 /// Pause between two rounds of pre-votes: the members that are asked may have heard the leader
 /// later, and refuse until the lease is over for them too.
 const AGAIN: Duration = Duration::from_millis(20);
+/// The first pause, which doubles up to [`AGAIN`]. The first round often fails only because another
+/// follower needs a moment longer to notice the same closed connection.
+const AGAIN_FIRST: Duration = Duration::from_millis(3);
 /// Each member waits this part of a lease, one `TURNS`th, for every voter with a lower id, so that the votes are not split.
 const TURNS: u32 = 6;
 /// Pauses before each connection to the leader's port, in milliseconds. A dying process may close
@@ -80,6 +83,7 @@ impl PromptElection {
             let expiry = *self.heard.lock() + self.lease;
             let refused = timeout_at(expiry, self.is_refused(gone)).await == Ok(true);
             let released = (refused && self.end_lease(vote, gone).await).then(Instant::now);
+            let mut pause = AGAIN_FIRST;
             while leader(&self.raft) == Some(gone) && self.may_stand() {
                 let (heard, now) = (*self.heard.lock(), Instant::now());
                 let expiry = heard + self.lease;
@@ -93,7 +97,8 @@ impl PromptElection {
                 if now < due {
                     sleep_until(due).await;
                 } else if self.raft.trigger().elect(true).await.is_ok() {
-                    sleep(AGAIN).await;
+                    sleep(pause).await;
+                    pause = AGAIN.min(pause * 2);
                 } else {
                     return;
                 }
