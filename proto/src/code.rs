@@ -217,6 +217,12 @@ codes! {
         RAFT_SECURITY_STATUS = 41_008,
         /// RaftMQ's own request between members: waits until a change of the rules is in force.
         RAFT_AWAIT_RULES = 41_009,
+        /// RaftMQ's own request: size and rate of every topic.
+        RAFT_TOPIC_SUMMARIES = 41_010,
+        /// RaftMQ's own request: lag and consumers of every consumer group.
+        RAFT_GROUP_SUMMARIES = 41_011,
+        /// RaftMQ's own request: the delayed messages or open transactions of a topic.
+        RAFT_PENDING_MESSAGES = 41_012,
     }
 }
 

@@ -173,6 +173,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.config)))),
         GET_TIMER_METRICS                   => row(List, cluster, LeaderElseHere,
             Later(|d, _| Box::pin(d.admin.timer_metrics()))),
+        RAFT_PENDING_MESSAGES               => row(Read, topic, Leader(Reads),
+            Later(|d, r| Box::pin(d.admin.pending_messages(r)))),
         PULL_MESSAGE                        => PULL,
         LITE_PULL_MESSAGE                   => PULL,
         QUERY_MESSAGE                       => row(Read, topic, LeaderElseHere,
@@ -269,6 +271,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, r| d.admin.topic(r))),
         GET_TOPIC_STATS_INFO                => row(Get, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.topic_stats(r))),
+        RAFT_TOPIC_SUMMARIES                => row(List, cluster, LeaderElseHere,
+            Later(|d, _| Box::pin(d.admin.topic_summaries()))),
         GET_SYSTEM_TOPIC_LIST_FROM_BROKER   => row(List, cluster, Here,
             Now(|d, _| d.admin.system_topics())),
 
@@ -295,6 +299,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, r| d.admin.consume_stats(r))),
         GET_BROKER_CONSUME_STATS            => row(Get, cluster, ConfirmedLeader(Reads),
             Later(|d, r| Box::pin(d.admin.all_consume_stats(r)))),
+        RAFT_GROUP_SUMMARIES                => row(List, cluster, LeaderElseHere,
+            Later(|d, r| Box::pin(d.admin.group_summaries(r)))),
         QUERY_CONSUME_TIME_SPAN             => row(Get, both, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.consume_time_span(r))),
 
@@ -538,7 +544,12 @@ mod tests {
             ),
             (
                 Leader(Reads),
-                vec![RAFT_POP_STATS, PEEK_MESSAGE, POLLING_INFO],
+                vec![
+                    RAFT_POP_STATS,
+                    RAFT_PENDING_MESSAGES,
+                    PEEK_MESSAGE,
+                    POLLING_INFO,
+                ],
             ),
             (
                 ConfirmedLeader(Reads),
@@ -600,6 +611,8 @@ mod tests {
                     QUERY_ASSIGNMENT,
                     GET_ALL_MESSAGE_REQUEST_MODE,
                     RAFT_MEMBER_STATUS,
+                    RAFT_TOPIC_SUMMARIES,
+                    RAFT_GROUP_SUMMARIES,
                 ],
             ),
             (

@@ -45,11 +45,7 @@ impl Admin {
         };
         for group in state.groups() {
             let group = &group.group_name;
-            let asked = GetConsumeStatsRequestHeader {
-                consumer_group: group.clone(),
-                ..GetConsumeStatsRequestHeader::default()
-            };
-            let topics = self.topics_to_show(&asked).into_iter();
+            let topics = self.consumed_topics(group).into_iter();
             let topics = topics.filter_map(|topic| state.topic(&topic));
             let topics = topics.filter(|topic| topic.order || !header.is_order);
             let of_topics: Vec<_> = topics
@@ -176,6 +172,14 @@ impl Admin {
             last_timestamp: stored.unwrap_or(0),
             pull_offset: pulled.max(consumer_offset),
         }
+    }
+
+    /// The topics that count for a group's lag.
+    pub(super) fn consumed_topics(&self, group: &str) -> BTreeSet<String> {
+        self.topics_to_show(&GetConsumeStatsRequestHeader {
+            consumer_group: group.to_owned(),
+            ..GetConsumeStatsRequestHeader::default()
+        })
     }
 
     /// The topics that the request lists. If it lists none: the topic that it names, or else all in which the group has offsets, but

@@ -11,6 +11,7 @@ pub(crate) mod lag;
 mod members;
 mod messages;
 mod outgrown;
+mod overview;
 pub(crate) mod queues;
 pub(crate) mod runtime;
 pub(crate) mod settings;

@@ -175,6 +175,7 @@ impl Admin {
             ("raftCommittedIndex", index(marks.committed)),
             ("raftLastIndex", index(marks.last)),
             ("raftFlushedPosition", marks.flushed_position.to_string()),
+            ("raftMemberId", self.group.self_id().to_string()),
             ("raftTerm", self.group.role().borrow().term.to_string()),
         ]);
     }

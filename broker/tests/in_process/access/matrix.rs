@@ -69,7 +69,8 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[QUERY_CONSUMER_OFFSET], both.clone(), Each(&[(T, "Sub,Get"), (G, "Sub,Get")]));
     add(&[UPDATE_CONSUMER_OFFSET], both.clone(), Each(&[(T, "Sub,Update"), (G, "Sub,Update")]));
     add(&[QUERY_MESSAGE, GET_MAX_OFFSET, GET_MIN_OFFSET, SEARCH_OFFSET_BY_TIMESTAMP,
-          GET_EARLIEST_MSG_STORETIME], topic.clone(), Each(&[(T, "Sub,Get")]));
+          GET_EARLIEST_MSG_STORETIME, RAFT_PENDING_MESSAGES], topic.clone(),
+        Each(&[(T, "Sub,Get")]));
     add(&[GET_TOPIC_STATS_INFO, QUERY_TOPIC_CONSUME_BY_WHO, GET_TOPIC_CONFIG,
           QUERY_CORRECTION_OFFSET], topic.clone(), Each(&[(T, "Get")]));
     add(&[GET_CONSUMER_CONNECTION_LIST, GET_CONSUMER_RUNNING_INFO, RAFT_POP_STATS], group,
@@ -99,7 +100,8 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_BROKER_CONFIG,
           GET_BROKER_RUNTIME_INFO, GET_ALL_CONSUMER_OFFSET, GET_ALL_DELAY_OFFSET, GET_TIMER_METRICS,
           GET_SYSTEM_TOPIC_LIST_FROM_BROKER, GET_ALL_MESSAGE_REQUEST_MODE, RAFT_MEMBER_STATUS,
-          RAFT_SECURITY_STATUS], with(&[]), Each(&[(C, "Get,List")]));
+          RAFT_SECURITY_STATUS, RAFT_TOPIC_SUMMARIES, RAFT_GROUP_SUMMARIES],
+        with(&[]), Each(&[(C, "Get,List")]));
     add(&[UPDATE_BROKER_CONFIG, CLEAN_EXPIRED_CONSUMEQUEUE, CLEAN_UNUSED_TOPIC,
           DELETE_EXPIRED_COMMITLOG, RAFT_TRANSFER_LEADER, RAFT_CHANGE_MEMBERS],
         with(&[("memberId", "99")]), Each(&[(C, "Update")]));

@@ -1,0 +1,202 @@
+//! Summaries of all topics, all consumer groups and pending messages (41010 to 41012). With
+//! RocketMQ's requests, a list costs one request per row, or a response with every queue.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use raftmq_proto::body::{
+    GroupSummaries, GroupSummary, PendingMessage, PendingMessages, TopicConfig, TopicSummaries,
+    TopicSummary,
+};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::record::RecordRef;
+use raftmq_proto::message::{name, properties};
+use raftmq_proto::table;
+use raftmq_store::pending::PendingRow;
+use raftmq_store::{QueueBounds, State};
+
+use super::Admin;
+use super::connections::OTHERS_WITHIN;
+use crate::base::request::{Outcome, Refusal};
+use crate::base::runtime::spawn_blocking;
+use crate::features::system::is_system_topic;
+use crate::features::timers::due::due_of;
+
+/// Marks a request 41011 with which a member asks another only for its consumers.
+const CONSUMERS_ONLY: &str = "consumersOnly";
+const PENDING_SHOWN_MAX: usize = 200;
+/// Each row that is examined costs a read of the log.
+const PENDING_SCANNED_MAX: usize = 100_000;
+const CHUNK: usize = 1024;
+
+impl Admin {
+    /// Handles `RAFT_TOPIC_SUMMARIES` (41010).
+    pub(crate) async fn topic_summaries(self: &Arc<Self>) -> Outcome {
+        let this = Arc::clone(self);
+        respond(move || {
+            let topics = this.group.store().state.topics();
+            let topics = topics.iter().map(|it| this.topic_summary(it)).collect();
+            Ok(TopicSummaries { topics }.to_json())
+        })
+        .await
+    }
+
+    fn topic_summary(&self, topic: &TopicConfig) -> TopicSummary {
+        let name = &topic.topic_name;
+        TopicSummary {
+            name: name.clone(),
+            message_type: topic.attributes.get("message.type").cloned(),
+            internal: is_system_topic(&self.names, name) || name::group_of(name).is_some(),
+            queues: topic.read_queue_nums,
+            messages: stored(&self.group.store().state, name),
+            put_tps: self.stats.topic_put_tps(name),
+        }
+    }
+
+    /// Handles `RAFT_GROUP_SUMMARIES` (41011).
+    pub(crate) async fn group_summaries(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let mut body = GroupSummaries::default();
+        {
+            let registry = self.clients.registry();
+            for group in registry.consumer_groups() {
+                let ids = registry.consumer_ids(&group).into_iter().collect();
+                body.consumers.insert(group, ids);
+            }
+        }
+        if request.ext_fields.get(CONSUMERS_ONLY).is_some() {
+            return Ok(RemotingCommand::success().with_body(body.to_json()));
+        }
+        // A gRPC consumer connects to only one member.
+        let ask = RemotingCommand::request(request.code).with_field(CONSUMERS_ONLY, "true");
+        for response in self.group.ask_reachable(&ask, OTHERS_WITHIN).await {
+            let other = GroupSummaries::from_json(&response.body.into_bytes());
+            for (group, ids) in other.unwrap_or_default().consumers {
+                body.consumers.entry(group).or_default().extend(ids);
+            }
+        }
+        let this = Arc::clone(self);
+        respond(move || {
+            let mut bounds = HashMap::new();
+            for group in this.group.store().state.groups() {
+                if !name::is_system_group(&group.group_name) {
+                    let summary = this.group_summary(&group.group_name, &mut bounds);
+                    body.groups.push(summary);
+                }
+            }
+            Ok(body.to_json())
+        })
+        .await
+    }
+
+    /// `bounds` caches the queues of topics, which many groups share.
+    fn group_summary(
+        &self,
+        group: &str,
+        bounds: &mut HashMap<String, Vec<QueueBounds>>,
+    ) -> GroupSummary {
+        let state = &self.group.store().state;
+        let now_ms = self.group.clock().now_ms();
+        let mut summary = GroupSummary {
+            name: group.to_owned(),
+            dead_letters: stored(state, &name::dlq_topic(group)),
+            ..GroupSummary::default()
+        };
+        for topic in self.consumed_topics(group) {
+            summary.consume_tps += self.stats.group_get_tps(group, &topic);
+            let queues = bounds.entry(topic.clone());
+            let queues = queues.or_insert_with(|| queue_bounds(state, &topic));
+            // Store times follow the log, so only the first waiting record has to be read.
+            let mut first = None;
+            for (queue_id, queue) in (0..).zip(&*queues) {
+                let offset = self.offsets.known(group, &topic, queue_id).unwrap_or(0);
+                let next = u64::try_from(offset).unwrap_or(0).max(queue.min);
+                if next < queue.max {
+                    summary.lag += queue.max - next;
+                    let units = state.units(&topic, queue_id, next, 1).unwrap_or_default();
+                    let candidates = units.into_iter().chain(first);
+                    first = candidates.min_by_key(|unit| unit.physical_offset);
+                }
+            }
+            let record = first.and_then(|unit| state.record(&unit).ok());
+            if let Some(Ok(record)) = record.as_deref().map(RecordRef::parse) {
+                summary.lag_ms = summary.lag_ms.max(now_ms - record.store_timestamp());
+            }
+        }
+        summary
+    }
+
+    /// Handles `RAFT_PENDING_MESSAGES` (41012). The topic of all delayed messages, which only super
+    /// users may read, stands for every topic.
+    pub(crate) async fn pending_messages(&self, request: &RemotingCommand) -> Outcome {
+        let fields = &request.ext_fields;
+        let table = match fields.get("kind") {
+            Some("timers") => table::TIMERS,
+            Some("transactions") => table::TRANSACTIONS,
+            _ => return Err(Refusal::invalid("kind is not timers or transactions")),
+        };
+        let topic = fields.get("topic");
+        let topic = topic.ok_or_else(|| Refusal::invalid("the request names no topic"))?;
+        let topic = (topic != name::SCHEDULE_TOPIC).then(|| topic.to_owned());
+        let state = self.group.store().state.clone();
+        respond(move || Ok(pending(&state, table, topic.as_deref())?.to_json())).await
+    }
+}
+
+/// The work grows with the state and reads the disk, so it gets a thread.
+async fn respond(body: impl FnOnce() -> Result<Vec<u8>, Refusal> + Send + 'static) -> Outcome {
+    let body = spawn_blocking(body).await;
+    let body = body.map_err(|error| Refusal::error(error.to_string()))??;
+    Ok(RemotingCommand::success().with_body(body))
+}
+
+fn queue_bounds(state: &State, topic: &str) -> Vec<QueueBounds> {
+    let queues = state.topic(topic).map_or(0, |it| it.read_queue_nums);
+    (0..queues)
+        .map(|id| state.queue_bounds(topic, id))
+        .collect()
+}
+
+fn stored(state: &State, topic: &str) -> u64 {
+    let queues = queue_bounds(state, topic).into_iter();
+    queues.map(|it| it.max.saturating_sub(it.min)).sum()
+}
+
+fn pending(state: &State, table: u16, topic: Option<&str>) -> Result<PendingMessages, Refusal> {
+    let (mut found, mut from) = (PendingMessages::default(), Vec::new());
+    for _ in 0..PENDING_SCANNED_MAX / CHUNK {
+        let rows = state.rows(table, &from, CHUNK);
+        let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
+        let next = rows.get(CHUNK - 1).map(|(key, _)| [key, &[0][..]].concat());
+        for (key, value) in rows {
+            let message = describe(state, &PendingRow { table, key, value });
+            let message = message.filter(|it| topic.is_none_or(|topic| topic == it.topic));
+            if message.is_some() && found.messages.len() == PENDING_SHOWN_MAX {
+                found.truncated = true;
+                return Ok(found);
+            }
+            found.messages.extend(message);
+        }
+        match next {
+            Some(next) => from = next,
+            None => return Ok(found),
+        }
+    }
+    found.truncated = true;
+    Ok(found)
+}
+
+/// `None` if the record is gone: it may have been delivered and trimmed since its row was read.
+fn describe(state: &State, row: &PendingRow) -> Option<PendingMessage> {
+    let bytes = row.record(state).ok()?;
+    let record = RecordRef::parse(&bytes).ok()?;
+    let property = |name| record.property(name).map(str::to_owned);
+    Some(PendingMessage {
+        topic: property(properties::REAL_TOPIC)?,
+        position: row.position(),
+        msg_id: property(properties::UNIQ_KEY),
+        keys: property(properties::KEYS),
+        store_timestamp: record.store_timestamp(),
+        due_timestamp: due_of(&row.key).filter(|_| row.table == table::TIMERS),
+        producer_group: property(properties::PGROUP),
+    })
+}
