@@ -43,6 +43,15 @@ impl TryLayout {
         }
     }
 
+    /// The port of the web console.
+    pub(crate) fn console_port(&self) -> u16 {
+        if self.base == 9876 {
+            8080
+        } else {
+            self.base + 8
+        }
+    }
+
     /// The gRPC address, unless a kept config file is from a version without one.
     pub(crate) fn grpc(&self) -> Option<String> {
         let conf = properties_file::parse(&fs::read(self.conf("n0")).ok()?);

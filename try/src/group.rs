@@ -13,6 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{interval, sleep};
 
 use crate::confs::{MEMBERS, TryLayout};
+use crate::console;
 use crate::show::{Member, Screen};
 
 /// Environment variable that is set for the processes that `raftmq try` starts.
@@ -120,12 +121,20 @@ async fn serve(places: &TryLayout) -> Result<()> {
     let processes = names.map(|name| Process::start(places, name));
     let mut processes = processes.collect::<Result<Vec<_>>>()?;
     let admin = Admin::start(&places.nameserver())?;
-    let mut screen = Screen::new(places);
+    let (console_url, mut kills) = console::start(places).await?;
+    let mut screen = Screen::new(places, console_url);
     let mut look = interval(LOOK_EVERY);
     let outcome = loop {
         tokio::select! {
             _ = interrupt.recv() => break Ok(()),
             _ = terminate.recv() => break Ok(()),
+            Some(member) = kills.recv() => {
+                let name = format!("n{member}");
+                if let Some(process) = processes.iter_mut().find(|it| it.name == name) {
+                    // An error means that the process has exited.
+                    drop(process.child.kill());
+                }
+            }
             _ = look.tick() => {}
         }
         if let Err(error) = tend(&mut processes, places, &screen) {

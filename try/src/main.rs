@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! raftmq try                 a nameserver and three members on this machine, and how they are
+//! raftmq console …           the web console
 //! raftmq quickstart …        sends and receives messages
 //! raftmq admin …             mqadmin
 //! raftmq broker …            mqbroker
@@ -13,6 +14,7 @@
 //! name of another one, such as `mqbroker`, it acts as that program: a build for a first try needs no other.
 
 mod confs;
+mod console;
 mod group;
 mod show;
 
@@ -45,6 +47,7 @@ fn main() -> ExitCode {
             return raftmq_namesrv::process::main(arguments);
         }
         Some("admin" | "mqadmin") => return raftmq_admin::program::mqadmin::main(arguments),
+        Some("console") => return raftmq_console::process::main(arguments),
         Some("quickstart") => return raftmq_admin::program::quickstart::main(arguments),
         Some("storetool") => {
             let program = std::iter::once(OsString::from("storetool"));
@@ -95,6 +98,7 @@ fn command() -> Command {
             "quickstart",
             "Sends and receives messages, see quickstart -h",
         ))
+        .subcommand(program("console", "Serves the web console, see console -h"))
         .subcommand(program("admin", "Administers a cluster: mqadmin"))
         .subcommand(program("broker", "Runs one member: mqbroker"))
         .subcommand(program("nameserver", "Runs a nameserver: mqnamesrv"))

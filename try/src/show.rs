@@ -38,6 +38,7 @@ impl Member {
 /// A terminal shows the group as it is; a file or a pipe gets a line for each change.
 pub(crate) struct Screen {
     places: TryLayout,
+    console_url: String,
     live: bool,
     served: bool,
     /// Lines of the last picture, to be overwritten.
@@ -47,9 +48,10 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
-    pub(crate) fn new(places: &TryLayout) -> Self {
+    pub(crate) fn new(places: &TryLayout, console_url: String) -> Self {
         Screen {
             places: places.clone(),
+            console_url,
             live: stdout().is_terminal(),
             served: false,
             drawn: 0,
@@ -114,12 +116,14 @@ impl Screen {
             .next()
             .unwrap_or_else(|| "raftmq".to_owned());
         let (nameserver, folder) = (self.places.nameserver(), self.places.folder.display());
+        let console = &self.console_url;
         let grpc = self.places.grpc().map_or_else(String::new, |address| {
             format!("The gRPC endpoint for 5.x SDKs is {address}.\n")
         });
         format!(
             "A nameserver and three members run. Remoting clients find them at {nameserver}.\n\
-             {grpc}In another terminal:\n\n\
+             {grpc}The web console is at {console}\n\
+             In another terminal:\n\n\
              \x20 export NAMESRV_ADDR={nameserver}\n\
              \x20 {program} quickstart producer       # sends 1,000 messages\n\
              \x20 {program} quickstart consumer       # receives them\n\

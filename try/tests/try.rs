@@ -68,6 +68,24 @@ fn wait_for_http2(address: &str) {
     }
 }
 
+/// Has the console kill the leader, and returns its ID.
+fn kill_leader(console: &str) -> char {
+    let body = r#"{"broker":"RaftNode00"}"#;
+    let request = format!(
+        "POST /api/cluster/kill-leader HTTP/1.0\r\nHost: {console}\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut response = String::new();
+    let exchanged = TcpStream::connect(console).and_then(|mut stream| {
+        stream.write_all(request.as_bytes())?;
+        stream.read_to_string(&mut response)
+    });
+    let member = response.split_once(r#"{"member":"#);
+    let member = member.and_then(|(_, rest)| rest.chars().next());
+    member.unwrap_or_else(|| panic!("{exchanged:?}: {response}"))
+}
+
 #[test]
 fn one_program_from_nothing_to_a_failover() {
     let folder = tempfile::tempdir().unwrap();
@@ -92,6 +110,8 @@ fn one_program_from_nothing_to_a_failover() {
     let grpc = group.line("gRPC endpoint");
     let grpc = grpc.trim_end_matches('.').rsplit(' ').next().unwrap();
     assert_eq!(grpc, format!("127.0.0.1:{}", port + 7));
+    let console = format!("127.0.0.1:{}", port + 8);
+    group.line(&format!("web console is at http://{console}/"));
     group.line(&format!("export NAMESRV_ADDR={nameserver}"));
     let leads = group.line("leads in term");
     wait_for_http2(grpc);
@@ -118,6 +138,9 @@ fn one_program_from_nothing_to_a_failover() {
     let received = run(&["quickstart", "consumer", "-c", "20"]);
     assert!(received.contains("Receive New Messages"), "{received}");
     group.line(&format!("{leader} follows"));
+
+    let killed = kill_leader(&console);
+    group.line(&format!("n{killed} is down"));
 
     group.signal(&group.process.id().to_string(), "-INT");
     group.line("stopping");

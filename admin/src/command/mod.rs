@@ -25,7 +25,7 @@ mod topic_list;
 mod topic_route;
 mod topic_status;
 mod topics;
-mod tracks;
+pub mod tracks;
 mod transfer_leader;
 mod update_topic;
 
@@ -37,6 +37,8 @@ use std::pin::Pin;
 use raftmq_client::{Admin, Error};
 
 use crate::options::{COMMON, Given, Need, Opt};
+pub use groups::running_info::{is_same_subscription, stuck};
+pub use messages::traces_as_json;
 
 /// An option that RaftMQ adds to every command.
 const JSON: Opt = Opt {

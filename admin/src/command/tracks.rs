@@ -9,10 +9,13 @@ use super::message_text::visible;
 
 /// Whether one group has consumed the message, as RocketMQ prints it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Track {
-    pub(crate) group: String,
-    pub(crate) kind: &'static str,
-    pub(crate) problem: Option<String>,
+pub struct Track {
+    /// The consumer group.
+    pub group: String,
+    /// RocketMQ's `TrackType`.
+    pub kind: &'static str,
+    /// Why the kind is not known.
+    pub problem: Option<String>,
 }
 
 impl std::fmt::Display for Track {
@@ -28,7 +31,7 @@ impl std::fmt::Display for Track {
 }
 
 /// The tracks of all groups that consume the message's topic.
-async fn of(admin: &Admin, message: &MessageExt) -> raftmq_client::Result<Vec<Track>> {
+pub async fn of(admin: &Admin, message: &MessageExt) -> raftmq_client::Result<Vec<Track>> {
     let mut tracks = Vec::new();
     for group in admin.topic_consumers(&message.topic).await?.group_list {
         let (kind, problem) = match of_group(admin, message, &group).await {

@@ -88,9 +88,7 @@ pub(super) fn text(info: &ConsumerRunningInfo) -> String {
 
 /// Whether all members of a group have the same subscriptions. If not, a member gets messages of queues that only another one wants, and
 /// these messages are lost.
-pub(in crate::command) fn is_same_subscription(
-    members: &BTreeMap<String, ConsumerRunningInfo>,
-) -> bool {
+pub fn is_same_subscription(members: &BTreeMap<String, ConsumerRunningInfo>) -> bool {
     let wanted = |info: &ConsumerRunningInfo| {
         let topics = info.subscription_set.iter();
         let mut topics: Vec<_> = topics
@@ -105,11 +103,7 @@ pub(in crate::command) fn is_same_subscription(
 }
 
 /// The queues in which a consumer makes no progress, a line for each.
-pub(in crate::command) fn stuck(
-    client_id: &str,
-    info: &ConsumerRunningInfo,
-    now_ms: i64,
-) -> Vec<String> {
+pub fn stuck(client_id: &str, info: &ConsumerRunningInfo, now_ms: i64) -> Vec<String> {
     let is = |name: &str, value: &str| {
         info.properties
             .get(name)

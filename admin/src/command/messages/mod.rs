@@ -11,6 +11,8 @@ mod reading;
 mod send_message;
 mod trace;
 
+pub use query_msg_trace_by_id::traces_as_json;
+
 use super::{Call, Command, Running, message_text};
 
 /// In RocketMQ's order.

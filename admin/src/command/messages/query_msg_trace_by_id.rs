@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_client::KeyQuery;
 use raftmq_client::local_time::LocalTime;
+use raftmq_client::{KeyQuery, MessageExt};
 use raftmq_proto::message::name;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::message_text::visible;
 use super::trace::{self, Kind, Trace};
@@ -54,23 +54,26 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .iter()
         .flat_map(|message| trace::about(msg_id, message))
         .collect();
-    let as_json = || {
-        let rows = traces.iter().map(|trace| {
-            json!({
-                "type": type_name(trace.kind),
-                "group": trace.group,
-                "clientHost": trace.client_host,
-                "timestamp": trace.time_ms,
-                "costTime": trace.took_ms,
-                "status": status(trace),
-            })
-        });
-        rows.collect()
-    };
-    if !call.json(as_json)? {
+    if !call.json(|| traces.iter().map(as_json).collect())? {
         write!(call.out, "{}", tables(&traces))?;
     }
     Ok(())
+}
+
+fn as_json(trace: &Trace) -> Value {
+    json!({
+        "type": type_name(trace.kind),
+        "group": trace.group,
+        "clientHost": trace.client_host,
+        "timestamp": trace.time_ms,
+        "costTime": trace.took_ms,
+        "status": status(trace),
+    })
+}
+
+/// What a record of the trace topic says about a message, as `queryMsgTraceById --json` prints it.
+pub fn traces_as_json(msg_id: &str, stored: &MessageExt) -> Vec<Value> {
+    trace::about(msg_id, stored).iter().map(as_json).collect()
 }
 
 fn type_name(kind: Kind) -> &'static str {

@@ -1,0 +1,81 @@
+//! The cluster page: history, findings and leadership.
+
+use std::collections::BTreeSet;
+
+use hyper::StatusCode;
+use raftmq_proto::body::{GroupMembers, LeaderTransferred};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::RaftTransferLeaderRequestHeader;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::mqadmin::{self, Line};
+use crate::Options;
+use crate::brokers::Brokers;
+use crate::http::{Failure, Result};
+use crate::sessions::Account;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Period {
+    seconds: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Target {
+    broker: String,
+    member: Option<u64>,
+}
+
+pub(super) async fn history(account: &Account, period: Period) -> Result<Value> {
+    account.monitor.history(period.seconds.unwrap_or(300)).await
+}
+
+/// Needs no login, as the nameservers tell anyone.
+pub(super) async fn names(brokers: &Brokers) -> Result<Value> {
+    let groups = brokers.groups().await?.into_iter();
+    Ok(json!({"clusters": groups.map(|it| it.cluster).collect::<BTreeSet<_>>()}))
+}
+
+pub(super) async fn doctor(brokers: &Brokers) -> Result<Value> {
+    // The command fails whenever it has findings.
+    match Line::new("doctor").output(brokers).await {
+        (None, Err(failure)) => Err(failure),
+        (findings, _) => Ok(json!({"findings": findings})),
+    }
+}
+
+pub(super) async fn transfer_leader(brokers: &Brokers, target: Target) -> Result<Value> {
+    let line = Line::new("transferLeader").with("brokerName", target.broker);
+    let member = target.member.map(|id| format!("n{id}"));
+    mqadmin::run(brokers, vec![line.with_some("memberId", member)]).await
+}
+
+pub(super) async fn kill_leader(
+    options: &Options,
+    brokers: &Brokers,
+    target: Target,
+) -> Result<Value> {
+    let text = "only the console of a local try cluster kills members";
+    let kill = options.kill_member.clone();
+    let kill = kill.ok_or_else(|| Failure::new(StatusCode::FORBIDDEN, text))?;
+    let group = brokers.group(&target.broker).await?;
+    let status = RemotingCommand::request(request::RAFT_MEMBER_STATUS);
+    let status: GroupMembers = brokers.fetch(&group, &status).await?;
+    let leader = status.members.iter().find(|it| it.role == "leader");
+    let leader = leader.ok_or_else(|| Failure::upstream("the group has no leader"))?;
+    if target.member.is_some_and(|id| id != leader.id) {
+        let text = format!("n{} leads by now", leader.id);
+        return Err(Failure::new(StatusCode::CONFLICT, text));
+    }
+    // A transfer to the leader itself changes nothing, but needs the right to change the cluster.
+    let member_id = i64::try_from(leader.id).ok();
+    let check = RemotingCommand::request(request::RAFT_TRANSFER_LEADER)
+        .with_header(&RaftTransferLeaderRequestHeader { member_id });
+    let LeaderTransferred { to, .. } = brokers.fetch(&group, &check).await?;
+    let killed = tokio::task::spawn_blocking(move || kill(to)).await;
+    killed.map_err(Failure::upstream)??;
+    Ok(json!({"member": to}))
+}

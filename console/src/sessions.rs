@@ -1,0 +1,174 @@
+//! Logins. The brokers verify the password; the console keeps it in memory to sign requests.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hyper::StatusCode;
+use parking_lot::Mutex;
+use raftmq_client::{Admin, Security};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::signature::Credentials;
+
+use crate::Options;
+use crate::brokers::{BrokerGroup, Brokers};
+use crate::http::{Failure, Result};
+use crate::monitor::Monitor;
+
+const LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// Each user has its own connections and its own history.
+const USERS_MAX: usize = 64;
+/// Beyond this, a user's oldest session ends.
+const SESSIONS_PER_USER_MAX: usize = 32;
+/// Logins run one at a time, so this limits password guesses.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The cluster as one user sees it.
+pub(crate) struct Account {
+    credentials: Option<Credentials>,
+    pub(crate) brokers: Arc<Brokers>,
+    pub(crate) monitor: Monitor,
+}
+
+impl Account {
+    fn new(options: &Options, credentials: Option<Credentials>) -> Result<Account> {
+        let mut security: Security = options.security.clone();
+        if let Some(it) = &credentials {
+            security = security.with_credentials(&it.access_key, it.secret.expose());
+        }
+        let admin = Admin::start_secure(&options.name_servers, &security)?;
+        let brokers = Arc::new(Brokers::new(admin));
+        Ok(Account {
+            credentials,
+            monitor: Monitor::new(Arc::clone(&brokers)),
+            brokers,
+        })
+    }
+
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.credentials.as_ref().map(|it| it.access_key.as_str())
+    }
+
+    /// Succeeds for valid credentials, whatever their permissions.
+    async fn authenticate(&self, group: &BrokerGroup) -> Result<()> {
+        let request = RemotingCommand::request(request::RAFT_CHECK_ACCESS);
+        self.brokers.call(group, &request).await.map(drop)
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        let admin = self.brokers.admin.clone();
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move { admin.shutdown().await });
+        }
+    }
+}
+
+struct Session {
+    account: Arc<Account>,
+    began: Instant,
+}
+
+pub(crate) struct Sessions {
+    pub(crate) anonymous: Arc<Account>,
+    by_token: Mutex<HashMap<String, Session>>,
+    logging_in: tokio::sync::Mutex<()>,
+}
+
+impl Sessions {
+    pub(crate) fn new(options: &Options) -> Result<Sessions> {
+        Ok(Sessions {
+            anonymous: Arc::new(Account::new(options, None)?),
+            by_token: Mutex::default(),
+            logging_in: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// The account of a token; the anonymous one if the token is missing, unknown or expired.
+    pub(crate) fn account(&self, token: Option<&str>) -> Arc<Account> {
+        let mut sessions = self.by_token.lock();
+        sessions.retain(|_, session| session.began.elapsed() < LIFETIME);
+        let session = token.and_then(|token| sessions.get(token));
+        Arc::clone(session.map_or(&self.anonymous, |it| &it.account))
+    }
+
+    pub(crate) fn log_out(&self, token: &str) {
+        self.by_token.lock().remove(token);
+    }
+
+    /// Returns the token of the new session.
+    pub(crate) async fn log_in(&self, options: &Options, user: Credentials) -> Result<String> {
+        let _one_at_a_time = self.logging_in.lock().await;
+        let account = Account::new(options, Some(user.clone()))?;
+        let wrong = Credentials::new(&user.access_key, random_token()?);
+        if let Err(failure) = verify(&account, &Account::new(options, Some(wrong))?).await {
+            tokio::time::sleep(FAILURE_PAUSE).await;
+            return Err(failure);
+        }
+        let mut sessions = self.by_token.lock();
+        let name = Some(user.access_key.as_str());
+        // Sessions with an earlier password are of no use any more.
+        sessions.retain(|_, it| {
+            it.account.user() != name || it.account.credentials == account.credentials
+        });
+        let own = sessions.iter().filter(|(_, it)| it.account.user() == name);
+        let oldest = own.clone().min_by_key(|(_, it)| it.began);
+        let account = match oldest {
+            Some((token, session)) => {
+                let (token, account) = (token.clone(), Arc::clone(&session.account));
+                if own.count() >= SESSIONS_PER_USER_MAX {
+                    sessions.remove(&token);
+                }
+                account
+            }
+            None => {
+                let users = sessions.values().map(|it| it.account.user());
+                if users.collect::<std::collections::HashSet<_>>().len() >= USERS_MAX {
+                    let text = format!("{USERS_MAX} users are logged in, which is the limit");
+                    return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, text));
+                }
+                Arc::new(account)
+            }
+        };
+        let (token, began) = (random_token()?, Instant::now());
+        sessions.insert(token.clone(), Session { account, began });
+        Ok(token)
+    }
+}
+
+/// A broker accepts any password if access control is off or in audit mode, or if this host is on
+/// a white list. So a login counts only at a group that also rejects a wrong one.
+async fn verify(account: &Account, wrong: &Account) -> Result<()> {
+    let text = "the brokers do not check passwords from this host, so there is no login";
+    let mut failure = Failure::new(StatusCode::CONFLICT, text);
+    for group in account.brokers.groups().await? {
+        match account.authenticate(&group).await {
+            Ok(())
+                if wrong
+                    .authenticate(&group)
+                    .await
+                    .is_err_and(|it| it.is_denied()) =>
+            {
+                return Ok(());
+            }
+            Ok(()) => {}
+            Err(error) if error.is_denied() => {
+                let text = "the user name or the password is wrong, or the user is disabled";
+                failure = Failure::new(StatusCode::UNAUTHORIZED, text);
+            }
+            Err(error) if !failure.is_denied() => failure = error,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
+
+fn random_token() -> Result<String> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).map_err(Failure::upstream)?;
+    Ok(URL_SAFE_NO_PAD.encode(bytes))
+}

@@ -1,0 +1,224 @@
+import { get, post } from "../api.js";
+import { choice, field, openDialog, toast } from "../dialog.js";
+import { h } from "../dom.js";
+import { count, rate, text, time } from "../format.js";
+import { href } from "../route.js";
+import { t } from "../texts.js";
+import {
+  button,
+  card,
+  heading,
+  incomplete,
+  link,
+  notice,
+  stats,
+  sum,
+  table,
+  whenLoaded,
+} from "../widgets.js";
+
+/** @typedef {import("../view.js").View} View */
+/** @typedef {import("../api.js").Failure} Failure */
+/**
+ * @typedef {object} Config
+ * @property {number} readQueueNums
+ * @property {number} writeQueueNums
+ * @property {number} perm
+ * @property {Record<string, string>} attributes
+ */
+/**
+ * @typedef {object} Queue
+ * @property {string} broker
+ * @property {number} queueId
+ * @property {string} minOffset
+ * @property {string} maxOffset
+ * @property {number} messages
+ * @property {?number} lastTimestamp
+ */
+/**
+ * @typedef {object} Topic
+ * @property {Array<{config: Config, putTps: ?number}>} brokers
+ * @property {Queue[]} queues
+ * @property {string[]} consumers
+ * @property {Failure[]} failures
+ */
+/**
+ * @typedef {object} Producer
+ * @property {string} address
+ * @property {?string} clientId
+ * @property {?string[]} groups
+ * @property {number} lastTimestamp
+ */
+
+const INHERIT = 1;
+
+/** @returns {Array<[string, string]>} */
+function permissions() {
+  return [
+    ["6", t("readWrite")],
+    ["4", t("readOnly")],
+    ["2", t("writeOnly")],
+    ["0", t("none")],
+  ];
+}
+
+/** @type {import("../view.js").Page} */
+export function topicPage(view) {
+  const name = view.path[1];
+  /** @type {import("../view.js").Loaded<Topic>} */
+  const topic = view.watch(() => get("topic", { name }), 3000);
+  /** @type {import("../view.js").Loaded<{producers: Producer[], failures: Failure[]}>} */
+  const producers = view.watch(() => get("topic/producers", { name }));
+  /** @param {Topic} data */
+  const actions = (data) => [
+    h("a.button", { href: href(["messages"], { topic: name }) }, t("browseMessages")),
+    !view.session.readOnly && [
+      button(t("edit"), () => edit(view, name, data.brokers[0].config)),
+      button(t("delete"), () => remove(name, data), "danger"),
+      button(t("sendMessage"), () => send(view, name), "primary"),
+    ],
+  ];
+  const senders = () =>
+    whenLoaded(producers, (data) => [
+      incomplete(data.failures),
+      table(
+        data.producers,
+        [
+          { title: t("producerGroup"), cell: (it) => text(it.groups?.join(", ")) },
+          { title: t("client"), style: "mono.grow", cell: (it) => it.clientId ?? it.address },
+          { title: t("lastMessage"), style: "num", cell: (it) => time(it.lastTimestamp) },
+        ],
+        t("noMessages"),
+      ),
+    ]);
+  return () => [
+    heading(name, {
+      parent: [t("topics"), href(["topics"])],
+      actions: topic.data && actions(topic.data),
+    }),
+    whenLoaded(topic, ({ brokers, queues, consumers, failures }) => [
+      incomplete(failures),
+      stats([
+        [t("messages"), count(failures.length ? null : sum(queues, (it) => it.messages))],
+        [t("storedLastMinute"), rate(failures.length ? null : sum(brokers, (it) => it.putTps))],
+        [t("messageType"), brokers[0].config.attributes["message.type"] ?? t("anyType")],
+        [t("permission"), new Map(permissions()).get(String(brokers[0].config.perm & 6))],
+      ]),
+      h(
+        "div.columns",
+        {},
+        card(
+          t("consumerGroups"),
+          table(
+            consumers,
+            [{ title: t("name"), cell: (it) => link(href(["consumers", it]), it) }],
+            t("noSubscribers"),
+          ),
+        ),
+        card(t("recentProducers"), senders()),
+      ),
+      card(
+        t("queues"),
+        table(
+          queues,
+          [
+            { title: t("brokerGroup"), cell: (it) => it.broker },
+            { title: t("queue"), style: "num", cell: (it) => it.queueId },
+            { title: t("minOffset"), style: "num", cell: (it) => count(it.minOffset) },
+            { title: t("maxOffset"), style: "num", cell: (it) => count(it.maxOffset) },
+            { title: t("messages"), style: "num", cell: (it) => count(it.messages) },
+            { title: t("lastMessage"), style: "num", cell: (it) => time(it.lastTimestamp) },
+          ],
+          t("noQueues"),
+        ),
+      ),
+    ]),
+  ];
+}
+
+/**
+ * @param {View} view
+ * @param {string} name
+ * @param {Config} config
+ */
+function edit(view, name, config) {
+  const number = { type: "number", min: 0, required: true };
+  openDialog({
+    title: t("editTopic"),
+    content: [
+      field(t("writeQueues"), "write", { ...number, value: config.writeQueueNums }),
+      field(
+        t("readQueues"),
+        "read",
+        { ...number, value: config.readQueueNums },
+        t("readQueuesHint"),
+      ),
+      choice(t("permission"), "perm", permissions(), String(config.perm & 6)),
+    ],
+    action: t("save"),
+    async submit({ read, write, perm }) {
+      toast(
+        t("saved"),
+        await post("topic/update", {
+          name,
+          readQueueNums: Number(read),
+          writeQueueNums: Number(write),
+          perm: Number(perm) | (config.perm & INHERIT),
+        }),
+      );
+      view.reload();
+    },
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {Topic} topic
+ */
+function remove(name, { queues, consumers }) {
+  const messages = count(sum(queues, (it) => it.messages));
+  openDialog({
+    title: t("deleteTopic"),
+    content: [
+      notice("warn", t("deleteTopicEffect", name, messages, count(consumers.length))),
+      field(t("typeNameToConfirm"), "name", { required: true }),
+    ],
+    action: t("delete"),
+    danger: true,
+    async submit(values) {
+      if (values.name.trim() !== name) throw t("nameDiffers", name);
+      toast(t("topicDeleted"), await post("topic/delete", { name }));
+      location.hash = href(["topics"]);
+    },
+  });
+}
+
+/**
+ * @param {View} view
+ * @param {string} topic
+ */
+function send(view, topic) {
+  openDialog({
+    title: t("sendMessage"),
+    content: [
+      field(t("body"), "body", { rows: 6, required: true, spellcheck: "false" }),
+      h("div.columns", {}, field(t("tag"), "tag"), field(t("keys"), "keys", {}, t("keysHint"))),
+      field(t("delaySeconds"), "delay", { type: "number", min: 0 }),
+    ],
+    action: t("send"),
+    async submit({ body, tag, keys, delay }) {
+      const sent = await post("topic/send", {
+        topic,
+        body,
+        tag,
+        keys,
+        delaySeconds: Number(delay),
+      });
+      toast([
+        `${t("sent")} `,
+        link(href(["messages"], { topic, key: sent.offsetMsgId }), sent.msgId),
+      ]);
+      view.reload();
+    },
+  });
+}
