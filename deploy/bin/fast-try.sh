@@ -15,7 +15,8 @@ usage() {
     cat <<'TEXT'
 usage: fast-try.sh ACTION [OPTIONS]
 
-  start             start the servers that are not running, and wait until a leader is registered
+  start             start the servers that are not running and the web console, and wait until a
+                    leader is registered
   stop              stop all servers (SIGTERM, then kill -9 after 45 s)
   status            list the servers, and run mqadmin clusterList
   quickstart        send and consume 1,000 messages
@@ -30,6 +31,7 @@ Options of start:
                       PORT              nameserver (9876)
                       PORT+5            leader endpoint (30905)
                       PORT+7            gRPC, for 5.x SDKs and all groups (8081)
+                      PORT+8            web console (8080), or a free port if that is busy
                       PORT+11, 21, 31   brokers (30911, 30921, 30931)
                       PORT+41, 42, 43   Raft (40911, 40912, 40913)
                       PORT+50 to 53     metrics of the nameserver and the brokers (30950 to 30953)
@@ -180,6 +182,7 @@ Access control is on. To use the tools as the admin, and to add a user for an ap
   mqadmin createUser -c RaftCluster -u shop -p PASSWORD
   mqadmin createAcl -c RaftCluster -s User:shop -r Topic:orders,Group:shop -a Pub,Sub -d Allow
 TLS clients trust $DIR/security/ca.pem
+The admin's login for the web console is in $DIR/security/admin/conf/tools.yml
 TEXT
 }
 
@@ -328,6 +331,55 @@ wait_stopped() {
     rm -f "$DIR/run/$name.pid"
 }
 
+# ---- the web console: the cluster runs without it, so none of its failures ends this script
+
+console_pid() {
+    local pid
+    pid="$(cat "$DIR/run/console.pid" 2>/dev/null)" || return 1
+    ps -o args= -p "$pid" 2>/dev/null | grep -q "raftmq console .*--try-command" && echo "$pid"
+}
+
+console_url() {
+    ! console_pid >/dev/null || grep -m1 '^web console: ' "$DIR/logs/console.out"
+}
+
+# The console runs this script to kill and restart a member. That must not pass on the console's
+# TLS options to the member.
+start_console() {
+    local port pid deadline out="$DIR/logs/console.out" command tls="${JAVA_OPT_EXT:-}"
+    [ -x "$BIN_DIR/raftmq" ] && ! console_pid >/dev/null || return 0
+    command="$(quoted env "JAVA_OPT_EXT=$tls" bash "$HERE/fast-try.sh" --dir "$DIR")"
+    [ "$SECURE" = no ] || tls="$(. "$DIR/security/admin/env.sh" && echo "$JAVA_OPT_EXT")"
+    for port in "$((BASE ? BASE + 8 : 8080))" 0; do
+        : >"$out"
+        JAVA_OPT_EXT="$tls" setsid "$BIN_DIR/raftmq" console -n "$NAMESRV_ADDR" -p "$port" \
+            --try-command "$command" </dev/null >"$out" 2>&1 &
+        pid=$! deadline=$((SECONDS + BOOT_SECONDS))
+        disown "$pid"
+        echo "$pid" >"$DIR/run/console.pid"
+        while kill -0 "$pid" 2>/dev/null && [ $SECONDS -lt $deadline ]; do
+            ! grep -q '^web console: ' "$out" || return 0
+            sleep 0.02
+        done
+    done
+    echo "the web console did not start; its output is in $out" >&2
+}
+
+stop_console() {
+    local pid deadline=$((SECONDS + STOP_SECONDS))
+    pid="$(console_pid)" || return 0
+    kill "$pid" 2>/dev/null
+    # It may be restarting a member, which has to be stopped too.
+    while console_pid >/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.02; done
+    rm -f "$DIR/run/console.pid"
+}
+
+# The arguments as words for any POSIX shell.
+quoted() {
+    local word quote="'\\''"
+    for word; do printf "'%s' " "${word//\'/"$quote"}"; done
+}
+
 # ---- the cluster
 
 cluster_list() {
@@ -439,8 +491,10 @@ start_all() {
         wait_leader "$group"
     done
     [ "$GROUP_COUNT" = 1 ] || wait_preferred
+    start_console
     leaders
     grpc_endpoint
+    console_url
     security_usage
     echo "serving after $(($(date +%s%3N) - started)) ms; export NAMESRV_ADDR=$NAMESRV_ADDR; logs are in $DIR/logs"
 }
@@ -457,6 +511,7 @@ status() {
         fi
     done
     grpc_endpoint
+    console_url
     security_usage
     cluster_list || die "nameserver $NAMESRV_ADDR cannot be asked"
 }
@@ -467,6 +522,7 @@ main() {
     case "$ACTION" in
         start) start_all ;;
         stop)
+            stop_console
             for name in "${MEMBERS[@]}" namesrv; do stop_one "$name"; done
             for name in "${MEMBERS[@]}" namesrv; do wait_stopped "$name"; done
             ;;

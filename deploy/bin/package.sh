@@ -32,10 +32,10 @@ for program in "${BINARIES[@]}"; do
     ln -s raftmq "$ROOT/lib/$program"
     cp "$PROJECT/deploy/bin/$program" "$ROOT/bin"
 done
-cp -r "$PROJECT"/deploy/bin/{dledger,launch.sh,common.sh,fast-try.sh,mqproxy,mqshutdown,os.sh,tools.sh} "$ROOT/bin"
+cp -r "$PROJECT"/deploy/bin/{raftmq,dledger,launch.sh,common.sh,fast-try.sh,mqproxy,mqshutdown,os.sh,tools.sh} "$ROOT/bin"
 cp -r "$PROJECT"/deploy/conf/. "$ROOT/conf"
 cp -r "$PROJECT"/deploy/{haproxy,observability} "$ROOT/conf"
-cp "$PROJECT"/docs/*.{md,svg} "$ROOT/docs"
+cp "$PROJECT"/docs/*.{md,svg,png} "$ROOT/docs"
 # Links from the pages to other folders of the checkout would lead nowhere in a package.
 sed -i -E 's/\[([^]]*)\]\(\.\.[^)]*\)/\1/g' "$ROOT"/docs/*.md
 cp "$PROJECT"/{deploy/package/README.md,CHANGELOG.md,LICENSE} "$ROOT"

@@ -68,6 +68,8 @@ if $TESTS; then
     need shellcheck shellcheck
     need checkstyle checkstyle
     need npm npm
+    # For the web console. Ubuntu has it only as a snap; without it those tests are skipped.
+    ! grep -qsx ID=debian /etc/os-release || need chromium chromium
 fi
 
 if [ ${#PACKAGES[@]} -gt 0 ] || $LIBCLANG_WANTED; then

@@ -1,4 +1,4 @@
-# Two nameservers and a group of three members on one machine:
+# Two nameservers, a group of three members and the web console on one machine:
 #   docker compose -f deploy/container/compose.yaml up --build --wait    # the first build takes long
 #   export NAMESRV_ADDR='127.0.0.1:9876;127.0.0.1:9877'                  # for clients on this machine
 # 5.x SDKs (gRPC) connect to 127.0.0.1:8081, 8082 or 8083: each member serves all topics. The Java
@@ -73,6 +73,18 @@ services:
     command: ["mqbroker", "-c", "/etc/raftmq/broker-n2.conf"]
     ports: ["127.0.0.1:30931:30931", "127.0.0.1:30929:30929", "127.0.0.1:8083:8081"]
     volumes: ["./conf:/etc/raftmq:ro", "n2:/var/lib/raftmq"]
+
+  # http://127.0.0.1:8080/. The brokers advertise this machine's addresses, so the console has to be
+  # in its network. Docker Desktop needs "Enable host networking" for that.
+  console:
+    <<: *program
+    pull_policy: never
+    network_mode: host
+    command: ["raftmq", "console", "-n", "127.0.0.1:9876;127.0.0.1:9877"]
+    healthcheck:
+      test: ["CMD", "healthy.sh", "8080", "/api/session"]
+      interval: 5s
+      timeout: 2s
 
 volumes:
   namesrv0:

@@ -101,6 +101,15 @@ security:
     # enforce, or audit: log what would be rejected, and allow it.
     mode: enforce
 
+# The web console. Without `hosts`, only `kubectl port-forward` reaches it.
+console:
+  enabled: false
+  readOnly: false
+  # The names by which browsers reach it, such as that of an Ingress. They add a Service.
+  hosts: []
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+
 metrics:
   # A PodMonitor for the Prometheus operator, instead of prometheus.io annotations.
   podMonitor: false

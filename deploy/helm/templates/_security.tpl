@@ -1,7 +1,7 @@
 {{/*
 What the `security` values mean for one kind of pod, as YAML: config (keys), env, files (sources of
 a projected volume) and credentials (whether start.sh adds them to the config file). Arguments:
-root; component (broker, namesrv or test). Templates see only the names of Secrets.
+root; component (broker, namesrv, console or test). Templates see only the names of Secrets.
 */}}
 {{- define "raftmq.security" }}
 {{- /* With --reuse-values, a release of an earlier chart lacks these values. */}}
@@ -42,7 +42,8 @@ root; component (broker, namesrv or test). Templates see only the names of Secre
 
 {{- $credentials := dig "access" "credentialsSecret" "" $values }}
 {{- $isAudit := eq (dig "access" "mode" "enforce" $values) "audit" }}
-{{- with $credentials }}
+{{- /* The console signs as the user who has logged in. */}}
+{{- with and (ne .component "console") $credentials }}
 {{- $paths := dict "tools.yml" "conf/tools.yml" }}
 {{- $_ := set $env "ROCKETMQ_HOME" $home }}
 {{- if $isBroker }}

@@ -79,6 +79,9 @@
 {{- end }}
 
 {{- $services := list (print .Release.Name "-grpc") (print .Release.Name "-grpc-external") }}
+{{- if (default dict .Values.console).enabled }}
+{{- $services = append $services (print .Release.Name "-console") }}
+{{- end }}
 {{- range $set := $sets }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $set) }}
 {{- fail (printf "%q must be a letter and at most 51 more letters, digits or hyphens" $set) }}

@@ -18,6 +18,7 @@ import yaml
 
 from . import remoting
 from .clusters import GROUP
+from .console.api import Api
 from .paths import PROJECT, binaries
 from .process import Child, Failure, check, run, wait_until
 from .v5.probe import probe
@@ -33,9 +34,11 @@ START = """
     shift 4
     echo @unshared
     read -r _
-    ip link set lo up
-    ip address add "$address/24" dev eth0
-    ip link set eth0 up
+    if [ "$address" != host ]; then
+        ip link set lo up
+        ip address add "$address/24" dev eth0
+        ip link set eth0 up
+    fi
     mount --rbind /usr "$root/usr"
     mount --rbind /dev "$root/dev"
     mount -t proc proc "$root/proc"
@@ -96,7 +99,7 @@ class Container:
         image.unpack(root)
         hosts = "".join(f"{address} {host}\n" for host, address in addresses.items())
         (root / "etc" / "hosts").write_text(f"127.0.0.1 localhost\n{hosts}", encoding="utf-8")
-        for volume in service["volumes"]:
+        for volume in service.get("volumes", []):
             source, target = volume.split(":")[:2]
             inside = root / target.strip("/")
             if source.startswith("."):
@@ -107,16 +110,18 @@ class Container:
                 inside.mkdir(parents=True)
                 os.chown(inside, image.user, image.user)
         inner = [*self.environment(), *image.entrypoint, *service["command"]]
-        script = ["sh", "-c", START, "sh", root, binaries(), addresses[name], image.user, *inner]
-        space = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child"]
+        on_host = service.get("network_mode") == "host"
+        script = ["sh", "-c", START, "sh", root, binaries(), "host" if on_host else addresses[name], image.user, *inner]
+        space = ["unshare", *([] if on_host else ["--net"]), "--mount", "--pid", "--fork", "--kill-child"]
         self.child = Child(name, [*space, *script], root.parent / f"{name}.log")
         self.child.wait_for(lambda child: child.of("unshared"), 10, "its namespaces")
         # The program's process id outside of its namespace. Inside it is 1, and process 1 gets only the signals that
         # it handles.
         self.pid = run(["pgrep", "-P", self.child.pid]).stdout.strip()
-        self.connect()
+        if not on_host:
+            self.connect()
         self.child.write("go")
-        for port in service["ports"]:
+        for port in service.get("ports", []):
             host, outside, within = port.split(":")
             publish((host, int(outside)), (addresses[name], int(within)))
 
@@ -227,6 +232,8 @@ def serve(work: Path, services: dict, image: Image) -> None:
     check(call("quickstart", "producer", namesrv=both).count("SEND_OK") == 1000, "the producer did not send 1,000 messages")
     received = call("quickstart", "consumer", "-c", "1000", namesrv=both).count("Receive New Messages")
     check(received >= 1000, f"the consumer received {received} messages")
+    topics = Api("http://127.0.0.1:8080/").get("topics")["rows"]
+    check([row["messages"] for row in topics] == [1000], f"the console lists {topics}")
     grpc = [services[name]["ports"][-1].rpartition(":")[0] for name in MEMBERS]
     probe(work, *grpc)
     leader = published[members(nameservers[0])[0]]

@@ -44,8 +44,12 @@ SECURITY: Json = {
     "raftTls": {"secret": "raft"},
     "access": {"credentialsSecret": "123", "aclSecret": "no", "namesrvAclSecret": "123"},
 }
+CONSOLE = {"enabled": True, "readOnly": True, "hosts": ["mq.test"]}
 # Together they use every template but the PodMonitor, whose CRD a plain API server lacks.
-VARIANTS = [{**NODE_PORT, "security": SECURITY}, {**CONFIGURED, "external": LOAD_BALANCER}]
+VARIANTS = [
+    {**NODE_PORT, "security": SECURITY, "console": CONSOLE},
+    {**CONFIGURED, "external": LOAD_BALANCER, "console": {"enabled": True}},
+]
 
 REJECTED: list[tuple[str, Json]] = [
     ("image is required", {"image": ""}),
@@ -73,12 +77,22 @@ REJECTED: list[tuple[str, Json]] = [
 ]
 
 
+def check_console(tools: Tools) -> None:
+    """The binary accepts the pod's arguments, and the pod gets nobody's credentials."""
+    rendered = must(*tools.helm, "template", "r", *tools.chart(VARIANTS[0]))
+    (pod,) = (it for it in yaml.safe_load_all(rendered) if it and it["kind"] == "Deployment")
+    program, *arguments = pod["spec"]["template"]["spec"]["containers"][0]["args"]
+    must(binaries() / program, *arguments, "--help")
+    check("ca.crt" in str(pod) and "tools.yml" not in str(pod), f"the console's pod: {pod}")
+
+
 def check_chart(work: Path) -> None:
     tools = Tools(work, "mq")
     must(*tools.helm, "lint", "--strict", *tools.chart({}))
     for text, values in REJECTED:
         rejected(text, *tools.helm, "template", "r", *tools.chart(values))
 
+    check_console(tools)
     values = {**CONFIGURED, "metrics": {"podMonitor": True}}
     rendered = yaml.safe_load_all(must(*tools.helm, "template", "r", *tools.chart(values)))
     objects = {(item["kind"], item["metadata"]["name"]): item for item in rendered if item}

@@ -1,0 +1,96 @@
+"""Login, users and policies, and the read-only modes."""
+
+from ..clusters import GROUP
+from ..process import check, wait_until
+from ..security.cluster import PASSWORD, SecureCluster
+from .api import Api
+from .browser import browse
+from .scene import Scene, start_console
+
+TOPIC = {"name": "made", "cluster": "RaftCluster", "queues": 1}
+
+
+def access(ctx):
+    with SecureCluster(ctx.work) as cluster:
+        scene = Scene(cluster)
+        scene.send("secret", b"classified")
+        for route in ("cluster", "topics", "users", "messages?topic=secret"):
+            scene.api.rejects(401, "requires signed requests", route)
+        scene.api.rejects(401, "", "cluster/kill-leader", {"broker": GROUP})
+        with browse(scene.url, ctx.work) as browser:
+            manage(browser, cluster.admin)
+            limited_user(browser, scene)
+        read_only(ctx, cluster)
+        log = (cluster.folder / "logs/console.out").read_text()
+        check(log.count("\n") == 1, f"the console has printed: {log}")
+
+
+def log_in(browser, user, password):
+    browser.fill({"User name": user, "Password": password})
+    browser.press("Log in")
+
+
+def manage(browser, admin):
+    browser.open("access")
+    log_in(browser, admin.user, "not the password")
+    browser.sees("Login failed")
+    browser.shot("login")
+    log_in(browser, admin.user, admin.password)
+    browser.row(admin.user, "Super user")
+    check(browser.page.evaluate("document.cookie") == "", "scripts can read the cookie")
+    browser.submit("Create user", {"User name": "viewer", "Password": PASSWORD}, "Create")
+    browser.sees("--password=-", "No policies")
+    check(PASSWORD not in browser.page.content(), "the page has the password")
+    for resources in ("Cluster:*", "Topic:unused"):
+        browser.press("Add policy")
+        browser.fill({"Resources": resources})
+        browser.page.get_by_role("checkbox", name="Get").check()
+        browser.shot("policy")
+        browser.press("Save")
+        browser.page.locator("dialog").wait_for(state="detached")
+        browser.row(resources, "Get", "Allow")
+    browser.row("Topic:unused").get_by_role("button").press("Enter")
+    browser.press("Remove")
+    browser.main.get_by_text("Topic:unused").wait_for(state="detached")
+    browser.shot("user")
+    browser.follow("Access")
+    browser.row("viewer", "Normal", "Enabled")
+    browser.shot("access")
+    browser.press("Log out")
+
+
+def limited_user(browser, scene):
+    """The brokers decide what a user may do, and a revocation ends the view."""
+    log_in(browser, "viewer", PASSWORD)
+    browser.row("viewer")
+    browser.open("messages?topic=secret")
+    browser.sees("Permission denied")
+    viewer = Api(scene.url)
+    viewer.post("login", username="viewer", password=PASSWORD)
+    viewer.rejects(403, "no permission", "topic/create", TOPIC)
+    viewer.rejects(403, "no permission", "cluster/kill-leader", {"broker": GROUP})
+    viewer.rejects(403, "super user", "user/update", {"name": "viewer", "userType": "Super"})
+    viewer.rejects(403, "super user", "messages/pending?kind=timers")
+    browser.open("cluster")
+    browser.row("Leader")
+    scene.cluster.mqadmin("updateUser", "-c", "RaftCluster", "-u", "viewer", "-s", "disable")
+    browser.sees("This cluster has access control.")
+    wait_until(lambda: viewer.raw("cluster/history")[0] == 401, 30, "the history to be denied")
+
+
+def read_only(ctx, cluster):
+    login = {"username": cluster.admin.user, "password": cluster.admin.password}
+    child, api = start_console(ctx.work, "read-only", cluster.namesrv, "--read-only")
+    with child:
+        api.post("login", **login)
+        check(api.get("topics")["total"] == 1, "a read-only console does not list topics")
+        api.rejects(403, "read-only", "topic/create", TOPIC)
+        api.rejects(403, "read-only", "user/delete", {"name": "viewer"})
+    child, api = start_console(ctx.work, "proxied", cluster.namesrv, "--host", "mq.test")
+    with child:
+        api.rejects(403, "need a login", "topic/create", TOPIC)
+        api.post("login", **login)
+        api.post("topic/create", **TOPIC)
+        api.rejects(403, "try cluster", "cluster/kill-leader", {"broker": GROUP})
+        api.post("logout")
+        api.rejects(401, "", "topics")
