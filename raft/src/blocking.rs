@@ -1,4 +1,4 @@
-//! Work that waits for the disk, kept off the few threads that carry heartbeats.
+//! Work that waits for the disk, kept off the thread that carries heartbeats.
 
 #[cfg(not(feature = "sim"))]
 pub(crate) use tokio::task::spawn_blocking;

@@ -81,8 +81,8 @@ pub struct GroupOptions {
     pub queue_count_max: usize,
     /// Bytes of submissions that may wait to be proposed (`raftQueueBytesMax`). Default 64 MiB.
     pub queue_bytes_max: usize,
-    /// Requests with entries under way to each follower. Default 2, at least 1; more helps over
-    /// long distances only.
+    /// Requests with entries under way to each follower. Default 4, at least 1; fewer than
+    /// `proposals_in_flight` would delay entries over long distances.
     pub appends_in_flight: usize,
     /// Most client requests being forwarded at once, in each direction (`raftForwardMax`). Default
     /// 4,096; a long poll counts for as long as the leader holds it.
@@ -110,8 +110,8 @@ pub struct GroupOptions {
     pub scrub_rate: u64,
     /// How long a flush may take before a leader hands over (`flushStallMax`). Default 5 s.
     pub flush_stall_max: Duration,
-    /// Worker threads of the Raft core, its transport and its timers. Default 2: one for the core
-    /// while the other applies.
+    /// Worker threads of the Raft core, its transport and its timers. Default 1: an entry passes
+    /// through five tasks, and with more threads each hop may have to wake one.
     pub worker_threads: usize,
 }
 
@@ -132,7 +132,7 @@ impl GroupOptions {
             entry_bytes_max: 256 * 1024,
             queue_count_max: 10_000,
             queue_bytes_max: 64 * 1024 * 1024,
-            appends_in_flight: 2,
+            appends_in_flight: 4,
             forward_max: 4096,
             join: false,
             vote_despite_loss: false,
@@ -141,7 +141,7 @@ impl GroupOptions {
             seed_from: 64 * 1024 * 1024,
             scrub_rate: 20 * 1024 * 1024,
             flush_stall_max: Duration::from_secs(5),
-            worker_threads: 2,
+            worker_threads: 1,
         }
     }
 

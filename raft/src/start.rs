@@ -95,6 +95,7 @@ pub(crate) async fn start(
         appends_in_flight: options.appends_in_flight,
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),
+        round_trip: Arc::default(),
     };
     let (voter_state_tx, voter_state_rx) = watch::channel(voter_state);
     let heard = Arc::new(Mutex::new(Instant::now()));
@@ -196,7 +197,7 @@ pub(crate) async fn start(
         &options,
         raft.clone(),
         parts,
-        lease.clone(),
+        (lease.clone(), network.round_trip.clone()),
         clock.clone(),
         role.clone(),
         fatal.clone(),

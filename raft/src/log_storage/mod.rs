@@ -240,8 +240,8 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 }
 
-/// Runs something that waits for the disk on a thread of its own: the Raft runtime's few workers
-/// also carry heartbeats.
+/// Runs something that waits for the disk on a thread of its own: the Raft runtime's worker
+/// also carries heartbeats.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> raftmq_store::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -53,6 +53,16 @@ pub(super) fn read(
     stored.into_iter().map(entry).collect()
 }
 
+/// Brings old entries into the page cache on another thread, as a read from the disk would hold up
+/// heartbeats. The caller reads them again, and so gets any error.
+async fn prefetch(log: &CommitLog, start: u64, end: u64) {
+    if start < end && !log.is_recent(start) {
+        let log = log.clone();
+        let read = move || drop(log.read(start, end, Some(READ_BYTES_MAX)));
+        drop(crate::blocking::spawn_blocking(read).await);
+    }
+}
+
 fn entry(stored: StoredEntry) -> io::Result<Entry> {
     Entry::stored(stored).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
@@ -112,6 +122,12 @@ impl RaftLogReader<Types> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let vote = self.vote.vote();
+        prefetch(&self.log, start, end).await;
+        // Deposed meanwhile: these entries may be truncated, or be another leader's by now.
+        if self.vote.vote() != vote {
+            return Ok(Vec::new());
+        }
         let stored = match self.log.read(start, end, Some(READ_BYTES_MAX)) {
             Ok(stored) => stored,
             // While a follower is away, the log may be purged beyond the entries that its
@@ -141,6 +157,7 @@ impl RaftLogReader<Types> for LogReader {
                 if let Some(entry) = piece.next() {
                     return Some((Ok(entry), (log, next, end, piece)));
                 }
+                prefetch(&log, next, end).await;
                 match read(&log, next, end, Some(READ_BYTES_MAX)) {
                     Ok(entries) if entries.is_empty() => return None,
                     Ok(entries) => {

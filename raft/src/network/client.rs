@@ -23,6 +23,7 @@ use super::append::{Idle, Replies};
 use super::election_window::ElectionWindow;
 use super::forward::cause;
 use super::link::Link;
+use super::round_trip::RoundTrip;
 use super::{Identity, Lane, Links, wire};
 use crate::pb;
 use crate::types::{
@@ -54,6 +55,7 @@ pub(crate) struct Network {
     /// Set once the Raft core exists.
     pub(crate) raft: Arc<OnceLock<Raft>>,
     pub(crate) election: Arc<ElectionWindow>,
+    pub(crate) round_trip: Arc<RoundTrip>,
 }
 
 impl Network {
@@ -147,6 +149,7 @@ impl Network {
             appends_in_flight: self.appends_in_flight,
             raft: self.raft.clone(),
             election: self.election.clone(),
+            round_trip: self.round_trip.clone(),
             lane,
             link: self.links.link(member, lane),
             control: self.links.link(member, Lane::Control),
@@ -173,6 +176,7 @@ pub(crate) struct Peer {
     appends_in_flight: usize,
     raft: Arc<OnceLock<Raft>>,
     election: Arc<ElectionWindow>,
+    round_trip: Arc<RoundTrip>,
     lane: Lane,
     link: Arc<Link>,
     control: Arc<Link>,
@@ -222,12 +226,14 @@ impl Peer {
         request: &AppendEntriesRequest,
     ) -> Result<StreamAppendResult, Status> {
         let hello = self.identity.hello(self.link.member());
+        let sent = tokio::time::Instant::now();
         let reply = self
             .link
             .client()?
             .heartbeat(wire::to_heartbeat(hello, request))
             .await?
             .into_inner();
+        self.round_trip.add(sent.elapsed());
         self.result(reply).await
     }
 

@@ -22,6 +22,7 @@ mod frames;
 mod identity;
 mod link;
 mod repair_source;
+mod round_trip;
 mod server;
 #[cfg(not(feature = "sim"))]
 mod tcp;
@@ -33,6 +34,7 @@ pub(crate) use forward::{Forwarder, cause};
 pub(crate) use identity::{Identity, random};
 pub(crate) use link::{Lane, Links, PeerAddress};
 pub(crate) use repair_source::RepairSource;
+pub(crate) use round_trip::RoundTrip;
 pub(crate) use server::{ServerParts, serve};
 pub(crate) use tcp::{listen, reserve};
 

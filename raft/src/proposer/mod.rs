@@ -8,8 +8,8 @@
 //!
 //! While this member serves as leader, the task takes whatever is queued as soon as a place in the
 //! window is free, gives each record its queue offset and the time, and submits it all as one entry
-//! that only the leader of this very term may append. No timer delays anything: alone, a submission
-//! goes out at once; under load, entries grow by themselves.
+//! that only the leader of this very term may append. Alone, a submission goes out at once; under
+//! load, entries grow, as [`pace`] has them wait for those in flight.
 //!
 //! The counters hold the next queue offset of each queue. They are right as long as all entries are
 //! applied in order. After an error that is not certain: the task waits until every entry under way
@@ -19,24 +19,28 @@
 
 mod admission;
 mod batch;
+mod pace;
 mod queue;
 mod room;
 mod submission;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftmq_store::{CommitLog, DurationCounts, Durations, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout_at};
 
 use crate::clock::{GroupClock, last_store_time};
 use crate::lease::Lease;
+use crate::network::RoundTrip;
 use crate::options::GroupOptions;
 use crate::role::{Role, RoleState};
 use crate::types::{ClientWriteError, ClientWriteResult, Completion, Raft};
 use admission::{Admission, Admitted};
 use batch::{Content, Counters, Item, UnderWay, assemble};
+use pace::{Commits, Pace, Situation};
 use queue::Queue;
 use submission::Waiter;
 pub use submission::{Done, Messages, PhysicalOffsets, ProposeError, Step, Stored, Submission};
@@ -67,6 +71,10 @@ impl Window {
     /// Most entries under way.
     pub(crate) fn size(&self) -> u32 {
         self.size
+    }
+
+    fn is_empty(&self) -> bool {
+        self.places.available_permits() == self.size as usize
     }
 
     async fn take(&self, count: u32) -> Option<OwnedSemaphorePermit> {
@@ -200,8 +208,10 @@ pub(crate) struct Proposer {
     /// The counters may be wrong and have to be loaded again, because an entry failed or changed them.
     stale: Arc<AtomicBool>,
     submissions_max: usize,
-    bytes_max: usize,
     durations: Arc<Durations>,
+    pace: Pace,
+    commits: Arc<Commits>,
+    round_trip: Arc<RoundTrip>,
 }
 
 impl Proposer {
@@ -209,7 +219,7 @@ impl Proposer {
         options: &GroupOptions,
         raft: Raft,
         (log, state): (CommitLog, Arc<State>),
-        lease: Lease,
+        (lease, round_trip): (Lease, Arc<RoundTrip>),
         clock: GroupClock,
         role: watch::Receiver<Role>,
         fatal: watch::Receiver<Option<Arc<str>>>,
@@ -240,11 +250,13 @@ impl Proposer {
             queue: Queue::new(queue),
             admission,
             carried: None,
+            pace: Pace::new(window.size(), options.entry_bytes_max.min(entry_max)),
             window,
             stale: Arc::default(),
             submissions_max: options.entry_submissions_max,
-            bytes_max: options.entry_bytes_max.min(entry_max),
             durations,
+            commits: Arc::default(),
+            round_trip,
         };
         (proposer, handle)
     }
@@ -311,6 +323,7 @@ impl Proposer {
             None => return true,
         };
         let mut time_ms = self.clock.store_time(last_store_time(&self.log));
+        let mut proposed = Instant::now();
         loop {
             let first = match self.carried.take() {
                 Some(item) => item,
@@ -333,7 +346,9 @@ impl Proposer {
             // A place is taken only once there is a submission: an idle proposer leaves all places
             // free, so a leadership transfer need not wait for it. The submission stays in
             // `carried`, where it can be refused while it waits for the place.
+            let plan = self.pace.plan(self.situation(&first));
             self.carried = Some(first);
+            self.until_idle(proposed + plan.spacing).await;
             let Some(place) = self.places(1, term).await else {
                 return true;
             };
@@ -350,7 +365,7 @@ impl Proposer {
             };
             time_ms = self.clock.store_time(time_ms);
             let renumbers = first.content.renumbers;
-            let items = keep_those_of(term, self.gather(first));
+            let items = keep_those_of(term, self.gather(first, plan.bytes_max));
             // An append that meets a full disk would end this member.
             let items = space.keep_what_fits(&self.log, items);
             if items.is_empty() {
@@ -363,11 +378,13 @@ impl Proposer {
             if renumbers {
                 self.stale.store(true, Ordering::Release);
             }
+            proposed = Instant::now();
             let entry = EntryUnderWay {
                 submissions: Some(under_way),
                 stale: self.stale.clone(),
                 place: Some(place),
-                begun: Instant::now(),
+                begun: proposed,
+                commits: Arc::clone(&self.commits),
                 durations: Arc::clone(&self.durations),
             };
             let completion = Completion::new(move |result| entry.complete(result));
@@ -381,6 +398,23 @@ impl Proposer {
                 tracing::debug!(%fatal, "the Raft core takes no proposals any more");
                 return false;
             }
+        }
+    }
+
+    fn situation(&self, first: &Item) -> Situation {
+        Situation {
+            now: Instant::now(),
+            round_trip: self.round_trip.get(),
+            commit: self.commits.average(),
+            first_bytes: first.content.len,
+            waiting_bytes: self.admission.taken().1,
+        }
+    }
+
+    /// Waits until no entry is in flight, but not beyond `deadline`.
+    async fn until_idle(&mut self, deadline: Instant) {
+        while !self.window.is_empty() && Instant::now() < deadline {
+            drop(timeout_at(deadline, self.commits.completed.notified()).await);
         }
     }
 
@@ -419,25 +453,28 @@ impl Proposer {
     }
 
     /// Takes what is queued, as much as goes into one entry.
-    fn gather(&mut self, first: Item) -> Vec<Item> {
+    fn gather(&mut self, first: Item, bytes_max: usize) -> Vec<Item> {
         let mut bytes = first.content.len;
         let alone = first.content.renumbers;
         let (count, waiting) = self.admission.taken();
-        if count > self.submissions_max || waiting > self.bytes_max {
+        if count > self.submissions_max || waiting > bytes_max {
             self.queue.sort();
         }
         let mut items = vec![first];
-        while !alone && items.len() < self.submissions_max && bytes < self.bytes_max {
+        while !alone && items.len() < self.submissions_max && bytes < bytes_max {
             let Some(item) = self.queue.take() else {
                 break;
             };
             let content = &item.content;
-            if content.renumbers || bytes + content.len > self.bytes_max {
+            if content.renumbers || bytes + content.len > bytes_max {
                 self.carried = Some(item);
                 break;
             }
             bytes += content.len;
             items.push(item);
+        }
+        if self.queue.has_served_quiet_topic(bytes_max) {
+            self.pace.quiet_topic_seen(Instant::now());
         }
         items
     }
@@ -457,6 +494,7 @@ struct EntryUnderWay {
     stale: Arc<AtomicBool>,
     place: Option<OwnedSemaphorePermit>,
     begun: Instant,
+    commits: Arc<Commits>,
     durations: Arc<Durations>,
 }
 
@@ -466,7 +504,9 @@ impl EntryUnderWay {
         let submissions = self.submissions.take().unwrap_or_default();
         let error = match result {
             Ok(response) => {
-                self.durations.add(self.begun.elapsed());
+                let duration = self.begun.elapsed();
+                self.durations.add(duration);
+                self.commits.add(duration);
                 if !response.data.refused.is_empty() {
                     self.stale.store(true, Ordering::Release);
                 }
@@ -501,5 +541,7 @@ impl Drop for EntryUnderWay {
         if self.submissions.is_some() {
             self.stale.store(true, Ordering::Release);
         }
+        drop(self.place.take());
+        self.commits.completed.notify_one();
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct Queue {
     sorted: HashMap<Option<Arc<str>>, VecDeque<Item>>,
     /// The keys of `sorted`, the next one first.
     turns: VecDeque<Option<Arc<str>>>,
+    /// Whether a topic's last submission was taken from `sorted`.
+    has_drained_topic: bool,
 }
 
 impl Queue {
@@ -27,6 +29,7 @@ impl Queue {
             arrived,
             sorted: HashMap::new(),
             turns: VecDeque::new(),
+            has_drained_topic: false,
         }
     }
 
@@ -55,11 +58,22 @@ impl Queue {
         let waiting = self.sorted.get_mut(&topic)?;
         let item = waiting.pop_front();
         if waiting.is_empty() {
+            self.has_drained_topic |= topic.is_some();
             self.sorted.remove(&topic);
         } else {
             self.turns.push_back(topic);
         }
         item
+    }
+
+    /// Whether, since the last call, a topic was drained while another has about `bytes` or more
+    /// waiting.
+    pub(super) fn has_served_quiet_topic(&mut self, bytes: usize) -> bool {
+        let floods = |waiting: &VecDeque<Item>| {
+            let first = waiting.front();
+            first.is_some_and(|item| item.content.len * waiting.len() >= bytes)
+        };
+        std::mem::take(&mut self.has_drained_topic) && self.sorted.values().any(floods)
     }
 
     /// Waits for the next submission; `None` when all handles are gone.

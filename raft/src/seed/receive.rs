@@ -129,6 +129,7 @@ fn network(options: &GroupOptions) -> Network {
         appends_in_flight: options.appends_in_flight,
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),
+        round_trip: Arc::default(),
     }
 }
 

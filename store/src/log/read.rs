@@ -55,6 +55,13 @@ impl CommitLog {
         Ok(entries)
     }
 
+    /// Whether this process wrote the entry a moment ago, so that reading from it on needs no disk.
+    pub fn is_recent(&self, index: u64) -> bool {
+        let shared = self.shared();
+        let position = shared.index.read().position(index);
+        position.is_some_and(|position| position >= shared.trusted_from())
+    }
+
     /// Term and index of one entry.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //! ```text
 //! pressure                                     all of them, on a group that it starts
 //! pressure overload connections --seconds 5    some of them
+//! pressure senders --round-trip 30             with 30 ms between the members; needs root
 //! ```
 //!
 //! The figures depend on the machine. What must hold on every one is checked: no election, no answer but an acknowledgement or
@@ -23,7 +24,10 @@ use raftmq_client::{PullConsumer, Subscription};
 use raftmq_tests::cluster::{Cluster, Options, conf_argument};
 use raftmq_tests::figures::{ms, say};
 use raftmq_tests::leadership::{Leadership, fixed};
+use raftmq_tests::link::{Links, Quality};
+use raftmq_tests::network::{self, Network};
 use raftmq_tests::serial::turn;
+use raftmq_tests::subject::Subject;
 use tokio::net::TcpStream;
 
 use load::{BODY, Done, Load};
@@ -37,7 +41,8 @@ const ENOUGH: Load = Load {
 };
 const HOT: &str = "Hot";
 const CALM: &str = "Calm";
-const SCENES: [&str; 7] = [
+const SCENES: [&str; 8] = [
+    "senders",
     "overload",
     "connections",
     "backlog",
@@ -63,7 +68,7 @@ fn main() -> Result<()> {
             Arg::new("scenes")
                 .num_args(0..)
                 .value_parser(SCENES)
-                .default_values(SCENES),
+                .default_values(&SCENES[1..]),
         )
         .arg(
             Arg::new("seconds")
@@ -71,15 +76,31 @@ fn main() -> Result<()> {
                 .value_parser(value_parser!(u64).range(1..))
                 .default_value("5"),
         )
+        .arg(
+            Arg::new("round-trip")
+                .long("round-trip")
+                .value_name("MS")
+                .value_parser(value_parser!(u64))
+                .help("Connects the members through a proxy that adds so much to a round trip"),
+        )
         .arg(conf_argument())
         .get_matches();
-    let _turn = turn()?;
     let seconds = matches.get_one::<u64>("seconds").copied().unwrap_or(5);
+    let round_trip = matches.get_one::<u64>("round-trip").copied();
+    let network = round_trip.map(|_| network::enter().and_then(|()| Network::new(3)));
+    let network = network.transpose()?;
+    let _turn = turn()?;
     let options = Options {
         segment_bytes: 1 << 30,
-        ..Options::default()
+        ..network
+            .as_ref()
+            .map_or_else(Options::default, Network::options)
     };
     let mut cluster = Cluster::start(options.with_arguments(&matches)?)?;
+    let links = network.as_ref().zip(round_trip);
+    let _links = links
+        .map(|(network, ms)| delay(&mut cluster, network, ms))
+        .transpose()?;
     let members = cluster.members.iter().map(|member| &member.process);
     let nameservers = cluster.nameservers.iter().map(|server| &server.process);
     for process in members.chain(nameservers).flatten() {
@@ -102,6 +123,7 @@ fn main() -> Result<()> {
         ENOUGH.run(&stage.address, HOT, stage.time).await?;
         for scene in matches.get_many::<String>("scenes").into_iter().flatten() {
             match scene.as_str() {
+                "senders" => stage.senders().await?,
                 "overload" => stage.overload().await?,
                 "connections" => stage.connections().await?,
                 "backlog" => stage.backlog().await?,
@@ -117,6 +139,22 @@ fn main() -> Result<()> {
     ensure!(reigns.len() <= 1, "there were elections: {reigns:?}");
     stage.cluster.require_running()?;
     stage.cluster.passed()
+}
+
+/// Restarts the members behind the proxy, so that none has measured a shorter round trip.
+fn delay(cluster: &mut Cluster, network: &Network, round_trip_ms: u64) -> Result<Links> {
+    let mut links = Links::new()?;
+    let (members, one_way) = (
+        cluster.members.len(),
+        Duration::from_micros(500 * round_trip_ms),
+    );
+    for member in 0..members {
+        Subject::kill(cluster, &[member])?;
+        links.take_over(network, member, cluster.peer_port(member))?;
+        links.set(member, (member + 1) % members, Quality::Slow(one_way));
+    }
+    (0..members).try_for_each(|member| Subject::start_member(cluster, member))?;
+    Ok(links)
 }
 
 /// Makes allocations of a child process fail beyond [`MEMORY_MAX`], without a core dump.
@@ -163,6 +201,23 @@ impl Stage {
             memory >> 20
         ));
         ensure!(memory < MEMORY_MAX, "a member has {} MiB", memory >> 20);
+        Ok(())
+    }
+
+    /// No overload: what group commit does for senders that wait for each acknowledgement.
+    async fn senders(&self) -> Result<()> {
+        for connections in [1, 16, 64, 256] {
+            let (what, window) = (format!("{connections} senders"), 1);
+            self.send(
+                &what,
+                Load {
+                    connections,
+                    window,
+                },
+                HOT,
+            )
+            .await?;
+        }
         Ok(())
     }
 
