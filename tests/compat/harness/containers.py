@@ -78,7 +78,7 @@ class Image:
 
     def unpack(self, root: Path) -> None:
         """Makes the root folder of a container; the system's files and the programs are mounted later."""
-        for folder in ("usr", "dev", "proc", "etc", "opt/raftmq/lib"):
+        for folder in ("usr", "dev", "proc", "etc", "opt/raftmq/lib", self.said["WORKDIR"].strip("/")):
             (root / folder).mkdir(parents=True)
         for name in ("bin", "lib", "lib64", "sbin"):
             (root / name).symlink_to(f"usr/{name}")
@@ -107,7 +107,7 @@ class Container:
             else:
                 # An empty volume gets what the image has there, and with it the owner.
                 check(target == image.said["VOLUME"], f"{name} keeps {source} in {target}, and the image its files elsewhere")
-                inside.mkdir(parents=True)
+                inside.mkdir(parents=True, exist_ok=True)
                 os.chown(inside, image.user, image.user)
         inner = [*self.environment(), *image.entrypoint, *service["command"]]
         on_host = service.get("network_mode") == "host"
