@@ -1,5 +1,5 @@
 //! The lower bound for replication: a message is acknowledged once a quorum of three processes has seen
-//! it, without log, disk or codec.
+//! it, without log, disk or codec. With `--sync`, each member first flushes what it has read.
 //!
 //! ```text
 //! client ── frame ──▶ leader ── frame ──▶ two followers
@@ -7,12 +7,14 @@
 //! ```
 
 use std::collections::VecDeque;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use raftmq_tests::ports::free_port;
 use raftmq_tests::process::Process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,6 +27,7 @@ use crate::work::{Outcome, Work, repeat};
 const READ: usize = 256 * 1024;
 /// Bytes of a frame that say how many follow.
 const LENGTH: usize = 4;
+const RING_BYTES: usize = 64 * READ;
 
 /// The three processes.
 pub(crate) struct Echo {
@@ -33,13 +36,14 @@ pub(crate) struct Echo {
 }
 
 impl Echo {
-    pub(crate) fn start() -> Result<Echo> {
+    pub(crate) fn start(syncs: bool) -> Result<Echo> {
         let program = std::env::current_exe().context("where is this program")?;
         let mut members = Vec::new();
         let mut start = |followers: &[String]| -> Result<String> {
             let address = format!("127.0.0.1:{}", free_port()?);
             let mut command = std::process::Command::new(&program);
             command.args(["echo-member", &address]).args(followers);
+            command.args(syncs.then_some("--sync"));
             members.push(Process::spawn(command, Path::new("/dev/null"))?);
             Ok(address)
         };
@@ -57,6 +61,7 @@ pub(crate) fn command() -> Command {
         .hide(true)
         .arg(Arg::new("address").required(true))
         .arg(Arg::new("followers").num_args(0..))
+        .arg(Arg::new("sync").long("sync").action(ArgAction::SetTrue))
 }
 
 /// Serves as a member until it is killed.
@@ -73,14 +78,39 @@ pub(crate) fn serve(given: &ArgMatches) -> Result<()> {
         loop {
             let (stream, _) = listener.accept().await?;
             let followers = followers.clone();
+            let ring = given.get_flag("sync").then(Ring::new).transpose()?;
             tokio::spawn(async move {
                 match &*followers {
-                    [one, other] => lead(stream, one, other).await,
-                    _ => follow(stream).await,
+                    [one, other] => lead(stream, ring, one, other).await,
+                    _ => follow(stream, ring).await,
                 }
             });
         }
     })
+}
+
+/// A file that is overwritten in a circle, so that a flush has no metadata to write.
+struct Ring {
+    file: File,
+    position: usize,
+}
+
+impl Ring {
+    fn new() -> Result<Ring> {
+        let file = tempfile::tempfile().context("create a file")?;
+        for position in (0..RING_BYTES).step_by(4096) {
+            file.write_all_at(&[0; 4096], position as u64)?;
+        }
+        file.sync_all()?;
+        Ok(Ring { file, position: 0 })
+    }
+
+    /// Blocks the member: what arrives meanwhile shares the next flush.
+    fn store(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file.write_all_at(bytes, self.position as u64)?;
+        self.position = (self.position + bytes.len()) % (RING_BYTES - READ);
+        Ok(self.file.sync_data()?)
+    }
 }
 
 /// Counts the frames that a stream of bytes completes.
@@ -113,7 +143,7 @@ impl Frames {
     }
 }
 
-async fn follow(mut stream: TcpStream) -> Result<()> {
+async fn follow(mut stream: TcpStream, mut ring: Option<Ring>) -> Result<()> {
     stream.set_nodelay(true)?;
     let (mut buffer, mut frames) = (vec![0; READ], Frames::default());
     loop {
@@ -121,12 +151,15 @@ async fn follow(mut stream: TcpStream) -> Result<()> {
         if size == 0 {
             return Ok(());
         }
+        if let Some(ring) = &mut ring {
+            ring.store(&buffer[..size])?;
+        }
         let count = frames.count(&buffer[..size]);
         stream.write_all(&vec![1; count]).await?;
     }
 }
 
-async fn lead(mut client: TcpStream, one: &str, other: &str) -> Result<()> {
+async fn lead(mut client: TcpStream, mut ring: Option<Ring>, one: &str, other: &str) -> Result<()> {
     let mut followers = [
         TcpStream::connect(one).await?,
         TcpStream::connect(other).await?,
@@ -144,6 +177,9 @@ async fn lead(mut client: TcpStream, one: &str, other: &str) -> Result<()> {
                 let size = size?;
                 one.write_all(&buffer[..size]).await?;
                 other.write_all(&buffer[..size]).await?;
+                if let Some(ring) = &mut ring {
+                    ring.store(&buffer[..size])?;
+                }
                 size
             }
             size = one.read(&mut answers) => { let size = size?; seen[0] += size; size }

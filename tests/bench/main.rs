@@ -10,6 +10,7 @@
 //! Sides: `ours`, with `SYNC_FLUSH`; `ours-async`, with `ASYNC_FLUSH`; `earlier`; `original`, RocketMQ in DLedger mode, with the
 //! same client as ours; `kafka`, which does not flush; `nats`, JetStream with three replicas; `echo`, a quorum without log, disk or
 //! codec: the floor.
+//! `nats-sync` and `echo-sync` are the last two with an fsync before they acknowledge.
 //!
 //! Only with `--security` or `--sides`: `signed`, with ACL 2.0 enforced on plain TCP; `policies`,
 //! the same with 10,000 policy entries; `tls`, signed and with TLS to brokers, to nameservers and
@@ -139,7 +140,8 @@ fn command() -> Command {
         .about("RaftMQ and others at the same work, in turn on this machine")
         .arg(list(
             "sides",
-            "Only these: ours, ours-async, signed, policies, tls, earlier, original, kafka, nats, echo",
+            "Only these: ours, ours-async, signed, policies, tls, earlier, original, kafka, nats, \
+             nats-sync, echo, echo-sync",
         ))
         .arg(list(
             "works",

@@ -20,8 +20,10 @@ pub(crate) struct Nats {
 }
 
 impl Nats {
-    pub(crate) fn start() -> Result<Nats> {
-        let folder = std::env::temp_dir().join(format!("bench-nats-{}", std::process::id()));
+    /// With `syncs`, as with `sync_interval: always`.
+    pub(crate) fn start(syncs: bool) -> Result<Nats> {
+        let mode = if syncs { "sync" } else { "async" };
+        let folder = std::env::temp_dir().join(format!("bench-nats-{mode}-{}", std::process::id()));
         std::fs::create_dir_all(&folder).context("create a folder")?;
         let program = folder.join("driver");
         let built = Command::new("go")
@@ -50,7 +52,8 @@ impl Nats {
             command
                 .args(["server", &format!("n{nth}"), &client.to_string()])
                 .args([&peer.to_string(), &routes.join(",")])
-                .arg(nats.folder.join(format!("n{nth}")));
+                .arg(nats.folder.join(format!("n{nth}")))
+                .arg(mode);
             let log = nats.folder.join(format!("n{nth}.out"));
             nats.members.push(Process::spawn(command, &log)?);
         }

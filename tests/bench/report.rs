@@ -86,6 +86,16 @@ impl Report {
         rounds.get(rounds.len() / 2).copied()
     }
 
+    /// The lowest and the highest round.
+    fn spread(&self, work: Work, kind: Kind) -> String {
+        let rounds = self.rounds.get(&(work, kind)).into_iter().flatten();
+        let values = rounds.map(|figures| figures.value(work));
+        let low = values.clone().fold(f64::INFINITY, f64::min);
+        let high = values.fold(0.0, f64::max);
+        let digits = if high < 100.0 { 2 } else { 0 };
+        format!("{low:.digits$} to {high:.digits$}{}", work.unit())
+    }
+
     fn works(&self) -> Vec<Work> {
         let mut works: Vec<Work> = self.rounds.keys().map(|(work, _)| *work).collect();
         works.dedup();
@@ -94,8 +104,8 @@ impl Report {
 
     pub(crate) fn table(&self) -> String {
         let mut text = String::from(
-            "| work | side | messages/s | of ours | p50 / p99 / p99.9 ms | CPU µs a message: servers + client | private MiB | B written for a byte, a member |\n\
-             |---|---|---|---|---|---|---|---|\n",
+            "| work | side | messages/s | of ours | p50 / p99 / p99.9 ms | CPU µs a message: servers + client | private MiB | B written for a byte, a member | rounds |\n\
+             |---|---|---|---|---|---|---|---|---|\n",
         );
         for work in self.works() {
             let ours = self.median(work, Kind::Ours);
@@ -114,14 +124,15 @@ impl Report {
                 // Writing to a string does not fail.
                 writeln!(
                     text,
-                    "| {} | {} | {:.0} | {ratio} | {latency} | {:.0} + {:.0} | {:.0} | {:.1} |",
+                    "| {} | {} | {:.0} | {ratio} | {latency} | {:.0} + {:.0} | {:.0} | {:.1} | {} |",
                     work.name(),
                     kind.name(),
                     figures.rate,
                     figures.servers,
                     figures.client,
                     figures.memory,
-                    figures.written
+                    figures.written,
+                    self.spread(work, kind)
                 )
                 .ok();
             }

@@ -30,11 +30,13 @@ pub(crate) enum Kind {
     RocketMqCluster,
     Kafka,
     Nats,
+    NatsSync,
     Echo,
+    EchoSync,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 10] = [
+    pub(crate) const ALL: [Kind; 12] = [
         Kind::Ours,
         Kind::OursAsync,
         Kind::Signed,
@@ -44,7 +46,9 @@ impl Kind {
         Kind::RocketMqCluster,
         Kind::Kafka,
         Kind::Nats,
+        Kind::NatsSync,
         Kind::Echo,
+        Kind::EchoSync,
     ];
 
     pub(crate) fn is_secure(self) -> bool {
@@ -62,7 +66,9 @@ impl Kind {
             Kind::RocketMqCluster => "original",
             Kind::Kafka => "kafka",
             Kind::Nats => "nats",
+            Kind::NatsSync => "nats-sync",
             Kind::Echo => "echo",
+            Kind::EchoSync => "echo-sync",
         }
     }
 }
@@ -129,16 +135,16 @@ impl Side {
                 let address = original.nameserver_addresses();
                 (address, Servers::RocketMqCluster(Box::new(original)))
             }
-            Kind::Echo => {
-                let echo = Echo::start()?;
+            Kind::Echo | Kind::EchoSync => {
+                let echo = Echo::start(kind == Kind::EchoSync)?;
                 (echo.address.clone(), Servers::Echo(echo))
             }
             Kind::Kafka => {
                 let kafka = Kafka::start()?;
                 (kafka.address.clone(), Servers::Kafka(kafka))
             }
-            Kind::Nats => {
-                let nats = Nats::start()?;
+            Kind::Nats | Kind::NatsSync => {
+                let nats = Nats::start(kind == Kind::NatsSync)?;
                 (nats.address.clone(), Servers::Nats(nats))
             }
         };

@@ -1,6 +1,6 @@
 // NATS JetStream for the benchmark: a server of a cluster of three, and the client that does the work.
 //
-//	driver server NAME PORT PEER_PORT ROUTES FOLDER
+//	driver server NAME PORT PEER_PORT ROUTES FOLDER sync|async
 //	driver prepare|fill|send|drain|pop|latency URLS NUMBER…    prints one line of JSON
 package main
 
@@ -66,6 +66,7 @@ func serve(words []string) {
 		Cluster:    server.ClusterOpts{Name: "bench", Host: "127.0.0.1", Port: peer},
 		Routes:     server.RoutesFromStr(words[3]),
 		NoSigs:     true,
+		SyncAlways: words[5] == "sync",
 	}
 	one, err := server.NewServer(options)
 	if err != nil {
