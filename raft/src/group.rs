@@ -487,6 +487,13 @@ impl Group {
         self.inner.local
     }
 
+    /// The runtime of the proposer, the Raft core and apply; `None` once this member has stopped.
+    /// Whatever else runs there must be brief, as it delays heartbeats.
+    pub fn event_loop(&self) -> Option<Handle> {
+        let runtime = self.inner.runtime.lock();
+        runtime.as_ref().map(|runtime| runtime.handle().clone())
+    }
+
     /// The store of this member. Every task may read from it; only the Raft core writes.
     pub fn store(&self) -> &Store {
         &self.inner.store

@@ -26,10 +26,11 @@ use crate::greeting::Remote;
 use crate::input::{Input, READ_MIN};
 use crate::pace::TooSlow;
 use crate::pending::{self, Pending};
+use crate::placement::{self, Placement, Task};
 use crate::pool::Lease;
 use crate::responder::Responder;
 use crate::server::Stop;
-use crate::transport::{Reader, Writer};
+use crate::transport::{Reader, Registration, Writer};
 use crate::write_queue::{self, InFlightShare, WriteQueue, weight};
 use crate::{Handler, log_limited};
 
@@ -250,7 +251,10 @@ impl Connection {
         command.opaque = ticket.opaque();
         self.push_request(command)?;
         match timeout(within, ticket.answer()).await {
-            Ok(Some(answer)) => Ok(answer),
+            Ok(Some(answer)) => {
+                self.shared.queue.caller_runs();
+                Ok(answer)
+            }
             Ok(None) => Err(self.closed_error()),
             Err(_elapsed) => Err(ClientError::Timeout {
                 peer: self.peer().to_string(),
@@ -496,33 +500,28 @@ impl Connection {
     /// more is read, requests in flight get `drain` to be answered, and the connection closes.
     pub(crate) async fn run(
         &self,
-        (read, mut write): (&mut Reader, Writer),
+        (read, write): (&mut Reader, Writer),
         buffer: BytesMut,
         handler: Arc<dyn Handler>,
         stop: Stop,
         drain: Duration,
     ) {
-        let writer = self.clone();
+        let placement = Placement::new(Registration::of(read, &write));
+        let (writer, place) = (self.clone(), Arc::clone(&placement));
         let writer = tokio::spawn(async move {
-            let stall = writer.shared.limits.write_stall;
-            let is_scarce = || writer.shared.limits.budget.is_output_congested();
-            let written = |share| {
-                writer.touch();
-                writer.release(share);
-            };
-            let queue = &writer.shared.queue;
-            let result = tokio::select! {
-                result = queue.drain_into(&mut write, stall, is_scarce, written) => result,
-                () = writer.shared.closed.cancelled() => Ok(()),
-            };
-            if let Err(error) = result {
-                writer.report_failure("write", &error);
-            }
+            let work = writer.clone().write_frames(write, Arc::clone(&place));
+            place.run(Task::Writer, Box::pin(work)).await;
             writer.close();
         });
         let end = {
             let _closes = OpenConnection::new(self, &*handler);
-            let end = self.read_frames(read, buffer, &handler, stop).await;
+            let (handler, place) = (Arc::clone(&handler), Arc::clone(&placement));
+            let work = self
+                .clone()
+                .read_frames(read.clone(), buffer, handler, place, stop);
+            let end = placement.run(Task::Reader, Box::pin(work)).await;
+            let end = end.unwrap_or(End::Closed);
+            placement.leave();
             if matches!(end, End::Stopped) {
                 let answered = self.until_in_flight(|requests, _| requests == 0);
                 if timeout(drain, answered).await.is_err() {
@@ -551,11 +550,30 @@ impl Connection {
         }
     }
 
+    async fn write_frames(self, mut write: Writer, placement: Arc<Placement>) {
+        let Shared { limits, queue, .. } = &*self.shared;
+        let is_scarce = || limits.budget.is_output_congested();
+        let written = |share| {
+            self.touch();
+            self.release(share);
+        };
+        let stall = limits.write_stall;
+        let drain = queue.drain_into(&mut write, stall, Some(&placement), is_scarce, written);
+        let result = tokio::select! {
+            result = drain => result,
+            () = self.shared.closed.cancelled() => Ok(()),
+        };
+        if let Err(error) = result {
+            self.report_failure("write", &error);
+        }
+    }
+
     async fn read_frames(
-        &self,
-        read: &mut Reader,
+        self,
+        mut read: Reader,
         buffer: BytesMut,
-        handler: &Arc<dyn Handler>,
+        handler: Arc<dyn Handler>,
+        placement: Arc<Placement>,
         stop: Stop,
     ) -> End {
         let idle = tokio::time::sleep_until(self.idle_at());
@@ -569,12 +587,15 @@ impl Connection {
         let mut input = Input::new(buffer, limits.budget, limits.read_stall);
         loop {
             let progress = async {
-                let missing = self.take_frames(&mut input, handler).await?;
+                let missing = self.take_frames(&mut input, &*handler, &placement).await?;
+                if missing > placement::BYTES_MAX {
+                    placement.go_home(Task::Reader).await;
+                }
                 if input.needs_reservation(missing) {
                     self.until_ready().await;
                     input.reserve(missing).await;
                 }
-                input.read(read, missing).await.map_err(End::Failed)
+                input.read(&mut read, missing).await.map_err(End::Failed)
             };
             tokio::pin!(progress);
             loop {
@@ -618,7 +639,8 @@ impl Connection {
     async fn take_frames(
         &self,
         input: &mut Input,
-        handler: &Arc<dyn Handler>,
+        handler: &dyn Handler,
+        placement: &Placement,
     ) -> Result<usize, End> {
         let limits = &self.shared.limits;
         loop {
@@ -630,9 +652,18 @@ impl Connection {
             let frame_len = frame.len();
             let mut command = RemotingCommand::decode(frame)
                 .map_err(|error| End::Malformed(error.to_string()))?;
+            // The writer notices rejected requests, so those without a response do not qualify.
+            let gets_response = !command.is_response() && !command.is_oneway();
+            let event_loop = handler.event_loop(&command).filter(|_| gets_response);
+            let in_flight = self.shared.in_flight.requests.load(SeqCst);
+            placement
+                .before_frame(event_loop, frame_len, in_flight)
+                .await;
             if command.is_response() {
                 let opaque = command.opaque;
+                self.shared.queue.caller_woken();
                 if !self.shared.pending.complete(command) {
+                    self.shared.queue.caller_runs();
                     debug!(peer = %self.peer(), opaque, "response without a pending request");
                 }
                 continue;

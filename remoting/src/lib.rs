@@ -11,7 +11,7 @@
 //!
 //! Two tasks per connection and none per request. The reader takes as many frames as a read brought; the writer takes
 //! as many commands as are queued and puts them into one vectored write. Large bodies are never
-//! copied, except by TLS.
+//! copied, except by TLS. Both tasks can move to an [`EventLoop`].
 //!
 //! Everything a peer can make grow has a bound: the frame, the number and bytes of requests being worked on (the reader
 //! pauses), held requests, unsent answers (the connection is closed), silence (idle close) and the number of
@@ -30,6 +30,7 @@ mod input;
 mod log_limit;
 mod pace;
 mod pending;
+mod placement;
 mod pool;
 mod preface;
 mod proxies;
@@ -47,6 +48,7 @@ pub use descriptors::raise_limit;
 pub use error::ClientError;
 pub use greeting::{Greeted, Protocol, Remote, greet};
 pub use log_limit::LogLimit;
+pub use placement::EventLoop;
 pub use proxies::{BadProxy, Proxies};
 pub use responder::Responder;
 pub use server::{Server, ServerOptions, StopNotice, listen};
@@ -62,6 +64,13 @@ pub trait Handler: Send + Sync + 'static {
     /// Called on the connection's read task, in the order of arrival: it must not block. Longer work is spawned, or
     /// completed later through the responder, which may be sent to any thread.
     fn handle(&self, request: RemotingCommand, responder: Responder);
+
+    /// The loop that completes this request, if handling it is quick and never blocks. Connections
+    /// that send nothing else may run there.
+    fn event_loop(&self, request: &RemotingCommand) -> Option<&EventLoop> {
+        let _ = request;
+        None
+    }
 
     /// A connection is open and its peer address known. Called before its first request.
     fn opened(&self, connection: &Connection) {

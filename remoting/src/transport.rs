@@ -1,8 +1,9 @@
 //! The halves of a connection, for its reader and its writer task.
 
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,11 +13,22 @@ use raftmq_tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::runtime::Handle;
 
-/// Both directions of TLS share their state. Plain halves share nothing, and take no lock.
+/// Both directions of TLS share their state. The lock of a plain half is only for a
+/// [`Registration`].
 pub(crate) enum Half<P> {
-    Plain(P),
+    Plain(Arc<Mutex<P>>),
     Tls(Arc<Mutex<Stream<TcpStream>>>),
+}
+
+impl<P> Clone for Half<P> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Plain(half) => Self::Plain(Arc::clone(half)),
+            Self::Tls(stream) => Self::Tls(Arc::clone(stream)),
+        }
+    }
 }
 
 pub(crate) type Reader = Half<OwnedReadHalf>;
@@ -27,6 +39,7 @@ pub(crate) fn split(stream: Stream<TcpStream>) -> (Reader, Writer, BytesMut) {
     match stream.into_plain() {
         Ok((socket, first)) => {
             let (read, write) = socket.into_split();
+            let (read, write) = (Arc::new(Mutex::new(read)), Arc::new(Mutex::new(write)));
             (Half::Plain(read), Half::Plain(write), first[..].into())
         }
         Err(stream) => {
@@ -41,7 +54,7 @@ impl Reader {
     /// Ready if a read may succeed. TLS can hold bytes that the socket does not know of.
     pub(crate) fn poll_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Self::Plain(read) => read.as_ref().poll_read_ready(context),
+            Self::Plain(read) => read.lock().as_ref().poll_read_ready(context),
             Self::Tls(_) => Poll::Ready(Ok(())),
         }
     }
@@ -49,7 +62,7 @@ impl Reader {
     pub(crate) fn set_linger(&self, linger: Option<Duration>) {
         let set = |socket: &TcpStream| socket2::SockRef::from(socket).set_linger(linger);
         let result = match self {
-            Self::Plain(read) => set(read.as_ref()),
+            Self::Plain(read) => set(read.lock().as_ref()),
             Self::Tls(stream) => set(stream.lock().socket()),
         };
         if let Err(error) = result {
@@ -58,11 +71,54 @@ impl Reader {
     }
 }
 
+/// Changes which runtime watches a socket. It does not keep the socket open.
+pub(crate) enum Registration {
+    Plain(Weak<Mutex<OwnedReadHalf>>, Weak<Mutex<OwnedWriteHalf>>),
+    Tls(Weak<Mutex<Stream<TcpStream>>>),
+}
+
+impl Registration {
+    pub(crate) fn of(read: &Reader, write: &Writer) -> Self {
+        match (read, write) {
+            (Half::Plain(read), Half::Plain(write)) => {
+                Self::Plain(Arc::downgrade(read), Arc::downgrade(write))
+            }
+            (Half::Tls(stream), _) | (_, Half::Tls(stream)) => Self::Tls(Arc::downgrade(stream)),
+        }
+    }
+
+    /// Tasks that wait for the socket have to be woken afterwards. An error changes nothing.
+    pub(crate) fn move_to(&self, runtime: &Handle) -> io::Result<()> {
+        let duplicate = |socket: &TcpStream| {
+            let _inside = runtime.enter();
+            TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())
+        };
+        match self {
+            Self::Plain(read, write) => {
+                if let Some((read, write)) = read.upgrade().zip(write.upgrade()) {
+                    let (mut read, mut write) = (read.lock(), write.lock());
+                    let (new_read, new_write) = duplicate(read.as_ref())?.into_split();
+                    *read = new_read;
+                    // Dropping a writing half would end the stream.
+                    std::mem::replace(&mut *write, new_write).forget();
+                }
+            }
+            Self::Tls(stream) => {
+                if let Some(stream) = stream.upgrade() {
+                    let mut stream = stream.lock();
+                    *stream.socket_mut() = duplicate(stream.socket())?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Calls a `poll_` method of either kind of half.
 macro_rules! poll {
     ($half:ident.$method:ident($($argument:ident),*)) => {
         match $half.get_mut() {
-            Half::Plain(plain) => Pin::new(plain).$method($($argument),*),
+            Half::Plain(plain) => Pin::new(&mut *plain.lock()).$method($($argument),*),
             Half::Tls(stream) => Pin::new(&mut *stream.lock()).$method($($argument),*),
         }
     };

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::pace::Pace;
+use crate::placement::{self, Placement};
 use crate::pool::Lease;
 
 /// How long a peer may pause reading while memory is scarce. Longer than for reads, because a
@@ -23,6 +26,10 @@ const IDLE_COMMANDS: usize = 8;
 /// Most commands of one batch: enough for one vectored write, and few enough that written answers soon stop counting
 /// against the in-flight bound.
 const BATCH_COMMANDS: usize = 64;
+
+/// A request waits this long at most for those of other callers, and for no more than this many.
+const GATHER_MAX: Duration = Duration::from_millis(1);
+const GATHER_COMMANDS: usize = 32;
 
 /// Bytes (by [`weight`]) after which a batch takes no further command.
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -72,6 +79,15 @@ struct State {
     /// Weight of all commands that are queued or being written.
     bytes: usize,
     phase: Phase,
+    /// Callers whose response has arrived, and who have not run since. They may be about to send.
+    waking: usize,
+}
+
+impl State {
+    fn expects_more(&self) -> bool {
+        let is_begun = (1..GATHER_COMMANDS).contains(&self.commands.len());
+        is_begun && self.waking > 0 && self.phase == Phase::Open
+    }
 }
 
 struct Queued {
@@ -102,6 +118,7 @@ impl WriteQueue {
             commands: VecDeque::new(),
             bytes: 0,
             phase: Phase::Open,
+            waking: 0,
         };
         Self {
             state: Mutex::new(state),
@@ -136,9 +153,43 @@ impl WriteQueue {
             share,
             _lease: lease,
         });
+        // The first command starts the writer's wait, which bounds the delay of the others.
+        let is_due = state.commands.len() == 1 || !state.expects_more();
         drop(state);
-        self.ready.notify_one();
+        if is_due {
+            self.ready.notify_one();
+        }
         Ok(())
+    }
+
+    /// A caller's response has arrived. [`caller_runs`](Self::caller_runs) should follow.
+    pub(crate) fn caller_woken(&self) {
+        self.state.lock().waking += 1;
+    }
+
+    pub(crate) fn caller_runs(&self) {
+        let mut state = self.state.lock();
+        state.waking = state.waking.saturating_sub(1);
+        if state.waking == 0 && !state.commands.is_empty() {
+            self.ready.notify_one();
+        }
+    }
+
+    /// Waits for the requests of callers that were woken together, so that they share one system
+    /// call instead of making one each.
+    async fn gather(&self) {
+        let expects_more = || self.state.lock().expects_more();
+        if !expects_more() {
+            return;
+        }
+        let gathered = async {
+            while expects_more() {
+                self.ready.notified().await;
+            }
+        };
+        if timeout(GATHER_MAX, gathered).await.is_err() {
+            self.state.lock().waking = 0;
+        }
     }
 
     /// Whether everything has been written.
@@ -168,19 +219,26 @@ impl WriteQueue {
 
     /// Writes what is queued until the queue is finished or closed, the socket fails, or the peer
     /// reads too slowly (see [`Pace::transfer`]). `written` is called at each progress, and gets
-    /// the share of a batch once the batch is complete.
+    /// the share of a batch once the batch is complete. Large batches and rejections are written at
+    /// the home of `placement`.
     pub(crate) async fn drain_into<W: AsyncWrite + Unpin>(
         &self,
         socket: &mut W,
         stall: Duration,
+        placement: Option<&Placement>,
         is_scarce: impl Fn() -> bool,
         mut written: impl FnMut(InFlightShare),
     ) -> io::Result<()> {
         let mut batch = Batch::default();
         let mut pace = Pace::new(WRITE_GRACE, stall);
         loop {
+            self.gather().await;
             match self.take(&mut batch) {
                 Taken::Some => {
+                    let _pinned = match placement.filter(|_| !batch.suits_event_loop()) {
+                        Some(placement) => Some(placement.pin_home().await),
+                        None => None,
+                    };
                     let progress = || written(InFlightShare::default());
                     batch.write(socket, &mut pace, &is_scarce, progress).await?;
                     self.state.lock().bytes -= batch.weight;
@@ -246,6 +304,11 @@ enum Piece {
 }
 
 impl Batch {
+    fn suits_event_loop(&self) -> bool {
+        let is_success = |queued: &Queued| queued.command.code == response::SUCCESS;
+        self.weight <= placement::BYTES_MAX && self.commands.iter().all(is_success)
+    }
+
     fn clear(&mut self) {
         self.commands.clear();
         self.pieces.clear();
@@ -393,6 +456,41 @@ mod tests {
         crate::Budget::unlimited().responses.force(0)
     }
 
+    /// Queues four requests, each after the writer had a turn. Returns the number of writes.
+    async fn writes_of_four_callers(woken: usize) -> usize {
+        let (queue, mut socket) = (WriteQueue::new(usize::MAX), Slow::new(usize::MAX));
+        (0..woken).for_each(|_| queue.caller_woken());
+        let drain = queue.drain_into(&mut socket, Duration::MAX, None, || false, |_| ());
+        let mut drain = Box::pin(drain);
+        // Nothing yields to the runtime here, so no timer fires however slow the machine is.
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        for _ in 0..4 {
+            queue.caller_runs();
+            let (request, share) = (RemotingCommand::request(1), InFlightShare::default());
+            queue.push(request, 1, share, lease()).unwrap();
+            assert!(drain.as_mut().poll(&mut context).is_pending());
+        }
+        let written = async {
+            while !queue.is_empty() {
+                tokio::time::sleep(GATHER_MAX).await;
+            }
+            queue.finish();
+        };
+        let both = timeout(Duration::from_secs(10), async {
+            tokio::join!(drain, written)
+        });
+        both.await.unwrap().0.unwrap();
+        socket.writes
+    }
+
+    #[tokio::test]
+    async fn callers_that_were_woken_together_share_a_write() {
+        assert_eq!(writes_of_four_callers(1).await, 4);
+        assert_eq!(writes_of_four_callers(4).await, 1);
+        // A caller that never runs only delays the others.
+        assert_eq!(writes_of_four_callers(5).await, 1);
+    }
+
     fn commands() -> Vec<RemotingCommand> {
         (0..200u8)
             .map(|i| {
@@ -432,6 +530,7 @@ mod tests {
                 .drain_into(
                     &mut socket,
                     Duration::from_secs(5),
+                    None,
                     || false,
                     |share| written += share,
                 )
@@ -493,7 +592,7 @@ mod tests {
         let written = |share| reports.push(share);
         let stall = Duration::from_secs(5);
         queue
-            .drain_into(&mut socket, stall, || false, written)
+            .drain_into(&mut socket, stall, None, || false, written)
             .await
             .unwrap();
         assert_eq!(reports.len(), socket.writes);
@@ -518,7 +617,13 @@ mod tests {
             ..Slow::new(1)
         };
         let result = queue
-            .drain_into(&mut socket, Duration::from_millis(20), || false, |_| ())
+            .drain_into(
+                &mut socket,
+                Duration::from_millis(20),
+                None,
+                || false,
+                |_| (),
+            )
             .await;
         assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }

@@ -4,6 +4,8 @@
 #[path = "server/budget.rs"]
 mod budget;
 mod common;
+#[path = "server/event_loop.rs"]
+mod event_loop;
 #[path = "server/tls.rs"]
 mod tls;
 

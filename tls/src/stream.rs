@@ -70,6 +70,14 @@ impl<S> Stream<S> {
         }
     }
 
+    /// The socket, to be replaced by another handle of the same connection.
+    pub fn socket_mut(&mut self) -> &mut S {
+        match &mut self.0 {
+            Kind::Plain(socket) => &mut socket.io,
+            Kind::Tls(tls) => &mut tls.stream.get_mut().0.io,
+        }
+    }
+
     /// The socket and its unread first bytes.
     ///
     /// # Errors

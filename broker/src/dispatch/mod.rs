@@ -24,7 +24,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
 use raftmq_proto::message::properties;
 use raftmq_raft::Group;
-use raftmq_remoting::Session;
+use raftmq_remoting::{EventLoop, Session};
 
 use crate::base::counters::Requests;
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal};
@@ -60,6 +60,8 @@ pub(crate) struct Dispatch {
     pub(crate) timers: Arc<Timers>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) runtime: Runtime,
+    /// The member's Raft thread, which also runs some connections of producers.
+    pub(crate) event_loop: Option<EventLoop>,
 }
 
 impl Dispatch {

@@ -1,13 +1,31 @@
 //! Requests from remoting connections.
 
 use std::sync::Arc;
+use std::thread::available_parallelism;
 
+use raftmq_proto::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE, SEND_MESSAGE_V2};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_remoting::{Connection, Handler, Responder};
+use raftmq_raft::Group;
+use raftmq_remoting::{Connection, EventLoop, Handler, Responder};
 
 use crate::base::request::PendingRequest;
 use crate::dispatch::requests::{self, Hold};
 use crate::dispatch::{Dispatch, not_supported};
+
+/// Connections that may run on a member's Raft thread. The others stay on the shared runtime.
+const LOOP_CONNECTIONS: usize = 8;
+
+/// The member's Raft thread as a place for connections of producers.
+pub(crate) fn event_loop(group: &Group) -> Option<EventLoop> {
+    // Many sends in flight share each wake-up, and then gain more from a core of their own.
+    let has_spare_cores = available_parallelism().is_ok_and(|cores| cores.get() > 2);
+    let in_flight_max = if has_spare_cores { 64 } else { 512 };
+    Some(EventLoop::new(
+        group.event_loop()?,
+        LOOP_CONNECTIONS,
+        in_flight_max,
+    ))
+}
 
 /// One of the two client ports.
 pub(crate) struct Port {
@@ -29,6 +47,12 @@ impl Handler for Port {
             return not_supported(pending);
         }
         dispatch.handle(pending);
+    }
+
+    fn event_loop(&self, request: &RemotingCommand) -> Option<&EventLoop> {
+        let is_send = [SEND_MESSAGE, SEND_MESSAGE_V2, SEND_BATCH_MESSAGE].contains(&request.code);
+        let event_loop = self.dispatch.event_loop.as_ref();
+        event_loop.filter(|_| is_send && self.dispatch.forwarder.leads_here())
     }
 
     fn closed(&self, connection: &Connection) {

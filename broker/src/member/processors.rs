@@ -39,6 +39,7 @@ use crate::features::stats::Stats;
 use crate::features::timers::Timers;
 use crate::features::transactions::Transactions;
 use crate::features::unique_key::UniqueKeys;
+use crate::listeners::remoting;
 
 /// Memory assumed when the system does not tell.
 const MEMORY_FALLBACK: u64 = 4 << 30;
@@ -217,6 +218,7 @@ impl Processors {
                 timers: Arc::clone(&timers),
                 transactions: Arc::clone(&transactions),
                 runtime,
+                event_loop: remoting::event_loop(group),
             }
         });
         Processors {

@@ -13,21 +13,21 @@ use tokio::task::JoinSet;
 
 use crate::common::{ECHO, KEEP, LARGE, Raw, SOON, eventually, options, request, serve};
 
-fn settings(pairs: &[(&str, &str)]) -> Settings {
+pub(crate) fn settings(pairs: &[(&str, &str)]) -> Settings {
     let pairs = pairs.iter().map(|(k, v)| (k.to_string(), v.to_string()));
     Settings::read(&[], &pairs.collect::<Vec<_>>()).unwrap()
 }
 
-fn with_tls(acceptor: &Acceptor) -> ServerOptions {
+pub(crate) fn with_tls(acceptor: &Acceptor) -> ServerOptions {
     let tls = Some(acceptor.clone());
     ServerOptions { tls, ..options() }
 }
 
-fn unverified() -> Connector {
+pub(crate) fn unverified() -> Connector {
     Connector::new(&ClientSettings::default()).unwrap()
 }
 
-fn client(tls: Option<Connector>) -> Client {
+pub(crate) fn client(tls: Option<Connector>) -> Client {
     Client::new(ClientOptions {
         tls,
         ..ClientOptions::default()
