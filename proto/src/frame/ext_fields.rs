@@ -23,6 +23,14 @@ struct Span {
     end: usize,
 }
 
+impl Span {
+    /// Length and first byte tell most names apart, without a call of `memcmp`.
+    fn is_named(&self, text: &str, name: &str) -> bool {
+        let (key, name) = (text.as_bytes().get(self.key..self.value), name.as_bytes());
+        key.is_some_and(|key| key.len() == name.len() && key.first() == name.first() && key == name)
+    }
+}
+
 impl ExtFields {
     /// An empty map with room for so many fields and bytes of text.
     pub fn with_capacity(fields: usize, text: usize) -> Self {
@@ -37,7 +45,7 @@ impl ExtFields {
         self.spans
             .iter()
             .rev()
-            .find(|span| self.key(span) == name)
+            .find(|span| span.is_named(&self.text, name))
             .map(|span| self.value(span))
     }
 
@@ -58,8 +66,7 @@ impl ExtFields {
     pub fn remove(&mut self, name: &str) -> bool {
         let before = self.spans.len();
         let text = &self.text;
-        self.spans
-            .retain(|span| text.get(span.key..span.value) != Some(name));
+        self.spans.retain(|span| !span.is_named(text, name));
         self.spans.len() < before
     }
 
@@ -105,6 +112,10 @@ impl ExtFields {
     }
 
     fn insert_with(&mut self, name: &str, write: impl FnOnce(&mut String)) {
+        if self.spans.capacity() == 0 {
+            // Enough for the response to a send; growing to that size takes seven allocations.
+            *self = Self::with_capacity(8, 160);
+        }
         let key = self.text.len();
         self.text.push_str(name);
         let value = self.text.len();
@@ -115,11 +126,7 @@ impl ExtFields {
             end: self.text.len(),
         };
         let text = &self.text;
-        match self
-            .spans
-            .iter_mut()
-            .rfind(|old| text.get(old.key..old.value) == Some(name))
-        {
+        match self.spans.iter_mut().rfind(|old| old.is_named(text, name)) {
             Some(old) => *old = span,
             None => self.spans.push(span),
         }

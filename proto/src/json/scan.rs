@@ -8,12 +8,15 @@ use super::{DEPTH_MAX, JsonError};
 #[derive(Clone, Debug)]
 pub(crate) struct Scanner<'a> {
     input: &'a [u8],
+    /// The input if it is valid UTF-8, else empty. Checking it once is faster than for each string.
+    text: &'a str,
     at: usize,
 }
 
 impl<'a> Scanner<'a> {
     pub(crate) fn new(input: &'a [u8]) -> Self {
-        Scanner { input, at: 0 }
+        let text = std::str::from_utf8(input).unwrap_or_default();
+        Scanner { input, text, at: 0 }
     }
 
     pub(crate) fn error(&self, message: impl Into<String>) -> JsonError {
@@ -94,13 +97,9 @@ impl<'a> Scanner<'a> {
         let run = self.plain_run(quote);
         if self.input.get(self.at) == Some(&quote) {
             self.at += 1;
-            return Ok(match std::str::from_utf8(run) {
-                Ok(text) => Cow::Borrowed(text),
-                Err(_) => String::from_utf8_lossy(run),
-            });
+            return Ok(run);
         }
-        let mut text = String::with_capacity(run.len() + 16);
-        push_lossy(&mut text, run);
+        let mut text = run.into_owned();
         self.finish_quoted(quote, &mut text)?;
         Ok(Cow::Owned(text))
     }
@@ -122,7 +121,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// Moves to the next quote or backslash and returns what was passed.
-    fn plain_run(&mut self, quote: u8) -> &'a [u8] {
+    #[inline]
+    fn plain_run(&mut self, quote: u8) -> Cow<'a, str> {
         let start = self.at;
         let rest = self.input.get(start..).unwrap_or_default();
         let len = rest
@@ -130,13 +130,15 @@ impl<'a> Scanner<'a> {
             .position(|&b| b == quote || b == b'\\')
             .unwrap_or(rest.len());
         self.at = start + len;
-        self.run_from(start)
+        match self.text.get(start..self.at) {
+            Some(run) => Cow::Borrowed(run),
+            None => String::from_utf8_lossy(self.run_from(start)),
+        }
     }
 
     fn finish_quoted(&mut self, quote: u8, text: &mut String) -> Result<(), JsonError> {
         loop {
-            let run = self.plain_run(quote);
-            push_lossy(text, run);
+            text.push_str(&self.plain_run(quote));
             match self.input.get(self.at) {
                 None => return Err(self.error("a string without its closing quote")),
                 Some(b'\\') => {

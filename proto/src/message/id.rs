@@ -103,11 +103,7 @@ fn push_ip(id: &mut String, ip: IpAddr) {
 }
 
 fn push_hex(id: &mut String, bytes: &[u8]) {
-    let digit = |nibble: u8| {
-        char::from_digit(nibble.into(), 16)
-            .unwrap_or('0')
-            .to_ascii_uppercase()
-    };
+    let digit = |nibble: u8| char::from(nibble + if nibble < 10 { b'0' } else { b'A' - 10 });
     for byte in bytes {
         id.push(digit(byte >> 4));
         id.push(digit(byte & 15));

@@ -89,6 +89,10 @@ pub fn parse(properties: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// The value of a property.
 pub fn get<'a>(properties: &'a str, name: &str) -> Option<&'a str> {
+    // Most names are absent, and a substring search is much faster than splitting.
+    if !properties.contains(name) {
+        return None;
+    }
     // From the end, so that the last of repeated names is found first.
     properties.rsplit(PROPERTY_SEPARATOR).find_map(|pair| {
         let value = pair
@@ -101,7 +105,7 @@ pub fn get<'a>(properties: &'a str, name: &str) -> Option<&'a str> {
 /// Writes pairs as a properties string. Pairs without name or value are left out, and so are
 /// separator characters inside of names and values: they cannot be carried.
 pub fn encode<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let mut builder = PropertiesBuilder::default();
+    let mut builder = PropertiesBuilder::from_encoded("");
     for (name, value) in pairs {
         builder.push(name, value);
     }
@@ -173,11 +177,18 @@ impl PropertiesBuilder {
     fn push(&mut self, name: &str, value: &str) {
         let carried = |text: &str| text.chars().any(|c| !is_separator(c));
         if carried(name) && carried(value) {
-            self.text.extend(name.split(is_separator));
-            self.text.push(NAME_VALUE_SEPARATOR);
-            self.text.extend(value.split(is_separator));
-            self.text.push(PROPERTY_SEPARATOR);
+            self.push_text(name, NAME_VALUE_SEPARATOR);
+            self.push_text(value, PROPERTY_SEPARATOR);
         }
+    }
+
+    fn push_text(&mut self, text: &str, separator: char) {
+        if text.bytes().any(|byte| is_separator(byte.into())) {
+            self.text.extend(text.split(is_separator));
+        } else {
+            self.text.push_str(text);
+        }
+        self.text.push(separator);
     }
 }
 
