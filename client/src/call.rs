@@ -316,9 +316,12 @@ impl Inner {
         outcome: std::result::Result<RemotingCommand, ClientError>,
         accepts: fn(i32) -> bool,
     ) -> std::result::Result<RemotingCommand, (Error, Verdict)> {
+        let outcome = match outcome {
+            Ok(reply) if accepts(reply.code) => return Ok(reply),
+            failed => failed,
+        };
         let address = address.to_owned();
         let cause = match outcome {
-            Ok(reply) if accepts(reply.code) => return Ok(reply),
             Ok(reply) => {
                 let error = Error::Refused {
                     address,

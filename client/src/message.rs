@@ -150,9 +150,11 @@ fn decode_record(
             (whole.slice_ref(stored), true)
         }
     };
-    let properties: BTreeMap<String, String> = properties::parse(record.properties())
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect();
+    // `collect` would sort them in a vector first.
+    let mut properties = BTreeMap::new();
+    for (name, value) in properties::parse(record.properties()) {
+        properties.insert(name.to_owned(), value.to_owned());
+    }
     let physical_offset = record.physical_offset();
     let offset_msg_id = id::offset_message_id(record.store_host(), physical_offset);
     let msg_id = match properties.get(properties::UNIQ_KEY) {

@@ -1,9 +1,11 @@
 //! Turns messages into send requests: checks, unique key, compression, header. Pure but for the
 //! clock.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use raftmq_proto::code::request;
-use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::frame::{ExtFields, RemotingCommand};
 use raftmq_proto::header::SendMessageRequestHeader;
 use raftmq_proto::message::compression::{self, CompressionType};
 use raftmq_proto::message::{batch, name, properties, sys_flag};
@@ -17,6 +19,9 @@ use crate::unique_key::UniqueKeys;
 /// zlib's level in RocketMQ's producer.
 const COMPRESS_LEVEL: u32 = 5;
 
+/// `queue_id` in the header with one-letter names.
+const QUEUE_ID_FIELD: &str = "e";
+
 /// A message or a batch, checked and encoded for a send request.
 pub(crate) struct Prepared {
     code: i32,
@@ -28,10 +33,12 @@ pub(crate) struct Prepared {
 
 impl Prepared {
     /// The request that sends the message or the batch to this queue.
-    pub(crate) fn request(&mut self, queue_id: i32, options: &ProducerOptions) -> RemotingCommand {
-        self.header.queue_id = queue_id;
+    pub(crate) fn request(&self, queue_id: i32, options: &ProducerOptions) -> RemotingCommand {
         let mut request = RemotingCommand::request(self.code).with_body(self.body.clone());
+        let properties = self.header.properties.as_deref().unwrap_or_default();
+        request.ext_fields = ExtFields::with_capacity(16, 160 + properties.len());
         self.header.encode_v2(&mut request.ext_fields);
+        request.ext_fields.insert_display(QUEUE_ID_FIELD, queue_id);
         request.serialize = options.serialize;
         request
     }
@@ -84,9 +91,9 @@ impl Preparer<'_> {
         Ok(())
     }
 
-    pub(crate) fn message(&self, mut message: Message) -> Result<Prepared> {
+    pub(crate) fn message(&self, message: Message) -> Result<Prepared> {
         self.check(&message)?;
-        let msg_id = self.give_unique_key(&mut message);
+        let (msg_id, text) = self.key_and_properties(&message)?;
         let mut flags = 0;
         let mut body = message.body;
         if body.len() > self.options.compress_over {
@@ -94,7 +101,6 @@ impl Preparer<'_> {
             body = compressed.into();
             flags |= sys_flag::COMPRESSED | CompressionType::Zlib.sys_flag_bits();
         }
-        let text = encode_properties(&message.properties)?;
         Ok(Prepared {
             code: request::SEND_MESSAGE_V2,
             msg_id,
@@ -104,7 +110,7 @@ impl Preparer<'_> {
         })
     }
 
-    pub(crate) fn batch(&self, mut messages: Vec<Message>) -> Result<Prepared> {
+    pub(crate) fn batch(&self, messages: &[Message]) -> Result<Prepared> {
         let Some(first) = messages.first() else {
             return Err(Error::Invalid(
                 "a batch needs at least one message".to_owned(),
@@ -119,7 +125,7 @@ impl Preparer<'_> {
         let mut msg_ids = Vec::with_capacity(messages.len());
         let mut items = Vec::with_capacity(messages.len());
         let mut total = 0usize;
-        for message in &mut messages {
+        for message in messages {
             self.check(message)?;
             if message.topic != topic {
                 return Err(Error::Invalid("a batch must be of one topic".to_owned()));
@@ -130,12 +136,13 @@ impl Preparer<'_> {
                 return Err(Error::Invalid("a batch cannot be delayed".to_owned()));
             }
             total = total.saturating_add(message.body.len());
-            msg_ids.push(self.give_unique_key(message));
-            items.push((
-                message.flag,
-                message.body.clone(),
-                encode_properties(&message.properties)?,
-            ));
+            let (msg_id, text) = self.key_and_properties(message)?;
+            msg_ids.push(msg_id);
+            items.push(batch::BatchItem {
+                flag: message.flag,
+                body: &message.body,
+                properties: text.into(),
+            });
         }
         if total > self.options.message_max {
             return Err(Error::Invalid(format!(
@@ -143,14 +150,6 @@ impl Preparer<'_> {
                 self.options.message_max
             )));
         }
-        let items: Vec<batch::BatchItem<'_>> = items
-            .iter()
-            .map(|(flag, body, properties)| batch::BatchItem {
-                flag: *flag,
-                body,
-                properties: properties.into(),
-            })
-            .collect();
         let body =
             batch::encode_batch(&items).map_err(|error| Error::Invalid(error.to_string()))?;
         let mut header = self.header(&topic, 0, 0, String::new());
@@ -164,24 +163,22 @@ impl Preparer<'_> {
         })
     }
 
-    /// The message's unique key, created if it has none. Retries carry the same key, so that a
-    /// consumer can recognize a message that was stored twice.
-    fn give_unique_key(&self, message: &mut Message) -> String {
-        let name = properties::UNIQ_KEY;
-        if let Some(key) = message.properties.get(name) {
-            return key.clone();
+    /// The message's unique key, created if it has none, and its encoded properties. Retries carry
+    /// the same key, so that a consumer can recognize a message that was stored twice.
+    fn key_and_properties(&self, message: &Message) -> Result<(String, String)> {
+        let given = &message.properties;
+        if let Some(key) = given.get(properties::UNIQ_KEY) {
+            return Ok((key.clone(), encode_properties(given, &[])?));
         }
         let key = self.unique_keys.next();
-        message.properties.insert(name.to_owned(), key.clone());
-        message
-            .properties
-            .entry(properties::WAIT.to_owned())
-            .or_insert_with(|| "true".to_owned());
-        key
+        let added = [(properties::UNIQ_KEY, &*key), (properties::WAIT, "true")];
+        let count = 2 - usize::from(given.contains_key(properties::WAIT));
+        let text = encode_properties(given, &added[..count])?;
+        Ok((key, text))
     }
 }
 
-fn encode_properties(given: &std::collections::BTreeMap<String, String>) -> Result<String> {
+fn encode_properties(given: &BTreeMap<String, String>, added: &[(&str, &str)]) -> Result<String> {
     /// A name or value with one of these characters would be read back as something else.
     const SEPARATORS: [char; 2] = [
         properties::NAME_VALUE_SEPARATOR,
@@ -197,7 +194,8 @@ fn encode_properties(given: &std::collections::BTreeMap<String, String>) -> Resu
     let text = properties::encode(
         given
             .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str())),
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .chain(added.iter().copied()),
     );
     if text.len() > properties::PROPERTIES_MAX {
         return Err(Error::Invalid(format!(

@@ -144,12 +144,12 @@ impl Producer {
                 queue.topic, message.topic
             )));
         }
-        let mut prepared = self.preparer().message(message)?;
+        let prepared = self.preparer().message(message)?;
         let allowed = self.options.send_timeout;
         self.route_within(&prepared.topic, begun, allowed).await?;
         let plan = self.plan(begun, allowed, u32::MAX);
-        match self.attempt(&mut prepared, queue, &plan).await {
-            Ok(answer) => SendResult::read(&prepared.msg_id, queue, answer),
+        match self.attempt(&prepared, queue, &plan).await {
+            Ok(answer) => SendResult::read(prepared.msg_id, queue, answer),
             Err(failure) => Err(failure.error),
         }
     }
@@ -177,7 +177,7 @@ impl Producer {
     /// [`send`](Producer::send).
     pub async fn send_batch(&self, messages: Vec<Message>) -> Result<SendResult> {
         let begun = Instant::now();
-        let prepared = self.preparer().batch(messages)?;
+        let prepared = self.preparer().batch(&messages)?;
         self.send_anywhere(prepared, begun, self.options.send_timeout)
             .await
     }
@@ -187,7 +187,7 @@ impl Producer {
     /// # Errors
     /// When the topic has no route or no connection could be made.
     pub async fn send_oneway(&self, message: Message) -> Result<()> {
-        let mut prepared = self.preparer().message(message)?;
+        let prepared = self.preparer().message(message)?;
         let timeout = self.options.send_timeout;
         let route = self.route_within(&prepared.topic, Instant::now(), timeout);
         let route = route.await?;
@@ -200,7 +200,7 @@ impl Producer {
         request.mark_oneway();
         self.instance
             .inner
-            .oneway(target_of(&queue), &request, timeout)
+            .oneway(target_of(queue), &request, timeout)
             .await
     }
 
@@ -221,8 +221,13 @@ impl Producer {
         begun: Instant,
         allowed: Duration,
     ) -> Result<Arc<Route>> {
+        let known = self.instance.inner.routes.topic(topic)?.known();
+        if let Some(route) = known.route(true) {
+            return Ok(Arc::clone(route));
+        }
         let left = allowed.saturating_sub(begun.elapsed());
-        match tokio::time::timeout(left, self.route(topic)).await {
+        // Boxed, as this rare path would multiply the size of every send's future.
+        match Box::pin(tokio::time::timeout(left, self.route(topic))).await {
             Ok(route) => route,
             Err(_elapsed) => Err(Error::Deadline {
                 allowed,
@@ -254,7 +259,7 @@ impl Producer {
     /// over.
     async fn send_anywhere(
         &self,
-        mut prepared: Prepared,
+        prepared: Prepared,
         begun: Instant,
         allowed: Duration,
     ) -> Result<SendResult> {
@@ -270,10 +275,10 @@ impl Producer {
             let rounds_max = if route.groups.len() > 1 { 1 } else { u32::MAX };
             let mut plan = self.plan(begun, allowed, rounds_max);
             plan.failures_max = plan.failures_max.saturating_sub(counted).max(1);
-            match self.attempt(&mut prepared, &queue, &plan).await {
+            match self.attempt(&prepared, queue, &plan).await {
                 Ok(mut answer) => {
                     answer.attempts += attempts;
-                    return SendResult::read(&prepared.msg_id, &queue, answer);
+                    return SendResult::read(prepared.msg_id, queue, answer);
                 }
                 Err(Failure {
                     error,
@@ -287,7 +292,7 @@ impl Producer {
                     if verdict == Verdict::GiveUp || over || route.groups.len() < 2 {
                         return Err(error);
                     }
-                    avoid = Some(queue.broker_name);
+                    avoid = Some(queue.broker_name.clone());
                 }
             }
         }
@@ -295,14 +300,14 @@ impl Producer {
 
     async fn attempt(
         &self,
-        prepared: &mut Prepared,
+        prepared: &Prepared,
         queue: &MessageQueue,
         plan: &Plan,
     ) -> std::result::Result<Answer, Failure> {
-        let request = prepared.request(queue.queue_id, &self.options);
+        let request = || prepared.request(queue.queue_id, &self.options);
         self.instance
             .inner
-            .call(target_of(queue), plan, &request)
+            .call_with(target_of(queue), plan, request)
             .await
     }
 
@@ -315,7 +320,7 @@ impl Producer {
     }
 
     /// The next queue in turn, and not one of the broker group `avoid` if another group has queues.
-    fn next_queue(&self, route: &Route, avoid: Option<&str>) -> Option<MessageQueue> {
+    fn next_queue<'a>(&self, route: &'a Route, avoid: Option<&str>) -> Option<&'a MessageQueue> {
         let queues = &route.publish_queues;
         if queues.is_empty() {
             return None;
@@ -323,10 +328,10 @@ impl Producer {
         for _ in 0..queues.len() {
             let queue = &queues[self.turn.fetch_add(1, Ordering::Relaxed) % queues.len()];
             if avoid != Some(queue.broker_name.as_str()) {
-                return Some(queue.clone());
+                return Some(queue);
             }
         }
-        Some(queues[self.turn.fetch_add(1, Ordering::Relaxed) % queues.len()].clone())
+        Some(&queues[self.turn.fetch_add(1, Ordering::Relaxed) % queues.len()])
     }
 }
 

@@ -80,8 +80,26 @@ fn target_of(queue: &MessageQueue, broker_id: i64) -> Target<'_> {
     }
 }
 
+/// The messages among `records` that pass the subscription's filter.
+pub(crate) fn decode_wanted(
+    queue: &MessageQueue,
+    subscription: &Subscription,
+    records: &Bytes,
+) -> Result<Vec<MessageExt>> {
+    let mut messages = decode_records(&queue.broker_name, records)?;
+    messages.retain(|message| subscription.wants(message));
+    Ok(messages)
+}
+
 impl Inner {
     pub(crate) async fn pull(&self, pull: &Pull<'_>) -> Result<PullResult> {
+        let (result, records) = self.pull_records(pull).await?;
+        let messages = decode_wanted(pull.queue, pull.subscription, &records)?;
+        Ok(PullResult { messages, ..result })
+    }
+
+    /// The result without its messages, and their records.
+    pub(crate) async fn pull_records(&self, pull: &Pull<'_>) -> Result<(PullResult, Bytes)> {
         // With the filter in the request a broker can serve before it has seen a heartbeat, as a new
         // leader must.
         let mut sys_flag = pull_sys_flag::SUBSCRIPTION;
@@ -126,20 +144,19 @@ impl Inner {
             response::PULL_RETRY_IMMEDIATELY => PullStatus::NoMatchedMessage,
             _ => PullStatus::OffsetIllegal,
         };
-        let mut messages = Vec::new();
-        if status == PullStatus::Found {
-            let body: Bytes = answer.reply.body.into_bytes();
-            messages = decode_records(&pull.queue.broker_name, &body)?;
-            messages.retain(|message| pull.subscription.wants(message));
-        }
-        Ok(PullResult {
+        let records = match status {
+            PullStatus::Found => answer.reply.body.into_bytes(),
+            _ => Bytes::new(),
+        };
+        let result = PullResult {
             status,
             next_offset: header.next_begin_offset,
             min_offset: header.min_offset,
             max_offset: header.max_offset,
             suggested_broker_id: header.suggest_which_broker_id,
-            messages,
-        })
+            messages: Vec::new(),
+        };
+        Ok((result, records))
     }
 
     async fn offset_call(

@@ -6,6 +6,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raftmq_proto::body::{MessageModel, MessageQueue};
 use raftmq_proto::code::response;
@@ -15,7 +16,7 @@ use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
 use crate::message::MessageExt;
-use crate::pull::{Pull, PullStatus};
+use crate::pull::{Pull, PullStatus, decode_wanted};
 use crate::push_consumer::{ConsumeFrom, ConsumeStatus, Shared};
 use crate::retry::is_lasting;
 use crate::subscription::Subscription;
@@ -118,10 +119,10 @@ pub(crate) async fn read_queue(
                 pulled = reading.pull(offset) => pulled,
                 () = until_stopped(&mut stopped) => break,
             };
-            let Some((messages, next)) = pulled else {
+            let Some((pulled, next)) = pulled else {
                 continue;
             };
-            if !reading.hand_over(messages, &mut stopped).await {
+            if !reading.hand_over(pulled, &mut stopped).await {
                 break;
             }
             offset = next;
@@ -136,6 +137,13 @@ pub(crate) async fn read_queue(
             shared.broadcast_offsets.lock().insert(queue, offset);
         }
     }
+}
+
+/// The listener owns the messages that it gets. To repeat a batch, the records are decoded again,
+/// which costs less than a copy of every batch.
+struct Pulled {
+    messages: Vec<MessageExt>,
+    records: Bytes,
 }
 
 struct Reading {
@@ -204,7 +212,7 @@ impl Reading {
 
     /// Pulls at `offset`. Returns the messages and the offset after them, or `None` after a
     /// failure.
-    async fn pull(&mut self, offset: i64) -> Option<(Vec<MessageExt>, i64)> {
+    async fn pull(&mut self, offset: i64) -> Option<(Pulled, i64)> {
         let options = &self.shared.options;
         let pull = Pull {
             group: &options.group,
@@ -216,8 +224,9 @@ impl Reading {
             broker_id: self.broker_id,
             allowed: options.hold + PULL_BEYOND_HOLD,
         };
-        match self.shared.instance.inner.pull(&pull).await {
-            Ok(result) => {
+        let pulled = self.shared.instance.inner.pull_records(&pull).await;
+        match pulled.and_then(|(result, records)| Ok((self.decode(&records)?, result, records))) {
+            Ok((messages, result, records)) => {
                 self.pause = PAUSE_MIN;
                 self.broker_id = result.suggested_broker_id;
                 if result.status == PullStatus::OffsetIllegal {
@@ -228,16 +237,7 @@ impl Reading {
                         "offset outside the queue, moved"
                     );
                 }
-                let mut messages = result.messages;
-                if self.queue.topic == name::retry_topic(&options.group) {
-                    // Listeners that subscribe to several topics tell messages apart by their topic.
-                    for message in &mut messages {
-                        if let Some(topic) = message.properties.get(properties::RETRY_TOPIC) {
-                            message.topic.clone_from(topic);
-                        }
-                    }
-                }
-                Some((messages, result.next_offset))
+                Some((Pulled { messages, records }, result.next_offset))
             }
             Err(error) => {
                 self.failed(&error).await;
@@ -248,34 +248,46 @@ impl Reading {
 
     /// Hands messages to the listener in batches, and each batch again until it is consumed.
     /// Returns false if stopped before all were consumed.
-    async fn hand_over(
-        &self,
-        messages: Vec<MessageExt>,
-        stopped: &mut watch::Receiver<bool>,
-    ) -> bool {
+    async fn hand_over(&self, pulled: Pulled, stopped: &mut watch::Receiver<bool>) -> bool {
         let options = &self.shared.options;
-        for batch in messages.chunks(options.consume_batch) {
-            loop {
-                if *stopped.borrow() {
-                    return false;
-                }
-                match self.consume(batch.to_vec()).await {
-                    ConsumeStatus::Success => break,
-                    ConsumeStatus::ReconsumeLater => {
-                        tokio::select! {
-                            () = tokio::time::sleep(options.retry_after) => {}
-                            () = until_stopped(stopped) => return false,
-                        }
-                    }
-                }
+        let mut rest = pulled.messages.into_iter();
+        let count = rest.len();
+        loop {
+            let consumed = count - rest.len();
+            let batch: Vec<_> = rest.by_ref().take(options.consume_batch).collect();
+            let Some(next) = batch.last().map(|last| last.queue_offset + 1) else {
+                return true;
+            };
+            if *stopped.borrow() {
+                return false;
             }
-            if let Some(last) = batch.last() {
-                self.shared
-                    .progress
-                    .consumed(&self.queue, last.queue_offset + 1);
+            if self.consume(batch).await == ConsumeStatus::Success {
+                self.shared.progress.consumed(&self.queue, next);
+                continue;
+            }
+            tokio::select! {
+                () = tokio::time::sleep(options.retry_after) => {}
+                () = until_stopped(stopped) => return false,
+            }
+            let again = self.decode(&pulled.records);
+            let mut again = again.expect("these records were decoded before");
+            rest = again.split_off(consumed).into_iter();
+        }
+    }
+
+    fn decode(&self, records: &Bytes) -> Result<Vec<MessageExt>> {
+        let mut messages = decode_wanted(&self.queue, &self.subscription, records)?;
+        if self.queue.topic.strip_prefix(name::RETRY_TOPIC_PREFIX)
+            == Some(&self.shared.options.group)
+        {
+            // Listeners that subscribe to several topics tell messages apart by their topic.
+            for message in &mut messages {
+                if let Some(topic) = message.properties.get(properties::RETRY_TOPIC) {
+                    message.topic.clone_from(topic);
+                }
             }
         }
-        true
+        Ok(messages)
     }
 
     /// Calls the listener. It gets a task of its own, as a panic must not end the reader: nobody would

@@ -75,7 +75,7 @@ impl fmt::Display for SendResult {
 
 impl SendResult {
     /// Reads the answer to a send of the message with this unique key.
-    pub(crate) fn read(msg_id: &str, queue: &MessageQueue, answer: Answer) -> Result<SendResult> {
+    pub(crate) fn read(msg_id: String, queue: &MessageQueue, answer: Answer) -> Result<SendResult> {
         let header: SendMessageResponseHeader = read_header(&answer.address, &answer.reply)?;
         let status = match answer.reply.code {
             response::FLUSH_DISK_TIMEOUT => SendStatus::FlushDiskTimeout,
@@ -85,7 +85,7 @@ impl SendResult {
         };
         Ok(SendResult {
             status,
-            msg_id: msg_id.to_owned(),
+            msg_id,
             offset_msg_id: header.msg_id,
             message_queue: MessageQueue {
                 queue_id: header.queue_id,

@@ -276,6 +276,42 @@ async fn a_batch_comes_again_until_it_is_consumed() {
 }
 
 #[tokio::test]
+async fn a_failure_inside_a_pull_repeats_only_its_own_batch() {
+    let cluster = Cluster::start(1, "T");
+    send(&cluster, "a", 40).await;
+    let seen: Seen = Arc::default();
+    let copy = Arc::clone(&seen);
+    let options = PushConsumerOptions {
+        retry_after: Duration::from_millis(1),
+        consume_batch: 3,
+        ..options("g")
+    };
+    let listener = move |messages: Vec<MessageExt>| {
+        let mut seen = copy.lock().unwrap();
+        let is_new = |message: &MessageExt| seen.iter().all(|old| old.msg_id != message.msg_id);
+        let fails = messages[0].queue_offset == 3 && is_new(&messages[0]);
+        seen.extend(messages);
+        std::future::ready(match fails {
+            true => ConsumeStatus::ReconsumeLater,
+            false => ConsumeStatus::Success,
+        })
+    };
+    let _consumer = PushConsumer::start(&cluster.name_server(), options, listener)
+        .await
+        .unwrap();
+    eventually("4 queues of 13 deliveries", || {
+        seen.lock().unwrap().len() == 52
+    })
+    .await;
+    for queue in 0..4 {
+        let seen = seen.lock().unwrap();
+        let of_queue = seen.iter().filter(|message| message.queue_id == queue);
+        let offsets: Vec<i64> = of_queue.map(|message| message.queue_offset).collect();
+        assert_eq!(offsets, [0, 1, 2, 3, 4, 5, 3, 4, 5, 6, 7, 8, 9]);
+    }
+}
+
+#[tokio::test]
 async fn a_batch_at_which_the_listener_panics_comes_again() {
     let cluster = Cluster::start(1, "T");
     send(&cluster, "a", 8).await;
