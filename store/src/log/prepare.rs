@@ -17,10 +17,13 @@ use super::segment::{Ahead, Segment};
 
 /// Bytes appended per second from which on a flush has so much to write that zeros ahead save no
 /// time.
-const FAST: f64 = 8.0 * 1024.0 * 1024.0;
-/// Bytes prepared between two looks at the tail. A flush of the same file waits until they are
-/// written.
+const FAST: f64 = 24.0 * 1024.0 * 1024.0;
+/// How often the rate is measured while the thread is busy.
+const RECONSIDER: Duration = Duration::from_millis(50);
+/// Bytes prepared between two looks at the tail.
 const STEP: u64 = 2 * 1024 * 1024;
+/// The same for zeros. A flush of the same file waits until they are on the disk.
+const ZEROS_STEP: u64 = 512 * 1024;
 /// The log is prepared up to a multiple of this many bytes, so that no page is prepared in part.
 const ALIGN: u64 = 64 * 1024;
 /// Bytes prepared before the first append: enough to begin with, and quick.
@@ -161,8 +164,7 @@ impl Preparer {
             if shared.poison.check().is_err() {
                 continue;
             }
-            let ahead = self.ahead(&mut pace, shared.end());
-            let outcome = self.prepare(shared, opened_at, ahead);
+            let outcome = self.prepare(shared, opened_at, &mut pace);
             let denied = matches!(&outcome, Err(error @ Error::Io { source, .. })
                 if error.is_no_space() && source.raw_os_error().is_some());
             self.denied.store(denied, Ordering::Relaxed);
@@ -195,11 +197,20 @@ impl Preparer {
         }
     }
 
-    fn prepare(&self, shared: &Shared, opened_at: u64, ahead: Ahead) -> Result<()> {
-        // The log is prepared for at least this many bytes at once: smaller steps would only add
-        // flushes.
-        let slack = STEP.min(self.window / 8);
+    fn prepare(&self, shared: &Shared, opened_at: u64, pace: &mut (Instant, u64)) -> Result<()> {
+        let mut ahead = self.ahead(pace, shared.end());
         loop {
+            // Zeros may never catch up with a log that has become fast.
+            if pace.0.elapsed() >= RECONSIDER {
+                ahead = self.ahead(pace, shared.end());
+            }
+            let step = match ahead {
+                Ahead::Zeros => ZEROS_STEP,
+                Ahead::Room => STEP,
+            };
+            // The log is prepared for at least this many bytes at once: smaller steps would only
+            // add flushes.
+            let slack = step.min(self.window / 8);
             if self.state.lock().closing {
                 return Ok(());
             }
@@ -217,7 +228,7 @@ impl Preparer {
             let mut prepared_to = active.start + active.ready();
             if goal >= prepared_to + slack.max(1) && prepared_to < active.end() {
                 shared.check_room()?;
-                active.prepare(goal.min(active.end()) - active.start, STEP, ahead)?;
+                active.prepare(goal.min(active.end()) - active.start, step, ahead)?;
                 if ahead == Ahead::Zeros {
                     active.sync()?;
                 }
@@ -235,7 +246,7 @@ impl Preparer {
                     .min(next.end());
                 if goal >= next.start + next.ready() + slack.max(1) {
                     shared.check_room()?;
-                    next.prepare(goal - next.start, STEP, ahead)?;
+                    next.prepare(goal - next.start, step, ahead)?;
                     if ahead == Ahead::Zeros {
                         next.sync()?;
                     }
@@ -310,7 +321,7 @@ mod tests {
         };
         let interval = Duration::from_millis(500);
         assert_eq!(ahead(FlushMode::Sync, 10, 2 * MIB), Ahead::Zeros);
-        assert_eq!(ahead(FlushMode::Sync, 10, 200 * MIB), Ahead::Room);
+        assert_eq!(ahead(FlushMode::Sync, 10, 300 * MIB), Ahead::Room);
         assert_eq!(ahead(FlushMode::Async { interval }, 10, 0), Ahead::Room);
     }
 

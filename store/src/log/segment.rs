@@ -31,7 +31,7 @@ const WINDOW: u64 = 64 * 1024;
 /// Most `verified_to` that a segment remembers: one for each sequential reader.
 const EDGES: usize = 32;
 
-/// Most zeros written ahead by one call.
+/// Most bytes read at once to rewrite or to clear a range.
 const ZEROS: usize = 1 << 20;
 
 /// A process is killed before or after a write within a page of this many bytes, not during it.
@@ -561,10 +561,12 @@ impl Segment {
 }
 
 fn zero(file: &dyn DiskFile, from: u64, to: u64) -> std::io::Result<()> {
-    static ZERO: [u8; ZEROS] = [0; ZEROS];
+    // Linux caches each write as one folio, all of which it walks for every later append and flush.
+    const PIECE: usize = 64 * 1024;
+    static ZERO: [u8; PIECE] = [0; PIECE];
     let mut at = from;
     while at < to {
-        let size = (to - at).min(ZEROS as u64);
+        let size = (to - at).min(PIECE as u64);
         file.write_at(&[ZERO.get(..size as usize).unwrap_or_default()], at)?;
         at += size;
     }
