@@ -1,11 +1,23 @@
-//! The wall clock.
+//! The wall clock, and the ticks of periodic tasks.
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Duration;
 
 pub(crate) use raftmq_raft::now_ms;
+use tokio::time::Instant;
 
 /// Folder of the time zones' files, unless `TZDIR` names another one.
 const ZONES: &str = "/usr/share/zoneinfo";
+
+/// Sleeps until the next multiple of `period` since the process started. Periodic tasks of all
+/// members thus share their wake-ups, which are most of what an idle broker costs.
+pub(crate) async fn next_tick(period: Duration) {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let ticks = START.elapsed().as_nanos() / period.as_nanos() + 1;
+    let since_start = Duration::from_nanos((ticks * period.as_nanos()) as u64);
+    tokio::time::sleep_until(*START + since_start).await;
+}
 
 /// Hour of the day in the machine's time zone, 0 to 23; that of UTC when the system does not tell.
 pub(crate) fn local_hour(now_ms: i64) -> u8 {

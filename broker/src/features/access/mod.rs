@@ -23,6 +23,7 @@ use tokio::sync::watch;
 
 use crate::base::names::Names;
 use crate::base::runtime::spawn_blocking;
+use crate::base::time::next_tick;
 use crate::config::NodeConfig;
 use crate::config::access::AccessConfig;
 use crate::config::advertised::Advertised;
@@ -206,7 +207,7 @@ impl AccessRules {
     pub(crate) async fn follow(self: Arc<Self>) {
         let follow_rows = async {
             loop {
-                tokio::time::sleep(FOLLOW_PERIOD).await;
+                next_tick(FOLLOW_PERIOD).await;
                 // `reload` has logged the error.
                 drop(self.refresh().await);
             }

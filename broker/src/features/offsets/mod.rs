@@ -33,6 +33,7 @@ use tokio::time::timeout;
 use crate::base::limits::Usage;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::runtime::spawn;
+use crate::base::time::next_tick;
 pub(crate) use cursors::rows_with_prefix;
 use pending_offsets::{OffsetKey, PendingOffsets, Saved};
 use pulled::Pulled;
@@ -459,11 +460,9 @@ impl Offsets {
 
     /// Proposes pending offsets, for as long as the member runs.
     pub(crate) async fn run_saving(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(SAVE_PERIOD);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = ticks.tick() => {}
+                () = next_tick(SAVE_PERIOD) => {}
                 () = self.hurry.notified() => {}
             }
             if !self.group.role().borrow().serving {

@@ -15,6 +15,7 @@ use super::hold::{BATCH, HoldTable, Interest, Waiter};
 use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
 use crate::base::request::Refusal;
+use crate::base::time::next_tick;
 use crate::features::metadata_writer::is_forbidden;
 
 /// The longest a pull is held, whatever its client asks for: half the idle time of a connection.
@@ -162,11 +163,9 @@ impl PullProcessor {
 
     /// Answers held pulls whose time is over or whose queue has grown, for as long as the member runs.
     pub(crate) async fn run_timeouts(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut until_recheck = TICKS_BETWEEN_RECHECKS;
         loop {
-            ticks.tick().await;
+            next_tick(TICK).await;
             let now = Instant::now();
             self.resume_batches(|holds| holds.expire(now), false).await;
             until_recheck -= 1;

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use raftmq_proto::table;
 use raftmq_remoting::log_limited;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{Retention, TICK, blocking};
+use crate::base::time::next_tick;
 
 /// Pause between two counts as a multiple of a count's duration, which grows with the rows.
 const IDLE_PER_COUNT: u32 = 100;
@@ -56,7 +57,7 @@ impl Retention {
                 _ => {}
             }
             was_full = full.is_some();
-            sleep(TICK).await;
+            next_tick(TICK).await;
         }
     }
 

@@ -20,9 +20,9 @@ use raftmq_raft::{Group, is_future};
 use raftmq_store::disk::DiskSpace;
 use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
 use raftmq_store::{CommitLog, SegmentInfo, Store};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::time::local_hour;
+use crate::base::time::{local_hour, next_tick};
 use crate::config::retention::RetentionSettings;
 use crate::config::running::Live;
 
@@ -124,7 +124,7 @@ impl Retention {
     async fn pause(&self) {
         let began = Instant::now();
         while let Some(left) = self.config.get().period.checked_sub(began.elapsed()) {
-            sleep(left.min(TICK)).await;
+            drop(timeout(left, next_tick(TICK)).await);
             if self.full.lock().is_some() || self.needs_cleaning().await {
                 return;
             }

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::amplification::{Limiter, Usage};
 use super::{Retention, TICK, blocking};
+use crate::base::time::next_tick;
 use crate::features::leader::{LeaderService, Leadership};
 use crate::features::timers::Timers;
 use crate::features::transactions::{Claim, Claims};
@@ -85,7 +86,7 @@ impl LeaderService for Relocator {
             }
             let mut progress = Progress::default();
             loop {
-                sleep(TICK).await;
+                next_tick(TICK).await;
                 let wanted = take_request();
                 if wanted == 0 || store.state.feature_level() < table::FEATURE_LEVEL_RELOCATION {
                     continue;

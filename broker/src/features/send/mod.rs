@@ -30,6 +30,7 @@ use raftmq_store::pending::with_size;
 
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
 use crate::base::runtime::Runtime;
+use crate::base::time::next_tick;
 use crate::features::addresses::Addresses;
 use crate::features::metadata_writer::{self, Change, MetadataWriter};
 use crate::features::register::KnownTopics;
@@ -293,12 +294,10 @@ impl SendProcessor {
     /// Refuses sends whose outcome does not come: at once when the quorum is lost, after [`OUTCOME_WITHIN`] when this member is out of
     /// touch with a quorum, and after [`OUTCOME_WITHIN_SLOW`] when the group is only slow.
     pub(crate) async fn run_deadlines(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(WATCH_PERIOD);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut contact = self.group.quorum_state();
         loop {
             tokio::select! {
-                _ = ticks.tick() => {}
+                () = next_tick(WATCH_PERIOD) => {}
                 Ok(()) = contact.changed() => {}
             }
             let lost = match &*contact.borrow_and_update() {
@@ -340,14 +339,14 @@ impl SendProcessor {
     }
 
     /// Answers a send whose outcome is known, or starts it over. Runs on the apply task if the message was stored.
-    fn complete(self: &Arc<Self>, waiting: Waiting, outcome: Result<Stored, ProposeError>) {
+    fn complete(self: &Arc<Self>, mut waiting: Waiting, outcome: Result<Stored, ProposeError>) {
         match outcome {
             Ok(stored) => {
                 self.stats.put(&waiting.topic, waiting.count);
                 if let Some(due) = waiting.due {
                     self.timers.stored(due.at_ms);
                 }
-                let answer = self.success(&waiting, &stored);
+                let answer = self.success(&mut waiting, &stored);
                 waiting.pending.answer(answer);
             }
             Err(ProposeError::NotLeader { .. }) => self.again(waiting.pending),
@@ -372,17 +371,18 @@ impl SendProcessor {
         }
     }
 
-    fn success(&self, waiting: &Waiting, stored: &Stored) -> RemotingCommand {
-        let ids = stored
+    fn success(&self, waiting: &mut Waiting, stored: &Stored) -> RemotingCommand {
+        let mut ids = stored
             .physical_offsets
             .iter()
             .map(|offset| id::offset_message_id(waiting.store_host, *offset));
+        let first = ids.next().unwrap_or_default();
         let header = SendMessageResponseHeader {
-            msg_id: ids.collect::<Vec<_>>().join(","),
+            msg_id: ids.fold(first, |all, id| all + "," + &id),
             queue_id: waiting.queue_id,
             queue_offset: i64::try_from(stored.queue_offset).unwrap_or(i64::MAX),
-            transaction_id: waiting.unique_key.clone(),
-            recall_handle: waiting.recall_handle.clone(),
+            transaction_id: waiting.unique_key.take(),
+            recall_handle: waiting.recall_handle.take(),
             ..SendMessageResponseHeader::default()
         };
         self.attach_trace(RemotingCommand::success())

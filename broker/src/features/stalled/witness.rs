@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::{ACTION_FIELD, OTHERS_WITHIN, PULL_TIMEOUT, Remedy, peer_request};
+use crate::base::time::next_tick;
 use crate::features::clients::Clients;
 
 const REPORT: &str = "report";
@@ -179,7 +180,7 @@ impl Witness {
 
     async fn watch(&self) {
         loop {
-            sleep(KEEPALIVE).await;
+            next_tick(KEEPALIVE).await;
             let now = Instant::now();
             self.others.lock().retain(|_, member| {
                 member.pulls.retain(|_, (at, ..)| now < *at + PULL_TIMEOUT);

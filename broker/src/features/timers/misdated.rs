@@ -17,6 +17,7 @@ use raftmq_raft::{ProposeError, is_future};
 use super::due::{Due, due_of, row_prefix};
 use super::{Delivery, STEP_BYTES, STEP_MESSAGES_MAX, Timers, message};
 use crate::base::runtime::spawn_blocking;
+use crate::base::time::next_tick;
 use crate::config::later::DelayConfig;
 use crate::features::leader::Leadership;
 
@@ -56,7 +57,7 @@ impl Timers {
         let elected = Instant::now();
         let (mut since, mut next_after) = (elected, Duration::ZERO);
         loop {
-            tokio::time::sleep(POLL).await;
+            next_tick(POLL).await;
             let steady_since = self.group.clock().steady_since();
             if steady_since > since {
                 (since, next_after) = (steady_since, Duration::ZERO);
