@@ -1,10 +1,12 @@
 //! What this process and the servers it started have used so far.
 
+use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use raftmq_tests::process::status_bytes;
+use raftmq_tests::wait::pause;
 
 /// CPU time, memory and bytes written.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,6 +49,36 @@ impl Cost {
             written: self.written.saturating_sub(before.written),
         }
     }
+}
+
+/// What servers use without clients.
+pub(crate) struct Idle {
+    cores: f64,
+    memory: u64,
+}
+
+impl fmt::Display for Idle {
+    /// Two cells of a table.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.3} | {}", self.cores, self.memory >> 20)
+    }
+}
+
+/// Measures several sets of servers over the same time.
+pub(crate) fn idle(sets: &[&[u32]]) -> Result<Vec<Idle>> {
+    const SETTLE: Duration = Duration::from_secs(5);
+    const MEASURE: Duration = Duration::from_secs(10);
+    let after = |time| {
+        pause(time);
+        let costs = sets.iter().map(|servers| Cost::now(servers, None));
+        costs.collect::<Result<Vec<_>>>()
+    };
+    let (before, now) = (after(SETTLE)?, after(MEASURE)?);
+    let idle = before.iter().zip(now).map(|(before, now)| Idle {
+        cores: now.since(before).servers.div_duration_f64(MEASURE),
+        memory: now.memory,
+    });
+    Ok(idle.collect())
 }
 
 /// The processes that this one started and that run.

@@ -5,9 +5,11 @@
 //! bench --sides ours,earlier --earlier DIR    this version beside the programs in a folder
 //! bench --works send,drain --rounds 3         some of the work, the medians of three turns
 //! bench --security --rounds 5 --kills 20      what signatures, policies and TLS cost
+//! bench --idle --groups 1,3,30                idle cost of each side, and of several groups
 //! ```
 //!
-//! Sides: `ours`, with `SYNC_FLUSH`; `ours-async`, with `ASYNC_FLUSH`; `earlier`; `original`, RocketMQ in DLedger mode, with the
+//! Sides: `ours`, with `SYNC_FLUSH`; `ours-async`, with `ASYNC_FLUSH`; `grpc`, sends over gRPC;
+//! `earlier`; `original`, RocketMQ in DLedger mode, with the
 //! same client as ours; `kafka`, which does not flush; `nats`, JetStream with three replicas; `echo`, a quorum without log, disk or
 //! codec: the floor.
 //! `nats-sync` and `echo-sync` are the last two with an fsync before they acknowledge.
@@ -19,6 +21,8 @@
 mod cost;
 mod echo;
 mod failover;
+mod groups;
+mod grpc;
 mod kafka;
 mod nats;
 mod pop;
@@ -29,7 +33,9 @@ mod side;
 mod work;
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -73,6 +79,14 @@ fn main() -> Result<()> {
             Err(error) => say(format!("{} is left out: {error:#}", kind.name())),
         }
     }
+    let mut idle = String::new();
+    if matches.get_flag("idle") {
+        idle += "\n| side | idle cores | private MiB |\n|---|---|---|\n";
+        let sets: Vec<&[u32]> = running.iter().map(|one| &*one.side.processes).collect();
+        for (one, cost) in running.iter().zip(cost::idle(&sets)?) {
+            writeln!(idle, "| {} | {cost} |", one.side.kind.name())?;
+        }
+    }
     let mut report = Report::default();
     // A machine's speed changes from minute to minute, so the sides take turns at each piece of work. Those that wait are idle.
     for _ in 0..number(&matches, "rounds") {
@@ -111,9 +125,17 @@ fn main() -> Result<()> {
         runtime.block_on(one.load.end());
         one.side.end()?;
     }
-    let mut text = report.table();
+    let mut text = report.table() + &idle;
     if !failovers.is_empty() {
         text += &failover::table(&failovers);
+    }
+    if let Some(counts) = matches.get_many::<u64>("groups") {
+        let (time, rounds) = (Duration::from_secs(seconds), number(&matches, "rounds"));
+        let counts: Vec<u64> = counts.copied().collect();
+        match groups::table(&runtime, &counts, time, rounds) {
+            Ok(table) => text += &table,
+            Err(error) => say(format!("  groups failed: {error:#}")),
+        }
     }
     println!("{text}");
     if let Some(folder) = matches.get_one::<PathBuf>("out") {
@@ -140,8 +162,8 @@ fn command() -> Command {
         .about("RaftMQ and others at the same work, in turn on this machine")
         .arg(list(
             "sides",
-            "Only these: ours, ours-async, signed, policies, tls, earlier, original, kafka, nats, \
-             nats-sync, echo, echo-sync",
+            "Only these: ours, ours-async, signed, policies, tls, grpc, earlier, original, kafka, \
+             nats, nats-sync, echo, echo-sync",
         ))
         .arg(list(
             "works",
@@ -159,6 +181,17 @@ fn command() -> Command {
                 .value_name("N")
                 .value_parser(value_parser!(u64))
                 .help("Then kills the leader of each RaftMQ side so often, and times the next send"),
+        )
+        .arg(
+            Arg::new("idle")
+                .long("idle")
+                .action(ArgAction::SetTrue)
+                .help("First measures the CPU time and memory of each idle side"),
+        )
+        .arg(
+            list("groups", "Last measures three processes with each of these numbers of groups")
+                .value_name("N,…")
+                .value_parser(value_parser!(u64).range(1..=100)),
         )
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(

@@ -14,11 +14,11 @@ use crate::work::{Outcome, Work};
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Figures {
     /// Messages a second.
-    rate: f64,
+    pub(crate) rate: f64,
     /// Milliseconds: p50, p99, p99.9.
     latency: Option<[f64; 3]>,
     /// CPU microseconds a message.
-    servers: f64,
+    pub(crate) servers: f64,
     client: f64,
     /// Memory of all servers without mapped files, in MiB.
     memory: f64,
@@ -68,6 +68,19 @@ impl fmt::Display for Figures {
     }
 }
 
+/// The middle round by throughput, or by latency where the rate is given, and the range of all.
+pub(crate) fn median_and_spread(work: Work, rounds: &mut [Figures]) -> (Figures, String) {
+    rounds.sort_by(|one, other| one.value(work).total_cmp(&other.value(work)));
+    let value = |round: Option<&Figures>| round.map_or(0.0, |round| round.value(work));
+    let (low, high) = (value(rounds.first()), value(rounds.last()));
+    let digits = if high < 100.0 { 2 } else { 0 };
+    let median = rounds.get(rounds.len() / 2).copied().unwrap_or_default();
+    (
+        median,
+        format!("{low:.digits$} to {high:.digits$}{}", work.unit()),
+    )
+}
+
 /// All figures of a run.
 #[derive(Default)]
 pub(crate) struct Report {
@@ -79,21 +92,9 @@ impl Report {
         self.rounds.entry((work, kind)).or_default().push(figures);
     }
 
-    /// The round in the middle by throughput, or by latency where the rate is given.
-    fn median(&self, work: Work, kind: Kind) -> Option<Figures> {
+    fn median(&self, work: Work, kind: Kind) -> Option<(Figures, String)> {
         let mut rounds = self.rounds.get(&(work, kind))?.clone();
-        rounds.sort_by(|one, other| one.value(work).total_cmp(&other.value(work)));
-        rounds.get(rounds.len() / 2).copied()
-    }
-
-    /// The lowest and the highest round.
-    fn spread(&self, work: Work, kind: Kind) -> String {
-        let rounds = self.rounds.get(&(work, kind)).into_iter().flatten();
-        let values = rounds.map(|figures| figures.value(work));
-        let low = values.clone().fold(f64::INFINITY, f64::min);
-        let high = values.fold(0.0, f64::max);
-        let digits = if high < 100.0 { 2 } else { 0 };
-        format!("{low:.digits$} to {high:.digits$}{}", work.unit())
+        Some(median_and_spread(work, &mut rounds))
     }
 
     fn works(&self) -> Vec<Work> {
@@ -110,10 +111,10 @@ impl Report {
         for work in self.works() {
             let ours = self.median(work, Kind::Ours);
             for kind in Kind::ALL {
-                let Some(figures) = self.median(work, kind) else {
+                let Some((figures, spread)) = self.median(work, kind) else {
                     continue;
                 };
-                let ratio = ours.map_or_else(String::new, |ours| {
+                let ratio = ours.as_ref().map_or_else(String::new, |(ours, _)| {
                     format!("{:.2}", figures.value(work) / ours.value(work))
                 });
                 let latency = figures
@@ -124,7 +125,7 @@ impl Report {
                 // Writing to a string does not fail.
                 writeln!(
                     text,
-                    "| {} | {} | {:.0} | {ratio} | {latency} | {:.0} + {:.0} | {:.0} | {:.1} | {} |",
+                    "| {} | {} | {:.0} | {ratio} | {latency} | {:.0} + {:.0} | {:.0} | {:.1} | {spread} |",
                     work.name(),
                     kind.name(),
                     figures.rate,
@@ -132,7 +133,6 @@ impl Report {
                     figures.client,
                     figures.memory,
                     figures.written,
-                    self.spread(work, kind)
                 )
                 .ok();
             }
@@ -156,7 +156,7 @@ impl Report {
         for work in self.works() {
             let sides = Kind::ALL.into_iter();
             let sides: Vec<_> = sides
-                .filter_map(|kind| Some((kind, self.median(work, kind)?.value(work))))
+                .filter_map(|kind| Some((kind, self.median(work, kind)?.0.value(work))))
                 .collect();
             let most = sides.iter().map(|(_, value)| *value).fold(0.0, f64::max);
             for (nth, (kind, value)) in sides.into_iter().enumerate() {

@@ -10,13 +10,13 @@ use raftmq_client::{
     ProducerOptions, PushConsumer, PushConsumerOptions, Security, Subscription,
 };
 use raftmq_tests::calls;
-use raftmq_tests::wait::wait_ok;
+use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
 use tokio::sync::mpsc;
 
 use crate::work::{BACKLOG, BATCH, Outcome, Work, micros, repeat};
 
-const TOPIC: &str = "Bench";
+pub(crate) const TOPIC: &str = "Bench";
 const DRAINED: &str = "Backlog";
 const STEADY: &str = "Steady";
 pub(crate) const TOPICS: [&str; 3] = [TOPIC, DRAINED, STEADY];
@@ -193,10 +193,11 @@ impl RocketClient {
         let started = Instant::now();
         let count = rate * time.as_secs();
         let due = move |nth: u64| started + Duration::from_micros(nth * 1_000_000 / rate);
-        let sending = tokio::spawn(async move {
+        // Tokio's timers would start each send up to a millisecond late.
+        let sending = tokio::task::spawn_blocking(move || {
             let mut sends = tokio::task::JoinSet::new();
             for nth in 0..count {
-                tokio::time::sleep_until(due(nth).into()).await;
+                pause(due(nth).saturating_duration_since(Instant::now()));
                 let producer = producer.clone();
                 sends.spawn(async move {
                     let mut body = vec![7; 1024];
@@ -204,10 +205,7 @@ impl RocketClient {
                     producer.send(Message::new(STEADY, body)).await
                 });
             }
-            for sent in sends.join_all().await {
-                sent?;
-            }
-            anyhow::Ok(())
+            sends
         });
         let mut latencies = Vec::new();
         while (latencies.len() as u64) < count {
@@ -220,7 +218,9 @@ impl RocketClient {
                 latencies.push(micros(at.saturating_duration_since(due)));
             }
         }
-        sending.await??;
+        for sent in sending.await?.join_all().await {
+            sent?;
+        }
         consumer.shutdown().await;
         Ok(Outcome {
             messages: count,

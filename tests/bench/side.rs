@@ -16,7 +16,7 @@ use crate::nats::Nats;
 use crate::rocket::{QUEUES, TOPICS};
 
 /// The size of a deployed segment.
-const SEGMENT_BYTES: u64 = 1 << 30;
+pub(crate) const SEGMENT_BYTES: u64 = 1 << 30;
 
 /// The product, and how it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +26,7 @@ pub(crate) enum Kind {
     Signed,
     Policies,
     Tls,
+    Grpc,
     Earlier,
     RocketMqCluster,
     Kafka,
@@ -36,12 +37,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 12] = [
+    pub(crate) const ALL: [Kind; 13] = [
         Kind::Ours,
         Kind::OursAsync,
         Kind::Signed,
         Kind::Policies,
         Kind::Tls,
+        Kind::Grpc,
         Kind::Earlier,
         Kind::RocketMqCluster,
         Kind::Kafka,
@@ -62,6 +64,7 @@ impl Kind {
             Kind::Signed => "signed",
             Kind::Policies => "policies",
             Kind::Tls => "tls",
+            Kind::Grpc => "grpc",
             Kind::Earlier => "earlier",
             Kind::RocketMqCluster => "original",
             Kind::Kafka => "kafka",
@@ -125,6 +128,11 @@ impl Side {
                 }
                 let address = cluster.nameserver_addresses();
                 (address, Servers::Ours(Box::new(cluster)))
+            }
+            Kind::Grpc => {
+                let options = options.with("flushDiskType", "SYNC_FLUSH");
+                let (cluster, url) = crate::grpc::start(options)?;
+                (url, Servers::Ours(Box::new(cluster)))
             }
             Kind::RocketMqCluster => {
                 let root = std::env::temp_dir().join(format!("bench-{}", std::process::id()));

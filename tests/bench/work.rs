@@ -7,6 +7,7 @@ use raftmq_client::Producer;
 use serde_json::Value;
 
 use crate::echo::EchoClient;
+use crate::grpc::GrpcClient;
 use crate::kafka::KafkaClient;
 use crate::nats::NatsClient;
 use crate::rocket::RocketClient;
@@ -153,11 +154,14 @@ pub(crate) struct Load {
     pops: bool,
     /// Whether it takes part in [`Work::Topics`], whose setup cannot sign.
     creates_topics: bool,
+    /// With an fsync for each message, NATS would take minutes to store a backlog.
+    drains: bool,
     has_backlog: bool,
 }
 
 enum Client {
     Rocket(Box<RocketClient>),
+    Grpc(GrpcClient),
     Echo(EchoClient),
     Kafka(KafkaClient),
     Nats(NatsClient),
@@ -166,6 +170,7 @@ enum Client {
 impl Load {
     pub(crate) async fn new(side: &Side, seconds: u64) -> Result<Load> {
         let client = match &side.servers {
+            _ if side.kind == Kind::Grpc => Client::Grpc(GrpcClient::connect(&side.address).await?),
             Servers::Ours(_) | Servers::RocketMqCluster(_) => Client::Rocket(Box::new(
                 RocketClient::start(&side.address, &side.security)?,
             )),
@@ -186,6 +191,7 @@ impl Load {
             warm_up: Duration::from_secs(warm_up),
             pops: matches!(side.kind, Kind::Ours | Kind::OursAsync | Kind::Nats),
             creates_topics: !side.kind.is_secure(),
+            drains: side.kind != Kind::NatsSync,
             has_backlog: false,
         })
     }
@@ -214,6 +220,9 @@ impl Load {
         if matches!(work, Work::Topics { .. }) && !self.creates_topics {
             return Ok(false);
         }
+        if work == Work::Drain && !self.drains {
+            return Ok(false);
+        }
         if matches!(work, Work::Pop(_)) {
             if !self.pops || self.has_backlog {
                 return Ok(self.pops);
@@ -223,7 +232,7 @@ impl Load {
         self.has_backlog |= work == Work::Drain;
         match &mut self.client {
             Client::Rocket(client) => client.prepare(work).await.map(|()| true),
-            Client::Echo(_) => Ok(matches!(work, Work::Send { .. })),
+            Client::Echo(_) | Client::Grpc(_) => Ok(matches!(work, Work::Send { .. })),
             Client::Kafka(client) => client.prepare(work).await.map(|()| true),
             Client::Nats(client) => client.prepare(work).await,
         }
@@ -232,6 +241,7 @@ impl Load {
     pub(crate) async fn run(&mut self, work: Work) -> Result<Outcome> {
         match &mut self.client {
             Client::Rocket(client) => client.run(work, self.time).await,
+            Client::Grpc(client) => client.run(work, self.time).await,
             Client::Echo(client) => client.run(work, self.time).await,
             Client::Kafka(client) => client.run(work, self.time).await,
             Client::Nats(client) => client.run(work, self.time).await,

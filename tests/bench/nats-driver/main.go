@@ -14,6 +14,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -224,7 +225,7 @@ func latency(ctx context.Context, stream jetstream.JetStream, rate, count int) (
 	started = time.Now()
 	failures := make(chan error, count)
 	for nth := range count {
-		time.Sleep(time.Until(due(nth)))
+		sleepUntil(due(nth))
 		go func() {
 			body := make([]byte, 1024)
 			binary.BigEndian.PutUint64(body, uint64(nth))
@@ -246,4 +247,13 @@ func latency(ctx context.Context, stream jetstream.JetStream, rate, count int) (
 	}
 	done.Seconds = time.Since(started).Seconds()
 	return done, nil
+}
+
+// sleepUntil uses the kernel's timer: time.Sleep would start each send up to a millisecond late.
+func sleepUntil(due time.Time) {
+	for left := time.Until(due); left > 0; left = time.Until(due) {
+		pause := syscall.NsecToTimespec(left.Nanoseconds())
+		// An interrupted sleep is repeated.
+		_ = syscall.Nanosleep(&pause, nil)
+	}
 }
