@@ -1,6 +1,7 @@
 //! Reads everything back through a push consumer group of our client.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -51,14 +52,21 @@ async fn consume(
     within: Duration,
     got: &Got,
 ) -> Result<()> {
+    // A member that takes over a queue reads it again, and may save a lower offset at its shutdown.
+    // So nothing is consumed until the queues are divided.
+    let is_divided = Arc::new(AtomicBool::new(false));
     let mut members = Vec::new();
     for _ in 0..2 {
         let mut options = PushConsumerOptions::new(group);
         options.subscriptions = vec![Subscription::tags(topic, "*")];
         options.from = ConsumeFrom::FirstOffset;
         options.consume_batch = 32;
-        let got = Arc::clone(got);
+        options.retry_after = Duration::from_millis(20);
+        let (got, is_divided) = (Arc::clone(got), Arc::clone(&is_divided));
         let listener = move |messages: Vec<MessageExt>| {
+            if !is_divided.load(Ordering::Acquire) {
+                return std::future::ready(ConsumeStatus::ReconsumeLater);
+            }
             let mut got = got.lock().unwrap_or_else(PoisonError::into_inner);
             for message in messages {
                 let key = found_key(message.keys().unwrap_or_default());
@@ -72,6 +80,14 @@ async fn consume(
     let start = Instant::now();
     let count = || got.lock().unwrap_or_else(PoisonError::into_inner).len();
     while count() < wanted && start.elapsed() < within {
+        let shares: Vec<_> = members.iter().map(PushConsumer::assigned).collect();
+        if let [one, other] = &shares[..]
+            && !one.is_empty()
+            && !other.is_empty()
+            && one.iter().all(|queue| !other.contains(queue))
+        {
+            is_divided.store(true, Ordering::Release);
+        }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     for member in members {
