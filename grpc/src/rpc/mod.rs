@@ -130,8 +130,7 @@ async fn respond(method: Method, call: Result<Call>, mut stream: RequestStream) 
         _ => (REQUEST_MAX, Code::PayloadTooLarge),
     };
     let (request, _lease) = stream.read(&call.front.limits, max, too_large).await?;
-    // HTTP/2 discards further bytes instead of buffering them during a long poll.
-    drop(stream);
+    stream.finish().await;
     match method {
         Method::Send => Ok(Frames::of(&send::send(&call, request).await?)),
         Method::Ack => Ok(Frames::of(&ack::ack(&call, decode(request)?).await?)),

@@ -73,6 +73,13 @@ impl RequestStream {
         read.unwrap_or_else(|_elapsed| Err(too_slow()))
     }
 
+    /// Waits for the end of a unary request, which some clients send in a frame of its own. After
+    /// an earlier response that frame is a stream error, and 1,024 of those close the connection.
+    /// Further bytes are discarded instead of being buffered during a long poll.
+    pub(crate) async fn finish(mut self) {
+        drop(timeout(STALL, self.has_more()).await);
+    }
+
     /// The next 1 to `max` bytes.
     async fn piece(&mut self, max: usize) -> Result<Bytes> {
         if self.unread.is_empty() {

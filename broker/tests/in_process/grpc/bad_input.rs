@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use raftmq_grpc::v2::*;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::client::{
@@ -228,21 +228,60 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [length, &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-#[tokio::test]
-async fn requests_that_never_arrive_are_bounded_and_spare_small_ones() {
-    let node = Node::single("").await;
+fn send_headers() -> Vec<u8> {
     let literal = |name: &str, value: &str| {
         let (name, value) = (name.as_bytes(), value.as_bytes());
         [&[0, name.len() as u8], name, &[value.len() as u8], value].concat()
     };
-    let headers = [
+    [
         literal(":method", "POST"),
         literal(":scheme", "http"),
         // As the Python SDK sends it when it has several addresses.
         literal(":authority", "127.0.0.1:1,127.0.0.2:1"),
         literal(":path", "/apache.rocketmq.v2.MessagingService/SendMessage"),
         literal("x-mq-client-id", "slow"),
+    ]
+    .concat()
+}
+
+#[tokio::test]
+async fn a_response_waits_for_the_end_of_its_request() {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    let node = Node::single("").await;
+    let mut socket = TcpStream::connect(("127.0.0.1", node.grpc_port))
+        .await
+        .unwrap();
+    let (mut read, mut write) = socket.split();
+    let request = [
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+        frame(4, 0, 0, &[]),
+        frame(HEADERS, 4, 1, &send_headers()),
+        frame(0, 0, 1, &[0; 5]),
     ];
+    write.write_all(&request.concat()).await.unwrap();
+    let mut first_of_stream = std::pin::pin!(async {
+        loop {
+            let mut head = [0; 9];
+            read.read_exact(&mut head).await.unwrap();
+            let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+            read.read_exact(&mut vec![0; length as usize])
+                .await
+                .unwrap();
+            if [HEADERS, RESET].contains(&head[3]) {
+                return head[3];
+            }
+        }
+    });
+    let early = tokio::time::timeout(Duration::from_millis(300), &mut first_of_stream);
+    assert!(early.await.is_err());
+    write.write_all(&frame(0, 1, 1, &[])).await.unwrap();
+    assert_eq!(first_of_stream.await, HEADERS);
+}
+
+#[tokio::test]
+async fn requests_that_never_arrive_are_bounded_and_spare_small_ones() {
+    let node = Node::single("").await;
     let prefix = [&[0][..], &(BODY_MAX as u32).to_be_bytes()].concat();
     let mut bytes = [
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
@@ -250,7 +289,7 @@ async fn requests_that_never_arrive_are_bounded_and_spare_small_ones() {
     ]
     .concat();
     for stream in (1..200).step_by(2) {
-        bytes.extend(frame(1, 4, stream, &headers.concat()));
+        bytes.extend(frame(1, 4, stream, &send_headers()));
         bytes.extend(frame(0, 0, stream, &prefix));
     }
     let mut slow = TcpStream::connect(("127.0.0.1", node.grpc_port))
