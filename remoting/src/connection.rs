@@ -588,7 +588,7 @@ impl Connection {
         loop {
             let progress = async {
                 let missing = self.take_frames(&mut input, &*handler, &placement).await?;
-                if missing > placement::BYTES_MAX {
+                if missing > placement::REQUEST_MAX {
                     placement.go_home(Task::Reader).await;
                 }
                 if input.needs_reservation(missing) {

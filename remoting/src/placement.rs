@@ -5,8 +5,8 @@
 //! only such requests is lent to the thread that completes them.
 //!
 //! Invariant: the loop gets only short work of accepted clients. A connection leaves before it
-//! handles any other frame, before it writes a rejection, and before it reads or writes more than
-//! [`BYTES_MAX`] for one frame or batch.
+//! handles any other frame, before it writes a rejection, and before it reads more than
+//! [`REQUEST_MAX`] for a frame or writes more than [`BYTES_MAX`] at once.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -22,7 +22,10 @@ use tracing::Instrument as _;
 
 use crate::transport::Registration;
 
-/// Largest request, and largest batch of responses, on an event loop.
+/// Largest request on an event loop. A larger one costs more for its bytes than for its wake-ups,
+/// and is better parsed on another core.
+pub(crate) const REQUEST_MAX: usize = 16 * 1024;
+/// Most bytes of one turn, and of a batch of responses, on an event loop.
 pub(crate) const BYTES_MAX: usize = 64 * 1024;
 /// The units of work after which tokio makes a task yield.
 const TURN_UNITS: usize = 128;
@@ -145,9 +148,11 @@ impl Placement {
         in_flight: usize,
     ) {
         match event_loop {
-            Some(event_loop) if frame_len <= BYTES_MAX && in_flight < event_loop.in_flight_max => {
+            Some(event_loop)
+                if frame_len <= REQUEST_MAX && in_flight < event_loop.in_flight_max =>
+            {
                 self.join_if_steady(event_loop);
-                // A batch can hold thousands of messages, so bytes count against the turn too.
+                // A batch can hold hundreds of messages, so bytes count against the turn too.
                 for _ in 0..frame_len / (BYTES_MAX / TURN_UNITS) {
                     tokio::task::coop::consume_budget().await;
                 }

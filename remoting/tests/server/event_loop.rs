@@ -109,7 +109,7 @@ async fn only_short_work_runs_on_the_loop() {
         join_loop(&connection).await;
         assert!(!runs_on_loop(&connection, OTHER, b"other").await);
         join_loop(&connection).await;
-        assert!(!runs_on_loop(&connection, ECHO, &[1; 65 * 1024]).await);
+        assert!(!runs_on_loop(&connection, ECHO, &[1; 17 * 1024]).await);
         join_loop(&connection).await;
         // The request is small, but its response takes the connection home.
         assert!(runs_on_loop(&connection, LARGE, b"").await);
