@@ -19,9 +19,6 @@ use crate::unique_key::UniqueKeys;
 /// zlib's level in RocketMQ's producer.
 const COMPRESS_LEVEL: u32 = 5;
 
-/// `queue_id` in the header with one-letter names.
-const QUEUE_ID_FIELD: &str = "e";
-
 /// A message or a batch, checked and encoded for a send request.
 pub(crate) struct Prepared {
     code: i32,
@@ -32,13 +29,16 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// The request that sends the message or the batch to this queue.
-    pub(crate) fn request(&self, queue_id: i32, options: &ProducerOptions) -> RemotingCommand {
+    /// Selects the queue of the following requests.
+    pub(crate) fn set_queue(&mut self, queue_id: i32) {
+        self.header.queue_id = queue_id;
+    }
+
+    pub(crate) fn request(&self, options: &ProducerOptions) -> RemotingCommand {
         let mut request = RemotingCommand::request(self.code).with_body(self.body.clone());
         let properties = self.header.properties.as_deref().unwrap_or_default();
         request.ext_fields = ExtFields::with_capacity(16, 160 + properties.len());
         self.header.encode_v2(&mut request.ext_fields);
-        request.ext_fields.insert_display(QUEUE_ID_FIELD, queue_id);
         request.serialize = options.serialize;
         request
     }

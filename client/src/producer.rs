@@ -144,11 +144,11 @@ impl Producer {
                 queue.topic, message.topic
             )));
         }
-        let prepared = self.preparer().message(message)?;
+        let mut prepared = self.preparer().message(message)?;
         let allowed = self.options.send_timeout;
         self.route_within(&prepared.topic, begun, allowed).await?;
         let plan = self.plan(begun, allowed, u32::MAX);
-        match self.attempt(&prepared, queue, &plan).await {
+        match self.attempt(&mut prepared, queue, &plan).await {
             Ok(answer) => SendResult::read(prepared.msg_id, queue, answer),
             Err(failure) => Err(failure.error),
         }
@@ -187,7 +187,7 @@ impl Producer {
     /// # Errors
     /// When the topic has no route or no connection could be made.
     pub async fn send_oneway(&self, message: Message) -> Result<()> {
-        let prepared = self.preparer().message(message)?;
+        let mut prepared = self.preparer().message(message)?;
         let timeout = self.options.send_timeout;
         let route = self.route_within(&prepared.topic, Instant::now(), timeout);
         let route = route.await?;
@@ -196,7 +196,8 @@ impl Producer {
             .ok_or_else(|| Error::NoRoute {
                 topic: prepared.topic.clone(),
             })?;
-        let mut request = prepared.request(queue.queue_id, &self.options);
+        prepared.set_queue(queue.queue_id);
+        let mut request = prepared.request(&self.options);
         request.mark_oneway();
         self.instance
             .inner
@@ -259,7 +260,7 @@ impl Producer {
     /// over.
     async fn send_anywhere(
         &self,
-        prepared: Prepared,
+        mut prepared: Prepared,
         begun: Instant,
         allowed: Duration,
     ) -> Result<SendResult> {
@@ -275,7 +276,7 @@ impl Producer {
             let rounds_max = if route.groups.len() > 1 { 1 } else { u32::MAX };
             let mut plan = self.plan(begun, allowed, rounds_max);
             plan.failures_max = plan.failures_max.saturating_sub(counted).max(1);
-            match self.attempt(&prepared, queue, &plan).await {
+            match self.attempt(&mut prepared, queue, &plan).await {
                 Ok(mut answer) => {
                     answer.attempts += attempts;
                     return SendResult::read(prepared.msg_id, queue, answer);
@@ -300,11 +301,12 @@ impl Producer {
 
     async fn attempt(
         &self,
-        prepared: &Prepared,
+        prepared: &mut Prepared,
         queue: &MessageQueue,
         plan: &Plan,
     ) -> std::result::Result<Answer, Failure> {
-        let request = || prepared.request(queue.queue_id, &self.options);
+        prepared.set_queue(queue.queue_id);
+        let request = || prepared.request(&self.options);
         self.instance
             .inner
             .call_with(target_of(queue), plan, request)
