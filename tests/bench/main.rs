@@ -88,21 +88,13 @@ fn main() -> Result<()> {
         }
     }
     let mut report = Report::default();
-    // A machine's speed changes from minute to minute, so the sides take turns at each piece of work. Those that wait are idle.
-    for _ in 0..number(&matches, "rounds") {
-        for work in &works {
-            say(format!("{}:", work.name()));
-            for one in &mut running {
-                let name = one.side.kind.name();
-                match runtime.block_on(one.measure(*work)) {
-                    Ok(Some(figures)) => {
-                        say(format!("  {name:10} {figures}"));
-                        report.add(*work, one.side.kind, figures);
-                    }
-                    Ok(None) => {}
-                    Err(error) => say(format!("  {name:10} failed: {error:#}")),
-                }
-            }
+    // Kafka is several times slower at everything once it has many topics, so they come last.
+    let (many_topics, others): (Vec<Work>, Vec<Work>) = works
+        .iter()
+        .partition(|work| matches!(work, Work::Topics { .. }));
+    for works in [others, many_topics] {
+        for _ in 0..number(&matches, "rounds") {
+            runtime.block_on(round(&works, &mut running, &mut report));
         }
     }
     // Last, because it replaces the processes whose cost is measured.
@@ -142,6 +134,24 @@ fn main() -> Result<()> {
         report.write(folder, &text)?;
     }
     Ok(())
+}
+
+/// A machine's speed changes from minute to minute, so the sides take turns at each workload.
+async fn round(works: &[Work], running: &mut [Running], report: &mut Report) {
+    for work in works {
+        say(format!("{}:", work.name()));
+        for one in &mut *running {
+            let name = one.side.kind.name();
+            match one.measure(*work).await {
+                Ok(Some(figures)) => {
+                    say(format!("  {name:10} {figures}"));
+                    report.add(*work, one.side.kind, figures);
+                }
+                Ok(None) => {}
+                Err(error) => say(format!("  {name:10} failed: {error:#}")),
+            }
+        }
+    }
 }
 
 fn command() -> Command {
