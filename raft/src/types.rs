@@ -130,6 +130,9 @@ pub(crate) enum Payload {
     Proposal(Proposal),
     Membership(Membership),
     Stored(StoredPayload),
+    /// A committed entry that was not read, for a follower that may have it already. It is never
+    /// sent or stored: the network turns it into a check that the follower has its id.
+    Unread,
 }
 
 /// An entry whose bytes are final.
@@ -144,6 +147,7 @@ impl fmt::Debug for Payload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Payload::Blank => f.write_str("blank"),
+            Payload::Unread => f.write_str("unread"),
             Payload::Proposal(p) => fmt::Debug::fmt(p, f),
             Payload::Membership(m) => write!(f, "membership {m}"),
             Payload::Stored(s) => {
@@ -186,7 +190,7 @@ impl RaftPayload for Payload {
         match self {
             Payload::Membership(m) => Some(m.clone()),
             Payload::Stored(s) => s.membership.as_deref().cloned(),
-            Payload::Blank | Payload::Proposal(_) => None,
+            Payload::Blank | Payload::Proposal(_) | Payload::Unread => None,
         }
     }
 }
@@ -217,7 +221,9 @@ impl Entry {
     pub(crate) fn raw(&self) -> Option<&Bytes> {
         match &self.payload {
             Payload::Stored(s) => Some(&s.entry.raw),
-            Payload::Blank | Payload::Proposal(_) | Payload::Membership(_) => None,
+            Payload::Blank | Payload::Proposal(_) | Payload::Membership(_) | Payload::Unread => {
+                None
+            }
         }
     }
 }

@@ -117,6 +117,7 @@ fn new_entry(id: LogId, payload: Payload) -> NewEntry {
                 body,
             }
         }
+        Payload::Unread => unreachable!("only replication tasks get unread entries"),
     }
 }
 
@@ -137,6 +138,7 @@ impl RaftLogStorage<Types> for LogStorage {
             log: self.log.clone(),
             state: self.state.clone(),
             vote: self.vote.clone(),
+            needed: None,
         }
     }
 

@@ -7,21 +7,57 @@ use std::sync::Arc;
 
 use futures::stream;
 use openraft::OptionalSend;
+use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogReader;
 use raftmq_store::{CommitLog, Error, State, StoredEntry};
 
-use crate::types::{Entry, LogId, Types, Vote, log_id};
+use crate::types::{Entry, LogId, Payload, Types, Vote, log_id};
 use crate::vote_keeper::VoteKeeper;
 
 /// Most bytes of entries read at once for a follower or for the apply task. One request to a
 /// follower holds this much (one larger entry excepted), so it also bounds what is on the wire.
 pub(crate) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
+/// Most [unread](Payload::Unread) entries returned at once. openraft bisects a follower's log down
+/// to a range of 16 entries, and then sends that range.
+const UNREAD_MAX: u64 = 16;
+
 /// Reads the log; there is one for the apply task and one for each follower.
 pub(crate) struct LogReader {
     pub(super) log: CommitLog,
     pub(super) state: Arc<State>,
     pub(super) vote: Arc<VoteKeeper>,
+    /// The entry that the follower is taken to lack: the one after the last read, or the first of
+    /// the last unread entries, which openraft requests again only if the follower rejected them.
+    pub(super) needed: Option<u64>,
+}
+
+impl LogReader {
+    /// The ids of the first applied entries of `start..end`, from the state in memory.
+    ///
+    /// A new leader bisects each follower's log from the middle, and openraft attaches entries to
+    /// every probe. Finding an old entry can take a scan of its whole segment, so the failover
+    /// would take seconds with a long log.
+    fn unread(&self, start: u64, end: u64) -> Vec<Entry> {
+        // Invariant: the ids are exact, as a follower truncates its log at a wrong one. The state
+        // drops the terms of trimmed entries, so the order of these reads matters.
+        let Some(applied) = self.state.applied() else {
+            return Vec::new();
+        };
+        let term_ends = self.state.term_ends();
+        let log_start = self.state.log_start();
+        let base = self.log.base();
+        if base.position < log_start || start < base.next_index {
+            return Vec::new();
+        }
+        let entry = |index| {
+            let ended = term_ends.get(term_ends.partition_point(|last| last.index < index));
+            let term = ended.unwrap_or(&applied).term;
+            Entry::new(LogId::new_term_index(term, index), Payload::Unread)
+        };
+        let end = end.min(start + UNREAD_MAX).min(applied.index + 1);
+        (start..end).map(entry).collect()
+    }
 }
 
 /// Clips a range to what the log holds.
@@ -122,6 +158,13 @@ impl RaftLogReader<Types> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        if self.needed != Some(start) && !self.log.is_recent(start) {
+            let unread = self.unread(start, end);
+            if !unread.is_empty() {
+                self.needed = Some(start);
+                return Ok(unread);
+            }
+        }
         let vote = self.vote.vote();
         prefetch(&self.log, start, end).await;
         // Deposed meanwhile: these entries may be truncated, or be another leader's by now.
@@ -139,6 +182,7 @@ impl RaftLogReader<Types> for LogReader {
             Err(Error::Corrupt { .. }) => return Ok(Vec::new()),
             Err(error) => return Err(io::Error::other(error)),
         };
+        self.needed = Some(start + stored.len() as u64);
         stored.into_iter().map(entry).collect()
     }
 

@@ -216,3 +216,52 @@ async fn reads_are_bounded() {
         .collect();
     assert_eq!(indexes, (2..11).collect::<Vec<u64>>());
 }
+
+/// A restarted member whose log has these terms, and whose state has applied all but one entry.
+async fn restarted_with(terms: &[u64]) -> (LogStorage, Vec<LogId>) {
+    let disk = MemoryDisk::new();
+    let ids: Vec<_> = (0..).zip(terms).map(|(at, term)| id(*term, at)).collect();
+    let entries = ids.iter().map(|id| (*id, Payload::Blank)).collect();
+    append(&mut open(&disk), entries).await;
+    let storage = open(&disk);
+    let applied = storage.log.read(0, ids.len() as u64 - 1, None).unwrap();
+    storage.state.apply(&applied).unwrap();
+    (storage, ids)
+}
+
+#[tokio::test]
+async fn old_entries_are_read_only_once_the_follower_rejected_their_ids() {
+    let terms = [&[1, 1, 1, 2, 3, 3, 5][..], &[9; 20], &[10, 10, 11]].concat();
+    let (mut storage, ids) = restarted_with(&terms).await;
+    let end = ids.len();
+    for start in 0..end - 1 {
+        let mut reader = storage.get_log_reader().await;
+        let mut get = async |start: usize, end: usize| {
+            let entries = reader.limited_get_log_entries(start as u64, end as u64);
+            let entries = entries.await.unwrap();
+            let read = entries.iter().filter(|entry| entry.raw().is_some()).count();
+            let found: Vec<_> = entries.iter().map(RaftEntry::log_id).collect();
+            (found, read)
+        };
+        let unread = ids[start..(start + 16).min(end - 1)].to_vec();
+        assert_eq!(get(start, end).await, (unread, 0));
+        assert_eq!(get(start, start + 1).await, (vec![ids[start]], 1));
+        let rest = ids[start + 1..].to_vec();
+        assert_eq!(get(start + 1, end).await, (rest, end - start - 1));
+    }
+}
+
+/// Between a trim and its purge, the state has no terms for the entries that the log starts with.
+#[tokio::test]
+async fn trimmed_entries_are_always_read() {
+    let mut terms = vec![1, 1];
+    // Into the second segment.
+    terms.resize(180_000, 2);
+    let (mut storage, ids) = restarted_with(&terms).await;
+    storage.state.adopt_trim(storage.log.end_position());
+    assert_eq!(storage.state.term_ends(), []);
+    let mut reader = storage.get_log_reader().await;
+    let entries = reader.limited_get_log_entries(0, 5).await.unwrap();
+    let found: Vec<_> = entries.iter().map(RaftEntry::log_id).collect();
+    assert_eq!(found, ids[..5]);
+}

@@ -8,10 +8,12 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures::stream::{self, Fuse};
 use futures::{Stream, StreamExt};
+use openraft::entry::RaftEntry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, Interval, interval, timeout, timeout_at};
@@ -22,7 +24,7 @@ use super::frames::{self, Frames, PREFACE, broken};
 use super::link::Link;
 use super::{Connection, KEEPALIVE_INTERVAL, MESSAGE_BYTES_MAX, wire};
 use crate::pb;
-use crate::types::AppendEntriesRequest;
+use crate::types::{AppendEntriesRequest, Payload};
 
 /// How long a request without entries, which only tells how far the log is committed, waits for one
 /// with entries, which tells that as well. A producer that sends one message after the other has
@@ -32,6 +34,31 @@ const COMMIT_PATIENCE: Duration = Duration::from_millis(2);
 
 /// How long the other member may take to answer with the preface.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Replaces a request with [unread](Payload::Unread) entries by an empty one that follows them. A
+/// follower accepts that only if it has them all; a conflict says that it lacks the last one.
+/// The stream ends there, because what comes next depends on the response.
+pub(super) fn without_unread<S>(mut input: S) -> impl Stream<Item = AppendEntriesRequest> + Unpin
+where
+    S: Stream<Item = AppendEntriesRequest> + Unpin,
+{
+    let mut ended = false;
+    stream::poll_fn(move |context| {
+        if ended {
+            return Poll::Ready(None);
+        }
+        let mut next = ready!(input.poll_next_unpin(context));
+        if let Some(request) = &mut next
+            && let Some(last) = request.entries.last()
+            && matches!(last.payload, Payload::Unread)
+        {
+            request.prev_log_id = Some(last.log_id());
+            request.entries.clear();
+            ended = true;
+        }
+        Poll::Ready(next)
+    })
+}
 
 /// The requests that openraft has for a follower.
 struct Requests<S> {
@@ -266,8 +293,7 @@ mod tests {
 
     use super::*;
     use crate::network::{Lane, Links};
-    use crate::types::{Entry, Payload, Vote, log_id};
-    use openraft::entry::RaftEntry;
+    use crate::types::{Entry, Vote, log_id};
 
     fn request(commit: u64, entries: &[u64]) -> AppendEntriesRequest {
         let id = |index| log_id(raftmq_store::LogId { term: 1, index });
@@ -280,6 +306,22 @@ mod tests {
                 .collect(),
             leader_commit: Some(id(commit)),
         }
+    }
+
+    #[tokio::test]
+    async fn unread_entries_become_the_last_request() {
+        let mut unread = request(9, &[3, 4]);
+        for entry in &mut unread.entries {
+            entry.payload = Payload::Unread;
+        }
+        let input = stream::iter([request(9, &[2]), unread, request(9, &[5])]);
+        let sent = without_unread(input).map(|request| {
+            (
+                request.prev_log_id.map(|id| id.index),
+                request.entries.len(),
+            )
+        });
+        assert_eq!(sent.collect::<Vec<_>>().await, [(None, 1), (Some(4), 0)]);
     }
 
     /// The commit index is sent with the next entries if they come soon, otherwise alone.

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::append::{Idle, Replies};
+use super::append::{Idle, Replies, without_unread};
 use super::election_window::ElectionWindow;
 use super::forward::cause;
 use super::link::Link;
@@ -314,6 +314,7 @@ impl NetStreamAppend<Types> for Peer {
             let hello = peer.stream_hello();
             let address = peer.link.address();
             let idle = peer.idle.lock().take();
+            let input = without_unread(input);
             let replies = Replies::open(&peer.link, idle, hello, peer.appends_in_flight, input)
                 .await
                 .map_err(|status| failed(&peer.identity, &peer.link, &address, &status))?;

@@ -1,9 +1,11 @@
 //! Members that stop, come back, and disagree for a while.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, PATIENCE, messages, submit, until};
+use crate::support::{Cluster, PATIENCE, SEGMENT, messages, submit, until};
 use raftmq_raft::{Group, GroupOptions, ProposeError, RoleState, TransferError};
 
 /// Kills the leader again and again while messages are stored: offsets go on without gap or reuse,
@@ -529,4 +531,42 @@ async fn a_group_of_one() {
     cluster.start(0).await;
     assert_eq!(cluster.store("t", 0, b"y").await.queue_offset, 1);
     assert_eq!(cluster.group(0).role().borrow().state, RoleState::Leader);
+}
+
+/// Whatever a member reads is verified, so corruption that nobody notices shows what was not read.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_does_not_read_old_entries() {
+    let mut cluster = Cluster::new("probe", 3);
+    cluster.tune = |options| options.scrub_rate = 0;
+    cluster.start_all().await;
+    cluster.fill(4 * SEGMENT).await;
+    cluster.settled().await;
+    for group in cluster.groups.values() {
+        let store = group.store();
+        // Waits for the key index, which reads every entry once.
+        store.state.query("filler", "k", 1, 0, i64::MAX).unwrap();
+        let last = store.log.last().unwrap().index;
+        until("reads are verified", || {
+            (!store.log.is_recent(last)).then_some(())
+        })
+        .await;
+        for start in [SEGMENT, 2 * SEGMENT] {
+            let path = store.log.options().dir.join(format!("{start:020}"));
+            let file = File::options().write(true).open(path).unwrap();
+            for offset in (60_000..SEGMENT).step_by(60_000) {
+                file.write_all_at(b"corrupt", offset).unwrap();
+            }
+        }
+    }
+    let leader = cluster.leader().await;
+    cluster.kill(leader);
+    cluster.store("t", 0, b"after a failover").await;
+    for group in cluster.groups.values() {
+        let log = &group.store().log;
+        assert_eq!(log.stats().holes, 0);
+        assert!(
+            log.read(log.next_index() / 2, log.next_index(), None)
+                .is_err()
+        );
+    }
 }
