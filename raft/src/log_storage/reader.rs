@@ -137,14 +137,21 @@ impl RaftLogReader<Types> for LogReader {
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
         let (mut first, last) = range.into_inner();
         let mut found = Vec::new();
-        if let Some(applied) = self.state.applied()
+        let id_at = |index| self.log.log_id(index).map(log_id).map_err(io::Error::other);
+        if let Some(applied) = self.state.applied().map(log_id)
             && (first.index..=last.index).contains(&applied.index)
         {
-            let ends = self.state.term_ends().into_iter().map(log_id);
-            found.extend(ends.filter(|end| end.index >= first.index));
-            first = log_id(applied);
+            let mut ends: Vec<_> = self.state.term_ends().into_iter().map(log_id).collect();
+            ends.retain(|end| end.index >= first.index);
+            // Between a trim and its purge, the log starts with terms that the state has dropped.
+            // Without them this member would name wrong ids, at which followers truncate. At any
+            // other time both ends have the same term, and nothing is read.
+            let known = ends.first().copied().unwrap_or(applied);
+            term_ends(first, known, &mut found, &id_at)?;
+            found.pop();
+            found.extend(ends);
+            first = applied;
         }
-        let id_at = |index| self.log.log_id(index).map(log_id).map_err(io::Error::other);
         term_ends(first, last, &mut found, &id_at)?;
         Ok(found)
     }

@@ -253,7 +253,7 @@ async fn old_entries_are_read_only_once_the_follower_rejected_their_ids() {
 
 /// Between a trim and its purge, the state has no terms for the entries that the log starts with.
 #[tokio::test]
-async fn trimmed_entries_are_always_read() {
+async fn trimmed_entries_keep_their_terms() {
     let mut terms = vec![1, 1];
     // Into the second segment.
     terms.resize(180_000, 2);
@@ -264,4 +264,7 @@ async fn trimmed_entries_are_always_read() {
     let entries = reader.limited_get_log_entries(0, 5).await.unwrap();
     let found: Vec<_> = entries.iter().map(RaftEntry::log_id).collect();
     assert_eq!(found, ids[..5]);
+    let last = ids[ids.len() - 1];
+    let term_ends = reader.get_key_log_ids(ids[0]..=last).await.unwrap();
+    assert_eq!(term_ends, [ids[1], last]);
 }
