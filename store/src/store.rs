@@ -119,6 +119,7 @@ pub struct Store {
     places: Places,
     poison: Poison,
     last_stop: LastStop,
+    lost_tail: bool,
     /// New content of the file `abort`, which [`loss_recorded`](Self::loss_recorded) writes.
     /// `None` if the file has it.
     pending_abort_mark: Arc<Mutex<Option<String>>>,
@@ -181,6 +182,7 @@ impl Store {
         tracing::info!(root = %root.display(), last = ?log.last(), applied = ?state.applied(),
             ?last_stop, log_ms, state_ms, "store is open");
         Ok(Store {
+            lost_tail: log.may_have_lost_entries(),
             log,
             state: Arc::new(state),
             vote: Arc::new(vote),
@@ -215,8 +217,16 @@ impl Store {
         self.last_stop
     }
 
+    /// Whether entries at the end of the log were corrupt or missing at the start, and may have
+    /// been acknowledged. Every later start says the same, until
+    /// [`loss_recorded`](Self::loss_recorded) is called.
+    pub fn lost_tail(&self) -> bool {
+        self.lost_tail
+    }
+
     /// To be called when it is noted durably elsewhere that this member may lack entries that it
-    /// acknowledged, see [`last_stop`](Self::last_stop); or when that does not matter.
+    /// acknowledged, see [`last_stop`](Self::last_stop) and [`lost_tail`](Self::lost_tail); or when
+    /// that does not matter.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -226,7 +236,7 @@ impl Store {
             small_file::replace(&*self.disk, &self.root().join(ABORT), mark.as_bytes())?;
         }
         *pending_abort_mark = None;
-        Ok(())
+        self.log.clear_loss()
     }
 
     /// Why the store refuses writes, once it does: the first failed write or flush.
@@ -466,7 +476,8 @@ fn mark_open(
         None => LastStop::Clean,
         Some(text) if text.lines().next() == Some(&boot) && !boot.is_empty() => LastStop::Process,
         Some(text) => LastStop::Machine {
-            was_async: text.lines().nth(1) == Some("async"),
+            // A corrupt file may have said either.
+            was_async: text.lines().nth(1) != Some("sync"),
         },
     };
     let mode = match flush {

@@ -163,7 +163,7 @@ impl Marks<'_> {
         let boot = ReadOnlyDisk.boot_id();
         Ok(Some(Abort {
             same_boot: !boot.is_empty() && text.lines().next() == Some(boot.as_str()),
-            was_async: text.lines().nth(1) == Some("async"),
+            was_async: text.lines().nth(1) != Some("sync"),
         }))
     }
 }

@@ -19,6 +19,8 @@
 //! An unsynced save always goes to the slot that does not hold the last synced one, so a power
 //! cut leaves at least one slot readable. A truncation rewrites both, synced, before it touches
 //! the log: no slot ever names an entry that was cut off.
+//!
+//! The file's third block is the [flush mark](super::flush_mark).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,6 +31,7 @@ use crate::error::{Error, Result};
 use crate::small_file;
 
 use super::EntryLocation;
+use super::flush_mark::FlushMark;
 
 const MAGIC: u32 = 0x524D_5143;
 const SLOT: usize = 64;
@@ -59,6 +62,7 @@ pub(crate) struct Checkpoint {
     saved_end: u64,
     /// End position of the last synced save.
     synced_end: u64,
+    pub(crate) flush_mark: FlushMark,
 }
 
 impl Checkpoint {
@@ -87,6 +91,7 @@ impl Checkpoint {
             }
         }
         let checkpoint = Checkpoint {
+            flush_mark: FlushMark::open(file.clone(), path.clone())?,
             file,
             path,
             segment_bytes,
@@ -147,6 +152,7 @@ impl Checkpoint {
 
     /// Makes every slot say `mark`, durably, before the log behind it is cut off.
     pub(crate) fn lower(&mut self, mark: Option<EntryLocation>) -> Result<()> {
+        self.flush_mark.set(mark.map_or(0, |mark| mark.end))?;
         self.save_synced(mark)?;
         self.save_synced(mark)
     }

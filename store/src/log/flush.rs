@@ -180,6 +180,8 @@ impl Flusher {
         let Some(mark) = mark.filter(|_| !dirty.is_empty()) else {
             return Ok(());
         };
+        // Invariant: nothing counts as flushed, and so is acknowledged, before the mark covers it.
+        checkpoint.flush_mark.set(mark.end)?;
         self.set_flushed(Some(mark));
         let mut rolled = false;
         for segment in dirty
@@ -241,6 +243,20 @@ impl Flusher {
     pub(crate) fn close(&self) {
         self.queue.lock().closing = true;
         self.wake.notify_all();
+    }
+
+    /// Flushes everything and notes it in the checkpoint, without waiting for that to be durable.
+    pub(crate) fn checkpoint(&self) -> Result<()> {
+        let mut turn = self.turn.lock();
+        let mark = self.queue.lock().mark;
+        if mark.is_none_or(|mark| mark.end <= turn.saved_end()) {
+            return Ok(());
+        }
+        self.run(&mut turn)?;
+        if mark.is_some_and(|mark| mark.end > turn.saved_end()) {
+            turn.save(mark).map_err(|e| self.poison.poison(e))?;
+        }
+        Ok(())
     }
 
     /// Flushes everything and notes it in the checkpoint, durably.

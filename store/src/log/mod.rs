@@ -18,6 +18,7 @@ mod append;
 pub(crate) mod base;
 pub(crate) mod checkpoint;
 mod flush;
+mod flush_mark;
 mod full;
 mod holes;
 mod index;
@@ -348,6 +349,28 @@ impl CommitLog {
             return Ok(());
         }
         self.shared().flusher.flush()
+    }
+
+    /// As [`flush`](Self::flush), and later corruption of these entries is a hole that can be
+    /// repaired, not the end of the log.
+    pub(crate) fn checkpoint(&self) -> Result<()> {
+        self.flush()?;
+        let shared = self.shared();
+        match shared.holes.all().iter().all(|hole| hole.flushed) {
+            true => shared.flusher.checkpoint(),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether flushed entries at the end of the log may have been lost. Every later start says
+    /// the same, until [`clear_loss`](Self::clear_loss).
+    pub(crate) fn may_have_lost_entries(&self) -> bool {
+        self.shared().flusher.turn().flush_mark.lost()
+    }
+
+    /// To be called once the loss is recorded elsewhere.
+    pub(crate) fn clear_loss(&self) -> Result<()> {
+        self.shared().flusher.turn().flush_mark.clear_loss()
     }
 
     /// Notes that entries up to `index` are committed: they cannot be truncated any more. A lower

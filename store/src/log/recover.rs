@@ -3,10 +3,11 @@
 //!
 //! The log ends before the first bytes that do not continue it. But if a later entry of this log
 //! stands behind them, they are a hole. Before the checkpoint, only the first entry of each segment
-//! is read; other damage there is found by readers and by the scrub.
+//! is read; other damage there is found by readers and by the scrub. The
+//! [flush mark](super::flush_mark) tells whether the log may have been longer.
 
 use std::collections::VecDeque;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::Disk;
@@ -14,18 +15,21 @@ use crate::error::{Error, Result};
 
 use super::base::{self, BaseFile, LogBase};
 use super::checkpoint::{self, Checkpoint};
+use super::flush_mark::FlushMark;
 use super::holes::{Hole, hole_of, join};
 use super::index::Index;
 use super::reader::Reader;
 use super::segment::{self, Segment, file_name};
 use super::walk::{Gap, Step, Walk};
-use super::{EntryLocation, LogOptions};
+use super::{EntryLocation, FlushMode, LogOptions};
 
 /// Most segment files that may be missing between others. If more are, the log is refused: a stray
 /// file is more likely than damage.
 const MISSING_MAX: u64 = 1024;
 /// Most bytes written again at a start: more than lies between two checkpoints.
 const REWRITE_MAX: u64 = 128 * 1024 * 1024;
+/// Bytes that are read at once in a search for data after the log.
+const SCAN_BYTES: usize = 256 * 1024;
 
 pub(crate) struct Recovered {
     pub(crate) segments: VecDeque<Arc<Segment>>,
@@ -77,6 +81,12 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
             what: "file is missing, and with it the whole log; to have this member seeded by another one, remove the store".to_owned(),
         });
     }
+    let boot_id = disk.boot_id();
+    let is_exact = checkpoint.flush_mark.is_exact(&boot_id);
+    if !is_exact && let Some(path) = short_segment(&**disk, options, &starts, flushed)? {
+        let what = format!("{} is short", path.display());
+        record_loss(&mut checkpoint.flush_mark, &what)?;
+    }
     let (mut segments, suspects) = open_segments(disk, options, &starts, &base, flushed)?;
     let mut finding = RecoveryScan {
         segments: segments.iter().cloned().collect(),
@@ -97,6 +107,17 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
     if let Some(what) = ended_by {
         tracing::info!(last = ?last.map(|l| l.id), position = end, what,
             "commit log ends before bytes that do not continue it");
+    }
+    let flush_mark = &mut checkpoint.flush_mark;
+    if end < flush_mark.end() {
+        let what = format!(
+            "it was flushed up to {}, and ends at {end}",
+            flush_mark.end()
+        );
+        record_loss(flush_mark, &what)?;
+    } else if !is_exact && has_data_after(&segments, end)? {
+        let what = format!("the bytes after position {end} are a torn write or corruption");
+        record_loss(flush_mark, &what)?;
     }
 
     // From here on, what was found is made durable, with only zeros behind it. If a failed fsync
@@ -123,6 +144,9 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
             .map_err(Error::io("remove", &segment.path))?;
     }
     disk.sync_dir(dir).map_err(Error::io("flush", dir))?;
+    let flushes_first = options.flush == FlushMode::Sync;
+    let exact_in = flushes_first.then_some(&*boot_id);
+    checkpoint.flush_mark.begin(end, exact_in)?;
     // A checkpoint would say that all before it was flushed. So none is saved while there is a hole
     // that may never have been: every start finds it and knows that, until it is repaired or
     // truncated.
@@ -139,6 +163,49 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
         base: base_file,
         holes,
     })
+}
+
+fn record_loss(flush_mark: &mut FlushMark, what: &str) -> Result<()> {
+    tracing::warn!("the commit log may have lost acknowledged entries: {what}");
+    flush_mark.record_loss()
+}
+
+/// A segment file that is short and reaches beyond the checkpoint, where that leaves no hole.
+fn short_segment(
+    disk: &dyn Disk,
+    options: &LogOptions,
+    starts: &[u64],
+    checkpoint: u64,
+) -> Result<Option<PathBuf>> {
+    let size = options.segment_bytes;
+    for start in starts.iter().filter(|start| **start + size > checkpoint) {
+        let path = options.dir.join(file_name(*start));
+        let file = disk.open(&path, crate::disk::Open::Existing);
+        let found = file.and_then(|file| file.size());
+        if found.map_err(Error::io("read", &path))? < size {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether anything but zeros follows a position.
+fn has_data_after(segments: &VecDeque<Arc<Segment>>, position: u64) -> Result<bool> {
+    let mut buffer = vec![0; SCAN_BYTES];
+    for segment in segments.iter().filter(|segment| segment.end() > position) {
+        let (file, io) = (segment.file()?, || Error::io("read", &segment.path));
+        let mut at = position.saturating_sub(segment.start);
+        while let Some(data) = file.data_after(at).map_err(io())? {
+            at = at.max(data.start);
+            let chunk = &mut buffer[..(data.end - at).min(SCAN_BYTES as u64) as usize];
+            file.read_at(chunk, at).map_err(io())?;
+            if chunk.iter().any(|byte| *byte != 0) {
+                return Ok(true);
+            }
+            at += chunk.len() as u64;
+        }
+    }
+    Ok(false)
 }
 
 /// Removes segments below the base, which are left when a purge was interrupted.

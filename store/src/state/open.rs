@@ -254,9 +254,14 @@ fn check_log(tables: &Tables, log: &CommitLog, path: &Path) -> Result<()> {
         Some(last) if last.index >= applied.index => {}
         last => {
             let last = last.map_or_else(|| "is empty".to_owned(), |last| format!("ends at {last}"));
-            return inconsistent(format!(
+            let what = format!(
                 "state has applied entry {applied}, but the commit log in {dir} {last}: the log lost entries"
-            ));
+            );
+            // Recovery has explained the loss, so this is the state's own log and not a wrong one.
+            return match log.may_have_lost_entries() {
+                true => Err(damaged(path, what)),
+                false => inconsistent(what),
+            };
         }
     }
     let found = match log.purged() {

@@ -197,7 +197,7 @@ impl Inner {
         };
         // The log is flushed first: after a power cut the state must not have entries that the log
         // has lost.
-        let written = self.log.flush().and_then(|()| self.write(&cut));
+        let written = self.log.checkpoint().and_then(|()| self.write(&cut));
         if let Err(error) = written {
             self.room.notify_all();
             return Err(self.log.poison().poison(error));
