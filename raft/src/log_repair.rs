@@ -119,6 +119,9 @@ impl LogRepair {
             // Trims are committed: what one member has trimmed, the group has given up.
             let trimmed_to = answers.iter().map(|(_, answer)| answer.first_index).max();
             let trimmed_to = trimmed_to.unwrap_or_default();
+            // A silent member is asked last, so that it delays no repair that another can serve.
+            let mut peers = self.network.links.others();
+            peers.sort_by_key(|peer| answers.iter().all(|(id, _)| id != peer));
             // Set at the first hole that stays. The log is not truncated at a hole behind it.
             let mut stays = false;
             for hole in &holes {
@@ -129,7 +132,7 @@ impl LogRepair {
                 };
                 let outcome = match no_room {
                     Some(why) => Outcome::Hindered(why),
-                    None => self.repair_hole(hole).await,
+                    None => self.repair_hole(hole, &peers).await,
                 };
                 match outcome {
                     Outcome::Repaired { from } => {
@@ -236,14 +239,14 @@ impl LogRepair {
         }
     }
 
-    async fn repair_hole(&self, hole: &Hole) -> Outcome {
+    async fn repair_hole(&self, hole: &Hole, peers: &[u64]) -> Outcome {
         let applied = self.store.state.applied();
         if applied.is_none_or(|applied| applied.index + 1 < hole.next_index) {
-            return self.repair_at_once(hole).await;
+            return self.repair_at_once(hole, peers).await;
         }
-        match self.fill(hole).await {
+        match self.fill(hole, peers).await {
             Ok(outcome) => outcome,
-            Err(left) => self.repair_at_once(&left).await,
+            Err(left) => self.repair_at_once(&left, peers).await,
         }
     }
 
@@ -251,7 +254,7 @@ impl LogRepair {
     /// applied here: the state knows their terms, so a different entry that another member has at
     /// the same index, and that was never committed, is recognised by its term. Fails with what is
     /// left of the hole.
-    async fn fill(&self, hole: &Hole) -> Result<Outcome, Hole> {
+    async fn fill(&self, hole: &Hole, peers: &[u64]) -> Result<Outcome, Hole> {
         let (ends, applied) = (self.store.state.term_ends(), self.store.state.applied());
         let term_of = |index: u64| {
             let ended = ends.iter().find(|last| last.index >= index).copied();
@@ -261,7 +264,7 @@ impl LogRepair {
             Header::decode(raw).is_ok_and(|header| Some(header.id.term) == term_of(header.id.index))
         };
         let mut left = hole.clone();
-        for peer in self.network.links.others() {
+        for &peer in peers {
             let Some(mut replies) = self.ask(peer, left.first_index, &left).await else {
                 continue;
             };
@@ -285,11 +288,10 @@ impl LogRepair {
 
     /// Repairs a hole only once all its entries are there and fit. These entries may not be
     /// committed: another member can have different ones, the first of which fit as well.
-    async fn repair_at_once(&self, hole: &Hole) -> Outcome {
-        let others = self.network.links.others();
+    async fn repair_at_once(&self, hole: &Hole, others: &[u64]) -> Outcome {
         let voters = self.network.links.voters();
         let mut missing = Missing::default();
-        for &peer in &others {
+        for &peer in others {
             let Some(fetched) = self.fetch(peer, hole.first_index, hole).await else {
                 continue;
             };
@@ -310,7 +312,7 @@ impl LogRepair {
         }
         // No member has all of the entries, but together they may.
         let mut pieces = Vec::new();
-        for &peer in &others {
+        for &peer in others {
             let next = hole.first_index + pieces.len() as u64;
             if let Some(fetched) = self.fetch(peer, next, hole).await {
                 pieces.extend(fetched.entries);
