@@ -96,7 +96,9 @@ impl Group {
             let config = Arc::new(options.validate()?);
             let span = tracing::Span::current();
             let runtime = tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(options.worker_threads)
+                // Invariant: one thread. With more, a deposed leader's replication task in this
+                // version of openraft can pair its old vote with a later commit index.
+                .worker_threads(1)
                 .thread_name(format!("raft-n{}", options.self_id))
                 // These threads serve this member only. They stay in the caller's tracing span, so
                 // that every line logged on them, also by openraft, shows the group.

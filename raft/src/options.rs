@@ -110,9 +110,6 @@ pub struct GroupOptions {
     pub scrub_rate: u64,
     /// How long a flush may take before a leader hands over (`flushStallMax`). Default 5 s.
     pub flush_stall_max: Duration,
-    /// Worker threads of the Raft core, its transport and its timers. Default 1: an entry passes
-    /// through five tasks, and with more threads each hop may have to wake one.
-    pub worker_threads: usize,
 }
 
 impl GroupOptions {
@@ -141,7 +138,6 @@ impl GroupOptions {
             seed_from: 64 * 1024 * 1024,
             scrub_rate: 20 * 1024 * 1024,
             flush_stall_max: Duration::from_secs(5),
-            worker_threads: 1,
         }
     }
 
@@ -182,7 +178,6 @@ impl GroupOptions {
             ("queue_bytes_max", self.queue_bytes_max),
             ("appends_in_flight", self.appends_in_flight),
             ("forward_max", self.forward_max),
-            ("worker_threads", self.worker_threads),
         ];
         if let Some((name, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return wrong(format!("{name} must be at least 1"));
@@ -196,7 +191,8 @@ impl GroupOptions {
             enable_pre_vote: Some(true),
             // A leader that restarts has forgotten its lease: it must be elected again.
             enable_leader_restore: Some(false),
-            allow_log_reversion: Some(false),
+            // A follower that has lost entries is sent them again. `recovery` keeps it from voting.
+            allow_log_reversion: Some(true),
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             // The size of a request is limited by its bytes instead, see READ_BYTES_MAX.

@@ -27,8 +27,19 @@ pub trait World: Send + Sync {
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Connection>>;
     /// How long a piece of work that waits for the disk is going to take.
     fn disk_latency(&self) -> Duration;
-    /// Whether term recovery is disabled, to show that the simulation detects its absence.
-    fn skips_term_recovery(&self) -> bool;
+    /// Whether a safeguard is disabled, to show that the simulation detects its absence.
+    fn skips(&self, safeguard: Safeguard) -> bool;
+}
+
+/// A protection against lost state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Safeguard {
+    /// A member without its vote learns the current term.
+    TermRecovery,
+    /// A member whose last entries were corrupt does not vote.
+    LostTail,
+    /// A member believes others that it had more entries.
+    Witnesses,
 }
 
 static WORLD: OnceLock<Box<dyn World>> = OnceLock::new();
@@ -42,8 +53,8 @@ fn world() -> &'static dyn World {
     &**WORLD.get().expect("a simulation installs its world first")
 }
 
-pub(crate) fn skips_term_recovery() -> bool {
-    world().skips_term_recovery()
+pub(crate) fn skips(safeguard: Safeguard) -> bool {
+    world().skips(safeguard)
 }
 
 /// Both directions of a connection.

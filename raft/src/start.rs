@@ -27,7 +27,7 @@ use crate::prompt_election::PromptElection;
 use crate::proposer::Proposer;
 use crate::quorum_state::{self, QuorumState};
 use crate::read_index::Confirm;
-use crate::recovery::{VotingRecovery, warn_of_override};
+use crate::recovery::{RollbackCheck, VotingRecovery, Witness, warn_of_override};
 use crate::role::Role;
 use crate::state_machine::StateMachine;
 use crate::transfer::{self, Transfer};
@@ -73,6 +73,12 @@ pub(crate) async fn start(
         let membership = decode_membership(&body).map_err(|error| storage(&error))?;
         connect_members(&links, &membership);
     }
+    let log_term = store.log.last().map_or(0, |last| last.term);
+    if vote.vote().is_some() && vote.term() < log_term && !vote.recovering() {
+        tracing::error!(group = %options.group, member = options.self_id, term = vote.term(),
+            log_term, "the vote file is older than the log: this member recovers its term");
+        vote.discard().map_err(|error| storage(&error))?;
+    }
     let voter_state = VoterState::at_start(&store, &vote);
     if voter_state == VoterState::Recovering {
         // Saved before anything that may take long: if this start is interrupted, the next one
@@ -80,7 +86,6 @@ pub(crate) async fn start(
         vote.set_recovering(true).map_err(|error| storage(&error))?;
     }
     // Seeding brings entries of later terms than the vote. No earlier leader may overwrite them.
-    let log_term = store.log.last().map_or(0, |last| last.term);
     if vote.vote().is_some() && vote.term() < log_term {
         vote.set_vote(spent_vote(log_term))
             .map_err(|error| storage(&error))?;
@@ -96,6 +101,7 @@ pub(crate) async fn start(
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),
         round_trip: Arc::default(),
+        witness: Arc::new(Witness::new(store.state.clone())),
     };
     let (voter_state_tx, voter_state_rx) = watch::channel(voter_state);
     let heard = Arc::new(Mutex::new(Instant::now()));
@@ -115,7 +121,15 @@ pub(crate) async fn start(
     let proposer_set = Arc::new(OnceLock::new());
     let clock = GroupClock::new();
     let request_waits = Arc::new(Notify::new());
+    let rollback = RollbackCheck {
+        group: options.group.clone(),
+        network: network.clone(),
+        repair_source: repair_source.clone(),
+        vote: vote.clone(),
+        voter_state: voter_state_tx.clone(),
+    };
     let server = ServerParts {
+        rollback: rollback.clone(),
         clock: clock.clone(),
         links: links.clone(),
         vote: vote.clone(),
@@ -138,6 +152,8 @@ pub(crate) async fn start(
             tracing::error!(%error, "the port for other members is closed");
         }
     });
+    let checked = rollback.before_start().await;
+    checked.map_err(|error| storage(&error))?;
     // From here on other members can fetch entries from this one to repair their logs. This
     // member's own log may need repair first.
     let log_repair = LogRepair {
@@ -270,6 +286,7 @@ pub(crate) async fn start(
         heard: heard.clone(),
         request_waits,
         vote,
+        initial: voter_state,
         voter_state: voter_state_tx,
     };
     tokio::spawn(settle.run());

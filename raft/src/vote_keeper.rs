@@ -23,12 +23,18 @@ pub(crate) fn may_replace(saved: &Vote, next: &Vote) -> bool {
         || (to.term == from.term && (to.voted_for == from.voted_for || follows_winner))
 }
 
+const LOST: SavedVote = SavedVote {
+    vote: None,
+    recovering: true,
+};
+
 /// The owner of the vote file.
 pub(crate) struct VoteKeeper {
     file: Arc<VoteFile>,
     saved: RwLock<SavedVote>,
-    /// Held while the file is written, so that readers of `saved` do not wait for the disk.
-    writing: Mutex<()>,
+    /// Held while the file is written, so that readers of `saved` do not wait for the disk. True
+    /// after [`discard_at_restart`](Self::discard_at_restart).
+    writing: Mutex<bool>,
 }
 
 impl VoteKeeper {
@@ -46,7 +52,7 @@ impl VoteKeeper {
         let keeper = VoteKeeper {
             file,
             saved: RwLock::new(loaded.clone().unwrap_or_default()),
-            writing: Mutex::new(()),
+            writing: Mutex::new(false),
         };
         if let Err(error) = loaded {
             tracing::error!(
@@ -82,11 +88,25 @@ impl VoteKeeper {
         self.change(|saved| saved.recovering = recovering)
     }
 
+    /// Discards a vote that may be outdated, before the Raft core runs. Durable on return.
+    pub(crate) fn discard(&self) -> raftmq_store::Result<()> {
+        self.change(|saved| *saved = LOST)
+    }
+
+    /// Makes the next start find no vote, whatever the running Raft core still saves.
+    pub(crate) fn discard_at_restart(&self) -> raftmq_store::Result<()> {
+        let mut discarded = self.writing.lock();
+        *discarded = true;
+        self.file.save(&encode_vote(&LOST))
+    }
+
     fn change(&self, change: impl FnOnce(&mut SavedVote)) -> raftmq_store::Result<()> {
-        let _lock = self.writing.lock();
+        let discarded = self.writing.lock();
         let mut next = *self.saved.read();
         change(&mut next);
-        self.file.save(&encode_vote(&next))?;
+        if !*discarded {
+            self.file.save(&encode_vote(&next))?;
+        }
         *self.saved.write() = next;
         Ok(())
     }

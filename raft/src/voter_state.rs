@@ -9,7 +9,9 @@
 //!   no vote ──── Undecided ─┬─ all voters are empty ─────────────▶ Full
 //!   or no log               └─ term recovered ────▶ Recovering ──▶ Full   (caught up)
 //!   unflushed, machine stopped ───────────────────▶ Recovering
+//!   last entries corrupt or missing ──────────────▶ Recovering
 //!                         no quorum of others left ──▶ Salvaging ──▶ Full
+//!   Full ──── another member saw a longer log ────▶ no vote
 //! ```
 //!
 //! *Recovering* is saved with the vote before anything else is done, so that another restart in
@@ -25,7 +27,7 @@ use crate::vote_keeper::VoteKeeper;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoterState {
     /// Does not know whether the group exists, or in which term. No request of another member
-    /// reaches the Raft core. A running core never returns to this state.
+    /// reaches the Raft core. A running core that returns to this state is restarted.
     Undecided,
     /// Does not vote.
     Recovering,
@@ -39,7 +41,10 @@ impl VoterState {
     /// The state a member starts with. It does not matter whether the configuration names other
     /// members: the group may have grown since it was written.
     pub(crate) fn at_start(store: &Store, vote: &VoteKeeper) -> Self {
-        let forgot = store.last_stop() == LastStop::Machine { was_async: true };
+        let lost_tail = store.lost_tail();
+        #[cfg(feature = "sim")]
+        let lost_tail = lost_tail && !crate::sim::skips(crate::sim::Safeguard::LostTail);
+        let forgot = lost_tail || store.last_stop() == LastStop::Machine { was_async: true };
         // With a vote and no log, a member either stopped before its first entry or lost the log.
         let empty = store.log.last().is_none() && store.log.purged().is_none();
         if vote.vote().is_none() {

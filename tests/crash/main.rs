@@ -2,5 +2,6 @@
 
 mod damaged;
 mod killed;
+mod lost_entries;
 mod paused;
 mod wiped;

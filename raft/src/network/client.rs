@@ -26,6 +26,7 @@ use super::link::Link;
 use super::round_trip::RoundTrip;
 use super::{Identity, Lane, Links, wire};
 use crate::pb;
+use crate::recovery::Witness;
 use crate::types::{
     AppendEntriesRequest, Node, RPCError, Raft, Snapshot, StreamAppendError, StreamAppendResult,
     StreamingError, TransferLeaderRequest, TransferLeaderResponse, Types, Unreachable, Vote,
@@ -56,6 +57,7 @@ pub(crate) struct Network {
     pub(crate) raft: Arc<OnceLock<Raft>>,
     pub(crate) election: Arc<ElectionWindow>,
     pub(crate) round_trip: Arc<RoundTrip>,
+    pub(crate) witness: Arc<Witness>,
 }
 
 impl Network {
@@ -117,6 +119,7 @@ impl Network {
             leader: Some(wire::to_ballot(&leader)),
             previous: None,
             commit: None,
+            flushed: None,
         };
         let reply = link.client()?.heartbeat(request).await?.into_inner();
         let result = wire::from_append_reply(reply)?;
@@ -150,6 +153,7 @@ impl Network {
             raft: self.raft.clone(),
             election: self.election.clone(),
             round_trip: self.round_trip.clone(),
+            witness: self.witness.clone(),
             lane,
             link: self.links.link(member, lane),
             control: self.links.link(member, Lane::Control),
@@ -177,6 +181,7 @@ pub(crate) struct Peer {
     raft: Arc<OnceLock<Raft>>,
     election: Arc<ElectionWindow>,
     round_trip: Arc<RoundTrip>,
+    witness: Arc<Witness>,
     lane: Lane,
     link: Arc<Link>,
     control: Arc<Link>,
@@ -207,6 +212,22 @@ fn failed(identity: &Identity, link: &Link, address: &str, status: &Status) -> U
 type Results<'s> = BoxStream<'s, Result<StreamAppendResult, RPCError>>;
 
 impl Peer {
+    fn hello(&self) -> pb::Hello {
+        let member = self.link.member();
+        pb::Hello {
+            witnessed: self.witness.of(member),
+            ..self.identity.hello(member)
+        }
+    }
+
+    /// The last entry that this member has flushed, if it leads.
+    fn flushed(&self) -> Option<pb::LogId> {
+        let metrics = self.raft.get()?.data_metrics();
+        let metrics = metrics.borrow_watched();
+        let own = metrics.replication.as_ref()?.get(&self.identity.id())?;
+        own.as_ref().map(wire::to_log_id)
+    }
+
     /// The first message of a stream of entries.
     fn stream_hello(&self) -> pb::AppendRequest {
         let leader_address = self.raft.get().and_then(|raft| {
@@ -215,7 +236,7 @@ impl Peer {
             Some(membership.get_node(&self.identity.id())?.addr.clone())
         });
         pb::AppendRequest {
-            hello: Some(self.identity.hello(self.link.member())),
+            hello: Some(self.hello()),
             leader_address,
             ..pb::AppendRequest::default()
         }
@@ -225,16 +246,14 @@ impl Peer {
         &self,
         request: &AppendEntriesRequest,
     ) -> Result<StreamAppendResult, Status> {
-        let hello = self.identity.hello(self.link.member());
+        let request = pb::HeartbeatRequest {
+            flushed: self.flushed(),
+            ..wire::to_heartbeat(self.hello(), request)
+        };
         let sent = tokio::time::Instant::now();
-        let reply = self
-            .link
-            .client()?
-            .heartbeat(wire::to_heartbeat(hello, request))
-            .await?
-            .into_inner();
+        let reply = self.link.client()?.heartbeat(request).await?.into_inner();
         self.round_trip.add(sent.elapsed());
-        self.result(reply).await
+        self.result(reply)
     }
 
     /// Logs when a follower stops answering heartbeats, which show it first, and when it answers again.
@@ -256,22 +275,14 @@ impl Peer {
         }
     }
 
-    /// Decodes an answer. When a follower that may have lost entries (`recovering`) reports a
-    /// conflict, openraft first has to be told that its log may be shorter than it acknowledged.
-    /// From any other follower openraft does not accept that.
-    async fn result(&self, reply: pb::AppendReply) -> Result<StreamAppendResult, Status> {
+    /// Decodes a response.
+    fn result(&self, reply: pb::AppendReply) -> Result<StreamAppendResult, Status> {
         self.link.answered();
-        let recovering = reply.recovering;
         let result = wire::from_append_reply(reply)?;
-        if recovering
-            && let Err(StreamAppendError::Conflict(_)) = &result
-            && let Some(raft) = self.raft.get()
-        {
-            let allowed = raft
-                .trigger()
-                .allow_next_revert(&self.link.member(), true)
-                .await;
-            tracing::debug!(member = self.link.member(), ?allowed, "member lost entries");
+        // The response to a heartbeat does not wait for the disk.
+        if let (Lane::Append, Ok(Some(last))) = (self.lane, &result) {
+            let last = wire::to_log_id(last);
+            self.witness.observe(self.link.member(), last);
         }
         Ok(result)
     }
@@ -321,7 +332,7 @@ impl NetStreamAppend<Types> for Peer {
             let replies = stream::unfold(Some((replies, address)), move |open| async move {
                 let (mut replies, address) = open?;
                 let result = match replies.next().await {
-                    Some(Ok(reply)) => peer.result(reply).await,
+                    Some(Ok(reply)) => peer.result(reply),
                     Some(Err(status)) => Err(status),
                     None => {
                         *peer.idle.lock() = replies.into_idle();
@@ -357,7 +368,7 @@ impl NetVote<Types> for Peer {
         let deadline = self
             .election
             .deadline(term, Instant::now(), option.hard_ttl());
-        let hello = self.identity.hello(self.control.member());
+        let hello = self.hello();
         self.control(async {
             let reply = self
                 .control
@@ -377,7 +388,7 @@ impl NetVote<Types> for Peer {
         rpc: VoteRequest,
         _option: RPCOption,
     ) -> Result<VoteResponse, RPCError> {
-        let hello = self.identity.hello(self.control.member());
+        let hello = self.hello();
         self.control(async {
             let reply = self
                 .control

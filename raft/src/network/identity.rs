@@ -86,6 +86,7 @@ impl Identity {
             format: FORMAT,
             process: self.process,
             genesis: self.genesis(),
+            witnessed: None,
         }
     }
 
@@ -273,6 +274,7 @@ mod tests {
             format: FORMAT,
             process,
             genesis: None,
+            witnessed: None,
         }
     }
 

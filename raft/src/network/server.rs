@@ -35,6 +35,7 @@ use crate::pb;
 use crate::pb::raft_server::RaftServer;
 use crate::prompt_election::EndOfStream;
 use crate::proposer::ProposerHandle;
+use crate::recovery::RollbackCheck;
 use crate::trim::trim;
 use crate::types::{
     AppendEntriesRequest, Raft, RaftState, StreamAppendError, Vote, VoteRequest, VoteResponse,
@@ -71,6 +72,7 @@ pub(crate) struct ServerParts {
     pub(crate) voter_state: watch::Receiver<VoterState>,
     pub(crate) links: Arc<Links>,
     pub(crate) vote: Arc<VoteKeeper>,
+    pub(crate) rollback: RollbackCheck,
     /// `raftVoteDespiteLoss`.
     pub(crate) vote_despite_loss: bool,
     /// Notified when a request waits for this member to leave [`VoterState::Undecided`].
@@ -148,8 +150,16 @@ impl Service {
     fn admit<R: FromMember>(&self, request: Request<R>) -> Result<R, Status> {
         let remote = request.remote_addr();
         let request = request.into_inner();
-        self.parts.identity.check(request.hello(), remote)?;
+        self.check(request.hello(), remote)?;
         Ok(request)
+    }
+
+    fn check(&self, hello: Option<&pb::Hello>, remote: Option<SocketAddr>) -> Result<(), Status> {
+        self.parts.identity.check(hello, remote)?;
+        if let Some(hello) = hello {
+            self.parts.rollback.on_request(hello);
+        }
+        Ok(())
     }
 
     /// The Raft core, once this member knows which terms to reject. Every request of a leader or
@@ -206,7 +216,7 @@ impl Service {
     where
         S: Stream<Item = Result<pb::AppendRequest, Status>> + Send + Unpin + 'static,
     {
-        self.parts.identity.check(first.hello.as_ref(), remote)?;
+        self.check(first.hello.as_ref(), remote)?;
         let from = first.hello.as_ref().map_or(0, |hello| hello.from);
         // The config of a wiped member may name none of today's members.
         if let Some(address) = &first.leader_address
@@ -367,7 +377,12 @@ impl pb::raft_server::Raft for Service {
         &self,
         request: Request<pb::HeartbeatRequest>,
     ) -> Result<Response<pb::AppendReply>, Status> {
-        let request = wire::from_heartbeat(self.admit(request)?)?;
+        let message = self.admit(request)?;
+        if let (Some(hello), Some(flushed)) = (&message.hello, message.flushed) {
+            let witness = &self.parts.rollback.network.witness;
+            witness.observe(hello.from, flushed);
+        }
+        let request = wire::from_heartbeat(message)?;
         let raft = self.raft().await?;
         *self.parts.heard.lock() = Instant::now();
         let (leader, previous) = (request.vote, request.prev_log_id);
@@ -470,11 +485,13 @@ impl pb::raft_server::Raft for Service {
         &self,
         request: Request<pb::SurveyRequest>,
     ) -> Result<Response<pb::SurveyReply>, Status> {
-        self.admit(request)?;
+        let from = self.admit(request)?.hello.map(|hello| hello.from);
+        let witness = &self.parts.rollback.network.witness;
         let voter_state = *self.parts.voter_state.borrow();
         let raft = self.parts.raft.get();
         let reply = self.parts.repair_source.survey(voter_state, raft);
         Ok(Response::new(pb::SurveyReply {
+            witnessed: from.and_then(|from| witness.of(from)),
             saved_term: Some(self.parts.vote.term()),
             wall_ms: Some(now_ms()),
             group_ms: self.parts.clock.agreed_ms(),

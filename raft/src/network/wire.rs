@@ -111,6 +111,7 @@ pub(crate) fn to_heartbeat(
         leader: Some(to_ballot(&request.vote)),
         previous: request.prev_log_id.as_ref().map(to_log_id),
         commit: request.leader_commit.as_ref().map(to_log_id),
+        flushed: None,
     }
 }
 

@@ -1,7 +1,9 @@
 //! The task that takes a member through the [`VoterState`]s after a start.
 
 mod census;
+mod rollback;
 mod term;
+mod witness;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::census::Census;
+pub(crate) use self::rollback::RollbackCheck;
+pub(crate) use self::witness::Witness;
 use crate::encoding::newest_membership;
 use crate::network::{Network, RepairSource};
 use crate::options::GroupOptions;
@@ -56,6 +60,8 @@ pub(crate) struct VotingRecovery {
     /// Notified when a Raft request waits for this member to leave [`VoterState::Undecided`].
     pub(crate) request_waits: Arc<Notify>,
     pub(crate) vote: Arc<VoteKeeper>,
+    /// The state at the start. A later [`RollbackCheck`] leaves the recovery to the next start.
+    pub(crate) initial: VoterState,
     pub(crate) voter_state: watch::Sender<VoterState>,
 }
 
@@ -63,7 +69,7 @@ impl VotingRecovery {
     /// Runs until this member may vote. Here and below, `None` means that the Raft core has stopped
     /// or the store is poisoned, which is reported elsewhere.
     pub(crate) async fn run(self) -> Option<()> {
-        let mut state = *self.voter_state.borrow();
+        let mut state = self.initial;
         if state == VoterState::Undecided {
             state = self.decide().await?;
             self.set(state);

@@ -44,7 +44,8 @@ impl VotingRecovery {
                 || (exists && self.vote.vote().is_some())
                 || (exists && lost_vote_expired && census.intersects_every_quorum());
             #[cfg(feature = "sim")]
-            let conclusive = conclusive || (exists && crate::sim::skips_term_recovery());
+            let conclusive =
+                conclusive || (exists && crate::sim::skips(crate::sim::Safeguard::TermRecovery));
             if knows_voters && conclusive {
                 return Some(census);
             }
@@ -69,7 +70,7 @@ impl VotingRecovery {
     /// sees that vote, and the next election passes the floor.
     pub(super) async fn save_floor(&self, floor: Vote) -> Option<()> {
         #[cfg(feature = "sim")]
-        if crate::sim::skips_term_recovery() {
+        if crate::sim::skips(crate::sim::Safeguard::TermRecovery) {
             return Some(());
         }
         let term = floor.leader_id.term;

@@ -130,6 +130,7 @@ fn network(options: &GroupOptions) -> Network {
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),
         round_trip: Arc::default(),
+        witness: Arc::default(),
     }
 }
 

@@ -33,7 +33,23 @@ pub enum Kind {
     LongPause,
     /// A member is added, promoted, removed or replaced. Only where members change.
     Members,
+    /// A bit flips in a file of a stopped member, or the file is truncated; mostly the log's tail.
+    Corrupt,
+    /// A follower starts from an older copy of its store.
+    OlderCopy,
+    /// Flushes hang for longer than elections take. A frozen disk also blocks writes, and with
+    /// them the Raft thread, which is a pause.
+    HungDisk,
+    /// A member's large packets are dropped, and its heartbeats arrive.
+    LargePackets,
 }
+
+const PARTIAL: [Kind; 4] = [
+    Kind::Corrupt,
+    Kind::OlderCopy,
+    Kind::HungDisk,
+    Kind::LargePackets,
+];
 
 const ALL: [Kind; 14] = [
     Kind::Kill,
@@ -160,6 +176,24 @@ impl Plan {
             plan.trouble += 2 * SECOND;
             // Only runs without trims have wipes.
             plan.trim_every = plan.trim_every.filter(|_| random.percent(40));
+        }
+        let is_plain = flaw.is_none() && !variant.messages_only && !variant.outages;
+        if is_plain && random.percent(50) {
+            let mut partial = PARTIAL.to_vec();
+            partial.retain(|kind| *kind != Kind::OlderCopy || !variant.members_change);
+            partial.retain(|_| random.percent(60));
+            plan.kinds
+                .extend(partial.repeat(plan.kinds.len().div_ceil(4)));
+            plan.trouble += 3 * SECOND;
+        }
+        if let Some(flaw @ (Flaw::NoTailCheck | Flaw::NoWitnesses)) = flaw {
+            let tail = flaw == Flaw::NoTailCheck;
+            plan.kinds = vec![if tail { Kind::Corrupt } else { Kind::OlderCopy }];
+            (plan.at_leader_percent, plan.async_flush) = (0, false);
+            plan.trouble += 3 * SECOND;
+        }
+        if plan.kinds.contains(&Kind::Corrupt) || plan.kinds.contains(&Kind::OlderCopy) {
+            plan.trim_every = None;
         }
         if flaw == Some(Flaw::NoTermRecovery) {
             // Other faults often interrupt the sequence, and the test of this flaw has few seeds.

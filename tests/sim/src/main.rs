@@ -7,12 +7,13 @@
 //!   … --members-change    members come and go meanwhile
 //!   … --outages           all lose power at once although they flush late: messages may be lost, the group may not
 //!   … --pop               consumers pop and acknowledge meanwhile
-//!   … --messages-only     no message waits for its time, no trims, no lost stores or votes
+//!   … --messages-only     no message waits for its time, no trims, no lost or corrupt stores
 //! ```
 //!
 //! A seed decides everything, so it can be seen again. Each has a process of its own, as hash maps
 //! and the like would remember the seed before.
 
+mod corruption;
 mod faults;
 mod history;
 mod invariants;

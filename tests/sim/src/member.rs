@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::{ForwardHandler, Group, GroupOptions, Origin, Peer, RoleState};
 use raftmq_store::disk::{Disk, Fault, MemoryDisk, Operation};
-use raftmq_store::{FlushMode, StateOptions, Store, StoreOptions};
+use raftmq_store::seed::set_aside;
+use raftmq_store::{Error, FlushMode, StateOptions, Store, StoreOptions};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -43,6 +44,12 @@ pub struct Member {
     pub paused: bool,
     /// It has lost data, or is a founding member, and has not been seen to vote since.
     pub recovering: bool,
+    /// A file was corrupted, and the log has not been seen intact since.
+    pub suspect: bool,
+    /// Its store was replaced by an older copy at some time.
+    pub restored: bool,
+    /// A file is corrupt that the member cannot repair by itself.
+    pub needs_operator: bool,
     /// When it next has something to do.
     pub wakes: Option<Nanos>,
     /// The next disk fault, and the number of disk operations until it happens.
@@ -104,6 +111,9 @@ impl Member {
             skew: 0,
             paused: false,
             recovering: id < MEMBERS,
+            suspect: false,
+            restored: false,
+            needs_operator: false,
             wakes: None,
             disk_fault: Arc::default(),
             fault: Arc::default(),
@@ -140,7 +150,14 @@ impl Member {
             Some(Flaw::LyingDisk) => Arc::new(LyingDisk(self.disk.clone())),
             _ => Arc::new(self.disk.clone()),
         };
-        let store = Store::open_on(disk, store).map_err(|error| error.to_string())?;
+        let store = match Store::open_on(disk.clone(), store.clone()) {
+            // As `open_store` does, which needs threads.
+            Err(Error::StateDamaged { path, .. }) if self.suspect => {
+                set_aside(&path).and_then(|()| Store::open_on(disk, store))
+            }
+            opened => opened,
+        };
+        let store = store.map_err(|error| error.to_string())?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -221,7 +238,8 @@ impl Member {
     pub fn crash(&mut self, power: bool, random: &mut Random) {
         os::enter(self.id, self.skew);
         self.disk_fault.lock().take();
-        self.fault.lock().take();
+        let failed = self.fault.lock().take().is_some();
+        let failed = failed || self.life.as_ref().is_some_and(|life| life.failing);
         self.disk = if power {
             self.disk.crash(|choices| random.below(choices))
         } else {
@@ -229,7 +247,8 @@ impl Member {
         };
         self.wakes = None;
         self.paused = false;
-        self.recovering |= power && self.settings.async_flush;
+        // After either, a torn write may not be told from a lost entry.
+        self.recovering |= power || failed;
         if let Some(life) = self.life.take() {
             life.alive.store(false, Ordering::Relaxed);
             life.started.lock().take();
@@ -247,7 +266,7 @@ impl Member {
 
     /// Replaces the disk of a stopped member with an empty one.
     pub fn wipe(&mut self) {
-        self.recovering = true;
+        (self.recovering, self.needs_operator) = (true, false);
         self.disk = MemoryDisk::new();
         std::fs::remove_dir_all(&self.folder).expect("the state's directory");
         std::fs::create_dir_all(self.folder.join("commitlog")).expect("a directory for the state");

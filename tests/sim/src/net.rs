@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raftmq_raft::sim::{Connection, World};
+use raftmq_raft::sim::{Connection, Safeguard, World};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 
@@ -28,6 +28,8 @@ const WINDOW: usize = 1 << 20;
 const RETRANSMIT: Nanos = 200 * MS;
 /// How often a connection is tried that is not answered.
 const SYN_AGAIN: Nanos = SECOND;
+/// The largest write that passes a link that drops large packets.
+const SMALL_PACKET: usize = 400;
 const PORT: u16 = 40911;
 
 /// Where a member listens.
@@ -47,6 +49,8 @@ fn node_at(address: SocketAddr) -> Option<usize> {
 #[derive(Debug, Clone, Copy)]
 pub struct Link {
     pub cut: bool,
+    /// A large write never arrives, and holds up its connection.
+    pub drops_large: bool,
     pub latency: (Nanos, Nanos),
     pub extra: Nanos,
     pub loss_percent: u64,
@@ -83,7 +87,7 @@ struct Net {
     /// A running hash over all that was delivered.
     digest: u64,
     delivered: u64,
-    skips_term_recovery: bool,
+    skipped: &'static [Safeguard],
 }
 
 /// A connection and the side that writes; the client's is 0.
@@ -148,13 +152,13 @@ impl Network {
             reached: BTreeSet::new(),
             digest: 0xCBF2_9CE4_8422_2325,
             delivered: 0,
-            skips_term_recovery: false,
+            skipped: &[],
         })))
     }
 
-    /// Disables term recovery in all members.
-    pub fn skip_term_recovery(&self) {
-        self.0.lock().skips_term_recovery = true;
+    /// Disables safeguards in all members.
+    pub fn skip(&self, safeguards: &'static [Safeguard]) {
+        self.0.lock().skipped = safeguards;
     }
 
     /// When something happens next.
@@ -391,8 +395,14 @@ impl Net {
             return;
         }
         let mut answer_reset = false;
-        while let Some((due, _)) = pipe.under_way.front() {
+        let drops_large = self.links[pipe.from][pipe.to].drops_large;
+        while let Some((due, segment)) = pipe.under_way.front() {
             if *due > now {
+                break;
+            }
+            if drops_large && matches!(segment, Segment::Data(bytes) if bytes.len() > SMALL_PACKET)
+            {
+                pipe.stalled = true;
                 break;
             }
             let Some((_, segment)) = pipe.under_way.pop_front() else {
@@ -454,8 +464,8 @@ impl Net {
 
 /// The network as the members use it.
 impl World for Network {
-    fn skips_term_recovery(&self) -> bool {
-        self.0.lock().skips_term_recovery
+    fn skips(&self, safeguard: Safeguard) -> bool {
+        self.0.lock().skipped.contains(&safeguard)
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<mpsc::UnboundedReceiver<Connection>> {

@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
     --outages, --messages-only, --failover, --pop, --flaw \
-    lying-disk|forgetful|no-term-recovery|two-leaders|forged|\
+    lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
     pop-eager|pop-losing|pop-early|pop-unordered";
@@ -36,6 +37,10 @@ pub enum Flaw {
     Forgetful,
     /// Members that have lost their vote acknowledge a leader of any term.
     NoTermRecovery,
+    /// Members take corruption of their last entries for a torn write.
+    NoTailCheck,
+    /// Members do not notice that their store is an older copy.
+    NoWitnesses,
     /// A follower is shown as a leader of its term.
     TwoLeaders,
     /// A member is shown with other entries than it has, of the same terms.
@@ -98,10 +103,12 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 20] = [
+    const ALL: [Flaw; 22] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
+        Flaw::NoTailCheck,
+        Flaw::NoWitnesses,
         Flaw::TwoLeaders,
         Flaw::Forged,
         Flaw::Overruled,
@@ -126,6 +133,8 @@ impl Flaw {
             Flaw::LyingDisk => "lying-disk",
             Flaw::Forgetful => "forgetful",
             Flaw::NoTermRecovery => "no-term-recovery",
+            Flaw::NoTailCheck => "no-tail-check",
+            Flaw::NoWitnesses => "no-witnesses",
             Flaw::TwoLeaders => "two-leaders",
             Flaw::Forged => "forged",
             Flaw::Overruled => "overruled",
@@ -143,6 +152,17 @@ impl Flaw {
             Flaw::PopLosing => "pop-losing",
             Flaw::PopEarly => "pop-early",
             Flaw::PopUnordered => "pop-unordered",
+        }
+    }
+
+    /// The safeguards that members lack.
+    pub fn skipped(self) -> &'static [Safeguard] {
+        match self {
+            Flaw::NoTermRecovery => &[Safeguard::TermRecovery],
+            // A witness would often make up for the missing check.
+            Flaw::NoTailCheck => &[Safeguard::LostTail, Safeguard::Witnesses],
+            Flaw::NoWitnesses => &[Safeguard::Witnesses],
+            _ => &[],
         }
     }
 

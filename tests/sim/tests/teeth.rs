@@ -40,6 +40,16 @@ fn wiped_members_that_acknowledge_a_deposed_leader() {
     );
 }
 
+#[test]
+fn members_that_take_a_corrupt_tail_for_a_torn_write() {
+    breaks("no-tail-check", &["leader_completeness"]);
+}
+
+#[test]
+fn members_that_vote_from_an_older_copy() {
+    breaks("no-witnesses", &["leader_completeness"]);
+}
+
 /// Leaders that do not deliver waiting messages as they should, and a log that is trimmed too far.
 #[test]
 fn steps_that_are_none() {

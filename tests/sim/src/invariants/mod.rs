@@ -16,6 +16,7 @@
 //! | [`dense_offsets`] | at the end | RocketMQ's consume queues |
 //! | [`identical_segments`] | at the end | one log, byte for byte |
 //! | [`failover_time`] | with `--failover`, while there is no leader | the failover targets |
+//! | [`needless_recovery`] | whenever a member ran | only a loss of state costs a member its vote |
 //! | [`liveness`] | after all is healed | there is a leader, everything gets through |
 
 pub mod delivery;
@@ -28,6 +29,7 @@ pub mod leader_completeness;
 pub mod liveness;
 pub mod log_matching;
 pub mod needed_records;
+pub mod needless_recovery;
 pub mod no_acknowledged_loss;
 pub mod pop_promises;
 pub mod single_delivery;

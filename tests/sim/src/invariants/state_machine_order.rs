@@ -31,6 +31,10 @@ pub fn check(
     let next = next.max(log.first_index());
     for index in next..applied.map_or(0, |index| index + 1) {
         let Some(found) = mark(log, index)? else {
+            // An earlier process applied it, before it was corrupted.
+            if before.is_none() && (index as usize) < history.committed.len() {
+                continue;
+            }
             return violation!(
                 "state_machine_order",
                 "n{member} has applied {index}, which is damaged"

@@ -8,7 +8,8 @@ use super::process::PANICKED;
 use super::{Due, Simulation};
 use crate::history::Check;
 use crate::invariants::{
-    election_safety, leader_completeness, liveness, needed_records, state_machine_order,
+    election_safety, leader_completeness, liveness, needed_records, needless_recovery,
+    state_machine_order,
 };
 use crate::member::DiskFault;
 use crate::os::{self, MS};
@@ -90,6 +91,7 @@ impl Simulation {
 
     fn look_at_group(&mut self, id: usize) -> Check {
         let member = &mut self.members[id];
+        needless_recovery::check(member)?;
         let Some(life) = &mut member.life else {
             return Ok(());
         };
@@ -106,10 +108,19 @@ impl Simulation {
                 return liveness::broken(format!("n{id} ended by itself: {reason}"));
             }
         }
-        if let Some(reason) = group.restart_wanted().borrow().clone() {
-            return liveness::broken(format!("n{id} wants to be started again: {reason}"));
+        let restart = group.restart_wanted().borrow().clone();
+        if let Some(reason) = restart {
+            if !member.restored {
+                return liveness::broken(format!("n{id} wants to be started again: {reason}"));
+            }
+            member.recovering = true;
+            self.note(format_args!("n{id} restarts: {reason}"));
+            self.count("late-witnesses");
+            return self.crash(id, false);
         }
-        member.recovering &= group.recovering();
+        // A restored member that has not heard its witness yet takes itself for intact.
+        member.recovering = group.recovering() && (member.recovering || member.restored)
+            || member.recovering && os::now() < self.calm_until;
         let marks = group.watermarks();
         let log = &life.store.log;
         let role = *group.role().borrow();
@@ -169,8 +180,11 @@ impl Simulation {
         if let Err(error) = started {
             let fault = self.members[id].fault.lock().take();
             match fault {
-                Some(fault) => return self.crash(id, fault == DiskFault::Stop),
-                None => return liveness::broken(format!("n{id} does not open: {error}")),
+                Some(fault) => {
+                    self.members[id].recovering = true;
+                    return self.crash(id, fault == DiskFault::Stop);
+                }
+                None => return self.call_operator(id, &error),
             }
         }
         self.look_at(id)

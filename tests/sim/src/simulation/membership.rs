@@ -26,7 +26,8 @@ impl Simulation {
         };
         let (mut random, machines) = (self.random.fork(), self.plan.machines);
         let said = self.said.clone();
-        let loses_state = self.plan.kinds.contains(&Kind::LoseState);
+        let is_loss = |kind: &Kind| matches!(kind, Kind::LoseState | Kind::Corrupt);
+        let loses_state = self.plan.kinds.iter().any(is_loss);
         self.ask(leader, move |group, alive| async move {
             let members = group.member_status().await;
             let change = step(&mut random, &members, machines);

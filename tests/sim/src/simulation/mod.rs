@@ -4,6 +4,7 @@ mod consumers;
 mod failover;
 mod life;
 mod membership;
+mod partial;
 mod process;
 mod state_loss;
 mod traffic;
@@ -21,9 +22,11 @@ use raftmq_store::CommitLog;
 use raftmq_store::disk::{Disk, MemoryDisk, Open};
 
 use consumers::{CONSUMERS, Consumers};
+use partial::Stage;
 use process::Time;
 pub use process::run;
 
+use crate::corruption::Snapshot;
 use crate::faults::Plan;
 use crate::history::{Check, EntryMark, History, QUEUES, Violation};
 use crate::invariants::failover_time::Outage;
@@ -69,6 +72,7 @@ enum Due {
     Fault,
     LoseLeader,
     ResumeDeposed(usize),
+    Stage(Stage),
     Mend(Mend),
     Heal,
 }
@@ -76,6 +80,8 @@ enum Due {
 #[derive(Debug)]
 enum Mend {
     Link(usize, usize),
+    /// Only the cut, in both directions.
+    Cut(usize, usize),
     Disk(usize),
     Resume(usize),
 }
@@ -106,6 +112,9 @@ struct Simulation {
     history: History,
     said: Arc<Mutex<Vec<Said>>>,
     healed: Option<Nanos>,
+    /// No new fault begins before this time.
+    calm_until: Nanos,
+    snapshot: Option<Snapshot>,
     outage: Option<Outage>,
     /// Clients want nothing new stored.
     closing: bool,
@@ -120,15 +129,14 @@ impl Simulation {
         let plan = Plan::new(&mut random.fork(), variant);
         let link = Link {
             cut: false,
+            drops_large: false,
             latency: plan.latency,
             extra: 0,
             loss_percent: plan.loss_percent,
         };
         let disk = DiskLatency(plan.disk.0, plan.disk.1);
         let network = Network::new(random.fork(), plan.machines, link, disk);
-        if plan.flaw == Some(Flaw::NoTermRecovery) {
-            network.skip_term_recovery();
-        }
+        network.skip(plan.flaw.map_or(&[], Flaw::skipped));
         raftmq_raft::sim::install(network.clone());
         let settings = Settings {
             segment_bytes: plan.segment_bytes,
@@ -154,6 +162,8 @@ impl Simulation {
             history: History::default(),
             said: Arc::default(),
             healed: None,
+            calm_until: 0,
+            snapshot: None,
             outage: None,
             closing: false,
             proof: Vec::new(),
@@ -322,6 +332,9 @@ impl Simulation {
                 }
                 let delay = self.around(self.plan.every);
                 self.after(delay, Due::Fault);
+                if os::now() < self.calm_until {
+                    return Ok(());
+                }
                 self.fault()
             }
             Due::LoseLeader => self.lose_leader(),
@@ -331,6 +344,7 @@ impl Simulation {
                 }
                 Ok(())
             }
+            Due::Stage(stage) => self.stage(stage),
             Due::ResumeDeposed(member) => self.resume_deposed(member),
             Due::Heal => self.heal(),
         }
@@ -378,7 +392,7 @@ impl Simulation {
         let settled = |member: &Member| {
             let group = member.group()?;
             let marks = group.watermarks();
-            let still = !group.recovering() && marks.applied == marks.last;
+            let still = !group.recovering() && !member.suspect && marks.applied == marks.last;
             still.then_some(marks.last)
         };
         let Some(belong) = self.belonging() else {

@@ -3,17 +3,13 @@
 use super::{Due, Mend, Simulation};
 use crate::history::Check;
 use crate::member::Member;
-use crate::os::{MS, SECOND};
+use crate::os::{self, MS, SECOND};
 
 impl Simulation {
     /// Kills a member and removes its store or vote file. Does nothing while another member is
     /// recovering: two simultaneous losses may lose acknowledged messages.
     pub(super) fn lose_state(&mut self, id: usize) -> Check {
-        if self
-            .members
-            .iter()
-            .any(|member| member.id != id && member.recovering)
-        {
+        if !self.others_are_intact(id) {
             return Ok(());
         }
         self.crash(id, false)?;
@@ -51,7 +47,8 @@ impl Simulation {
     /// becomes unreachable, and the deposed leader resumes. Independent faults rarely line up this
     /// way.
     pub(super) fn resume_deposed(&mut self, deposed: usize) -> Check {
-        if self.healed.is_some() || !self.members[deposed].paused {
+        let is_calm = self.healed.is_some() || os::now() < self.calm_until;
+        if is_calm || !self.members[deposed].paused {
             return Ok(());
         }
         let succeeds = |member: &Member| member.id != deposed && member.leads();

@@ -35,7 +35,11 @@ impl Simulation {
         };
         let belong = self.belonging().unwrap_or_default();
         let all_sound = belong.iter().all(|id| is_sound(&self.members[*id]));
-        !belong.is_empty() && all_sound && self.members[id].life.is_some()
+        !belong.is_empty() && all_sound && self.members[id].life.is_some() && self.none_is_suspect()
+    }
+
+    fn none_is_suspect(&self) -> bool {
+        self.members.iter().all(|member| !member.suspect)
     }
 
     pub(super) fn fault(&mut self) -> Check {
@@ -139,6 +143,11 @@ impl Simulation {
             Kind::LoseState => self.lose_state(id)?,
             Kind::LongPause if is_up && !self.members[id].paused => self.long_pause(id),
             Kind::Members => self.change_members(),
+            Kind::Corrupt => self.corrupt(id)?,
+            Kind::OlderCopy if self.members[id].leads() => self.take_snapshot(other)?,
+            Kind::OlderCopy => self.take_snapshot(id)?,
+            Kind::HungDisk => self.hang_disk(id),
+            Kind::LargePackets => self.drop_large_packets(id, other),
             _ => {}
         }
         self.check_members(false)
@@ -161,8 +170,13 @@ impl Simulation {
         match mend {
             Mend::Link(from, to) => self.network.set_link(from, to, |link| {
                 link.cut = false;
+                link.drops_large = false;
                 link.extra = 0;
             }),
+            Mend::Cut(one, other) => {
+                self.network.set_link(one, other, |link| link.cut = false);
+                self.network.set_link(other, one, |link| link.cut = false);
+            }
             Mend::Disk(id) => {
                 let (low, high) = self.plan.disk;
                 self.network.set_disk(id, DiskLatency(low, high));
