@@ -11,14 +11,16 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
+use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::table;
 use raftmq_store::{DurationCounts, LogId, Store};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::clock::GroupClock;
+use crate::health::{Obstacle, Prober, Trouble};
 use crate::members::{MemberChange, MemberError, MemberStatus};
 use crate::network::{ForwardError, ForwardHandler, Origin, cause};
 use crate::options::{GroupOptions, Peer, StartError};
@@ -28,7 +30,7 @@ use crate::proposer::{Done, ProposeError, ProposerLoad, Stored, Submission};
 use crate::quorum_state::{QuorumLoss, QuorumState, lost};
 use crate::role::{NotLeader, Role, RoleState};
 use crate::start::start;
-use crate::transfer::TransferError;
+use crate::transfer::{TransferError, is_fit};
 use crate::trim::trim;
 use crate::types::store_log_id;
 use crate::upkeep::{DiskTrouble, ScrubStats};
@@ -325,10 +327,14 @@ impl Group {
                     }
                 });
             }
-            self.inner
-                .forwarder
-                .send(leader, &request, origin, timeout, held)
-                .await
+            let forwarder = &self.inner.forwarder;
+            let reply = forwarder.send(leader, &request, origin, timeout, held);
+            let reply = reply.await?;
+            // The response to a held request says nothing about the link at this time.
+            if !held && reply.code == response::SUCCESS {
+                self.inner.health.lock().request_succeeded(Instant::now());
+            }
+            Ok(reply)
         })
     }
 
@@ -550,6 +556,39 @@ impl Group {
     /// What is wrong with this member's disk, if anything is.
     pub fn disk_trouble(&self) -> watch::Receiver<Option<DiskTrouble>> {
         self.inner.disk_trouble.clone()
+    }
+
+    /// Keeps probing whether sends through this member would succeed, for
+    /// [`is_unavailable`](Self::is_unavailable) and [`trouble`](Self::trouble). To be run once, on
+    /// the runtime that [`start`](Self::start) was called on.
+    pub fn run_probes(&self, obstacle: Obstacle) -> BoxFuture<'static, ()> {
+        let parts = Arc::clone(&self.inner);
+        Box::pin(Prober { parts, obstacle }.run())
+    }
+
+    /// Whether sends through this member fail, and that is no fault of the whole group. Never waits
+    /// for the disk or the Raft thread.
+    pub fn is_unavailable(&self) -> bool {
+        self.inner.health.lock().is_unavailable()
+    }
+
+    /// What is wrong with this member, if anything is. Never waits for the disk or the Raft thread.
+    pub fn trouble(&self) -> Option<Trouble> {
+        let flush = match *self.inner.disk_trouble.borrow() {
+            Some(DiskTrouble::Stalled(time)) => Some(time),
+            Some(DiskTrouble::Full) | None => None,
+        };
+        let trouble = self.inner.health.lock().trouble(flush, Instant::now());
+        trouble.or_else(|| self.recovering().then_some(Trouble::Recovering))
+    }
+
+    /// Whether another member responds, gets sends through, and has not recently been a leader that
+    /// committed nothing.
+    pub fn is_fit_to_lead(&self, member: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let reply = self.inner.transfer.network.survey(member).await;
+            reply.is_some_and(|reply| is_fit(&reply))
+        })
     }
 
     /// Figures of the search for damage.

@@ -25,6 +25,7 @@ mod clock;
 mod core_watch;
 mod encoding;
 mod group;
+mod health;
 mod lease;
 mod level;
 mod log_repair;
@@ -79,6 +80,7 @@ pub const LOG_FILTER: &str = "openraft=error,openraft::raft=off,openraft::core::
 
 pub use clock::{GroupClock, is_future, now_ms};
 pub use group::{Group, Watermarks};
+pub use health::{Obstacle, Trouble};
 pub use members::{MemberChange, MemberError, MemberRole, MemberStatus};
 pub use network::{ForwardError, ForwardHandler, Origin};
 pub use options::{GroupOptions, Peer, StartError};

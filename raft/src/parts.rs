@@ -9,8 +9,10 @@ use raftmq_store::Store;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::clock::GroupClock;
+use crate::health::Health;
 use crate::lease::Lease;
 use crate::level::Levels;
 use crate::members::Members;
@@ -34,6 +36,9 @@ pub(crate) struct Parts {
     pub(crate) proposer: ProposerHandle,
     pub(crate) role: watch::Receiver<Role>,
     pub(crate) lease: Lease,
+    pub(crate) health: Arc<Health>,
+    /// When a leader was last heard.
+    pub(crate) heard: Arc<Mutex<Instant>>,
     pub(crate) clock: GroupClock,
     pub(crate) quorum_state: watch::Receiver<QuorumState>,
     pub(crate) read_index: ReadIndex,

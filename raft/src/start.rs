@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::clock::{ClockSync, GroupClock};
 use crate::core_watch::{CoreWatch, connect_members, set_reason};
 use crate::encoding::decode_membership;
+use crate::health::{GiveWay, ProbeHandler};
 use crate::lease::Lease;
 use crate::level::Levels;
 use crate::log_repair::{LogRepair, needs};
@@ -110,6 +111,11 @@ pub(crate) async fn start(
     let (restart_tx, restart) = watch::channel(None);
     let repair_source = RepairSource::new(store.clone(), restart_tx, options.feature_level_max);
     let repair_source = Arc::new(repair_source);
+    let health = repair_source.health.clone();
+    let forward = Arc::new(ProbeHandler {
+        health: health.clone(),
+        next: forward,
+    });
     let forwarder = Arc::new(Forwarder::new(
         identity.clone(),
         links.clone(),
@@ -322,13 +328,20 @@ pub(crate) async fn start(
         raft: raft.clone(),
         network: network.clone(),
         lease: lease.clone(),
-        heard,
+        heard: heard.clone(),
         removed: removed.clone(),
         voter_state: voter_state_rx.clone(),
         role: role.clone(),
         quorum_state: quorum_tx,
     };
     tokio::spawn(watch.run());
+    let give_way = GiveWay {
+        transfer: transfer.clone(),
+        store: store.clone(),
+        lease: lease.clone(),
+        health: health.clone(),
+    };
+    tokio::spawn(give_way.run());
     let members = Members {
         options: options.clone(),
         raft: raft.clone(),
@@ -370,6 +383,8 @@ pub(crate) async fn start(
         proposer: proposer_handle,
         role,
         lease,
+        health,
+        heard,
         clock,
         quorum_state,
         read_index,

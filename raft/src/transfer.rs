@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::network::Network;
 use crate::options::GroupOptions;
+use crate::pb::SurveyReply;
 use crate::progress::{MemberProgress, progress};
 use crate::proposer::Window;
 use crate::role::NotLeader;
@@ -92,6 +93,12 @@ pub(crate) struct Transfer {
 
 /// No term: see [`Transfer::began`].
 pub(crate) const NEVER: u64 = u64::MAX;
+
+/// Whether a member is likely to commit entries as the leader. An operator may still choose one
+/// that is not, as its sends may fail only because of the present leader.
+pub(crate) fn is_fit(reply: &SurveyReply) -> bool {
+    !reply.gave_way && !reply.unavailable
+}
 
 impl Transfer {
     /// Whether this member began to hand over the leadership of a term.
@@ -275,6 +282,7 @@ impl Transfer {
     }
 
     /// The voter with the most entries that can take over, other than `but`, which was told to and did not.
+    /// One that is not [fit](is_fit) is the last resort.
     async fn choose(&self, but: Option<u64>) -> Result<u64, TransferError> {
         let voters = self.voters();
         let mut others = progress(&self.raft);
@@ -283,21 +291,24 @@ impl Transfer {
         // All are asked at once. Once a voter is able, answers of those with fewer entries are not awaited.
         let asked = others.iter().map(|member| async {
             let able = self.require_able(member).await;
-            able.ok().map(|()| member.id)
+            able.ok().map(|reply| (member.id, is_fit(&reply)))
         });
         let mut able = asked.collect::<FuturesOrdered<_>>();
+        let mut unfit = None;
         while let Some(answer) = able.next().await {
-            if let Some(id) = answer {
-                return Ok(id);
+            match answer {
+                Some((id, true)) => return Ok(id),
+                Some((id, false)) => unfit = unfit.or(Some(id)),
+                None => {}
             }
         }
-        Err(TransferError::NoSuccessor)
+        unfit.ok_or(TransferError::NoSuccessor)
     }
 
     /// Requires that a voter answers, is not far behind and could lead. The voter is asked now,
     /// because the time of its last answer to a heartbeat says nothing right after an election, nor
     /// after a target was told to take over: openraft sends no heartbeats from then on.
-    async fn require_able(&self, member: &MemberProgress) -> Result<(), TransferError> {
+    async fn require_able(&self, member: &MemberProgress) -> Result<SurveyReply, TransferError> {
         let id = member.id;
         let lag = self.behind(member);
         if lag > LAG_MAX {
@@ -309,7 +320,7 @@ impl Transfer {
             _ if reply.leaving => "it is being stopped",
             _ if reply.disk_trouble => "its disk is full or does not keep up",
             _ if reply.recovering => "it does not vote until it has caught up",
-            _ => return Ok(()),
+            _ => return Ok(reply),
         };
         Err(TransferError::Unable { id, why })
     }

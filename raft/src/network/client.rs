@@ -388,6 +388,9 @@ impl NetVote<Types> for Peer {
         rpc: VoteRequest,
         _option: RPCOption,
     ) -> Result<VoteResponse, RPCError> {
+        if self.election.is_paused(Instant::now()) {
+            return Err(Unreachable::from_string("this member has just given way").into());
+        }
         let hello = self.hello();
         self.control(async {
             let reply = self

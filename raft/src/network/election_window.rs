@@ -16,9 +16,19 @@ pub(crate) struct ElectionWindow {
     latest: Mutex<Option<(u64, Instant)>>,
     /// The term of the latest candidacy that a leadership transfer started.
     pub(crate) transferred: AtomicU64,
+    paused_until: Mutex<Option<Instant>>,
 }
 
 impl ElectionWindow {
+    /// Keeps this member from starting elections on its own. It still votes.
+    pub(crate) fn pause_until(&self, end: Instant) {
+        *self.paused_until.lock() = Some(end);
+    }
+
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.lock().is_some_and(|end| now < end)
+    }
+
     /// The deadline for responses to a vote request that is sent `now`.
     pub(super) fn deadline(&self, term: u64, now: Instant, length: Duration) -> Instant {
         let mut latest = self.latest.lock();

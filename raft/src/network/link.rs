@@ -39,6 +39,8 @@ pub(crate) enum Lane {
     Forward,
     /// What takes long: repair and seeding.
     Bulk,
+    /// Surveys that must work while the Raft thread is blocked or another lane is stuck.
+    Health,
 }
 
 /// Where a member is and whether it votes, as the latest membership known here has it.
@@ -172,9 +174,10 @@ impl Links {
 /// attempt resolves the host name anew.
 pub(crate) struct Link {
     member: u64,
-    /// The broker's runtime, if this link forwards. A membership change reopens it from a Raft
-    /// task.
-    forward_runtime: Option<Handle>,
+    lane: Lane,
+    /// The broker's runtime, if it drives this link. A membership change reopens the link from a
+    /// Raft task.
+    runtime: Option<Handle>,
     addresses: RwLock<Vec<String>>,
     current: AtomicUsize,
     channel: RwLock<Option<Channel>>,
@@ -189,7 +192,8 @@ impl Link {
     fn new(member: u64, addresses: Vec<String>, lane: Lane, tls: MemberTls) -> Self {
         let link = Link {
             member,
-            forward_runtime: (lane == Lane::Forward).then(Handle::current),
+            lane,
+            runtime: matches!(lane, Lane::Forward | Lane::Health).then(Handle::current),
             addresses: RwLock::new(addresses),
             current: AtomicUsize::new(0),
             channel: RwLock::new(None),
@@ -233,9 +237,10 @@ impl Link {
             *self.channel.write() = None;
             return;
         }
-        let (_runtime, window) = match &self.forward_runtime {
-            Some(runtime) => (Some(runtime.enter()), FORWARD_WINDOW_BYTES),
-            None => (None, STREAM_WINDOW_BYTES),
+        let _runtime = self.runtime.as_ref().map(Handle::enter);
+        let window = match self.lane {
+            Lane::Forward => FORWARD_WINDOW_BYTES,
+            _ => STREAM_WINDOW_BYTES,
         };
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address()));
         let tls = self.tls.clone();

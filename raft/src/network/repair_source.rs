@@ -11,11 +11,13 @@ use prost::Message as _;
 use raftmq_store::entry::Header;
 use raftmq_store::{CommitLog, LogId, Store};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::wire;
 use crate::core_watch::set_reason;
 use crate::encoding::to_membership;
+use crate::health::{Health, Observed};
 use crate::log_storage::READ_BYTES_MAX;
 use crate::pb;
 use crate::seed::Source;
@@ -34,6 +36,7 @@ pub(crate) struct RepairSource {
     /// The disk here has no room for messages, or is too slow.
     disk_trouble: AtomicBool,
     leaving: AtomicBool,
+    pub(crate) health: Arc<Health>,
     feature_level_max: u32,
 }
 
@@ -50,6 +53,7 @@ impl RepairSource {
             restart,
             disk_trouble: AtomicBool::new(false),
             leaving: AtomicBool::new(false),
+            health: Arc::new(Health::new(Observed::new(Instant::now()))),
         }
     }
 
@@ -119,6 +123,7 @@ impl RepairSource {
             feature_level: self.store.state.feature_level(),
             ..pb::SurveyReply::default()
         };
+        self.health.lock().describe(&mut reply, Instant::now());
         if let Some(raft) = raft {
             let server = raft.server_metrics();
             let server = server.borrow_watched();

@@ -90,6 +90,7 @@ impl LeaderService for Preferred {
                     let members = self.group.progress();
                     let mut members = members.iter();
                     if members.any(|member| member.id == *to && answers(member.silent))
+                        && self.group.is_fit_to_lead(*to).await
                         && let Err(TransferError::Behind { .. }) = self.offer(*to).await
                     {
                         tokio::time::sleep(PREFER_PERIOD * BEHIND_PERIODS).await;

@@ -1,0 +1,211 @@
+//! Finds out whether sends through this member would succeed, without any client's traffic.
+//!
+//! A probe takes the path of a send: over the forwarding connection to the leader's request
+//! handler, which responds whether it commits. While probes fail, the other members are surveyed,
+//! to tell a fault of this member from one of the whole group.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Health;
+use super::observed::Others;
+use crate::network::{ForwardError, ForwardHandler, Lane, Origin};
+use crate::parts::Parts;
+use crate::pb;
+use crate::read_index::{configs, is_quorum};
+
+/// The request code of a probe. It has no handler in the broker, so clients cannot send it.
+const PROBE_CODE: i32 = 41_900;
+/// Field of the response: the index that the leader has applied.
+const APPLIED_FIELD: &str = "applied";
+const PROBE_PERIOD: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const SURVEY_PERIOD: Duration = Duration::from_millis(200);
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(400);
+/// A probe fills an Ethernet packet, as links may drop only those. To become available again, a
+/// member has to fill a jumbo frame too.
+const PADDING_BYTES: usize = 2 * 1024;
+static PADDING: [u8; 10 * 1024] = [0; 10 * 1024];
+
+/// Returns why this member itself rejects sends at the moment, if it does. Must not block.
+pub type Obstacle = Box<dyn Fn() -> Option<String> + Send + Sync>;
+
+/// Responds to probes, and passes every other request on.
+pub(crate) struct ProbeHandler {
+    pub(crate) health: Arc<Health>,
+    pub(crate) next: Arc<dyn ForwardHandler>,
+}
+
+impl ForwardHandler for ProbeHandler {
+    fn handle(
+        &self,
+        request: RemotingCommand,
+        origin: Origin,
+        reply: Box<dyn FnOnce(RemotingCommand) + Send>,
+    ) {
+        if request.code != PROBE_CODE {
+            return self.next.handle(request, origin, reply);
+        }
+        let commits = self.health.lock().commits(Instant::now());
+        reply(match commits {
+            Some(applied) => {
+                RemotingCommand::success().with_field(APPLIED_FIELD, applied.to_string())
+            }
+            None => RemotingCommand::response(response::SERVICE_NOT_AVAILABLE, None),
+        });
+    }
+
+    fn abandoned(&self, request: &RemotingCommand) {
+        self.next.abandoned(request);
+    }
+}
+
+/// See the module's description.
+pub(crate) struct Prober {
+    pub(crate) parts: Arc<Parts>,
+    pub(crate) obstacle: Obstacle,
+}
+
+impl Prober {
+    /// Runs as long as the Raft core. Must not be run on the Raft runtime.
+    pub(crate) async fn run(self) {
+        tokio::select! {
+            () = self.keep_probing() => {}
+            () = self.keep_judging() => {}
+        }
+    }
+
+    async fn keep_probing(&self) {
+        let (health, mut role) = (&self.parts.health, self.parts.role.clone());
+        loop {
+            let leader = role.borrow_and_update().leader;
+            health.lock().follow(leader, Instant::now());
+            let round = async {
+                match self.probe(leader).await {
+                    Ok(applied) => health.lock().probe_succeeded(applied, Instant::now()),
+                    Err(why) => health.lock().probe_failed(why),
+                }
+                sleep(PROBE_PERIOD).await;
+            };
+            let replaced = async { role.wait_for(|role| role.leader != leader).await.is_ok() };
+            tokio::select! {
+                () = round => {}
+                runs = replaced => if !runs {
+                    return;
+                },
+            }
+        }
+    }
+
+    /// The leader's applied index if it is known, or why a send would fail.
+    async fn probe(&self, leader: Option<u64>) -> Result<Option<u64>, String> {
+        let (parts, health) = (&self.parts, &self.parts.health);
+        let leader = leader.ok_or("it knows no leader")?;
+        let applied = if leader == parts.options.self_id {
+            let commits = health.lock().commits(Instant::now());
+            Some(commits.ok_or("it takes itself for the leader, and commits nothing")?)
+        } else {
+            self.probe_leader(leader).await?
+        };
+        (self.obstacle)().map_or(Ok(applied), Err)
+    }
+
+    async fn probe_leader(&self, leader: u64) -> Result<Option<u64>, String> {
+        let (parts, health) = (&self.parts, &self.parts.health);
+        let padding = match health.lock().is_unavailable() {
+            true => &PADDING[..],
+            false => &PADDING[..PADDING_BYTES],
+        };
+        let request = RemotingCommand::request(PROBE_CODE).with_body(Bytes::from_static(padding));
+        let origin = Origin::member(parts.local);
+        let sent = parts
+            .forwarder
+            .send(leader, &request, origin, PROBE_TIMEOUT, false);
+        match sent.await {
+            Ok(reply) if reply.code == response::SERVICE_NOT_AVAILABLE => Err(format!(
+                "n{leader}, which it takes for the leader, commits nothing"
+            )),
+            // A leader of an earlier version rejects the code, which proves the path all the same.
+            Ok(reply) => {
+                let applied = reply.ext_fields.get(APPLIED_FIELD);
+                Ok(applied.and_then(|index| index.parse().ok()))
+            }
+            // Overload is no fault as long as requests complete.
+            Err(_) if health.lock().link_is_busy(Instant::now()) => Ok(None),
+            Err(ForwardError::Unknown { cause, .. }) => Err(format!(
+                "a full-size request to leader n{leader} got no response ({cause})"
+            )),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    async fn keep_judging(&self) {
+        let (group, health) = (&self.parts.options.group, &self.parts.health);
+        let mut was_unavailable = false;
+        loop {
+            let doubt_from = health.lock().doubt_from();
+            if Instant::now() < doubt_from {
+                sleep_until(doubt_from).await;
+                continue;
+            }
+            let others = self.survey().await;
+            let (is_unavailable, trouble) = {
+                let (mut health, now) = (health.lock(), Instant::now());
+                health.judge(others, now);
+                (health.is_unavailable(), health.trouble(None, now))
+            };
+            if let Some(trouble) = trouble.filter(|_| is_unavailable && !was_unavailable) {
+                tracing::warn!(%group, "this member is unavailable: {trouble}");
+            }
+            sleep(SURVEY_PERIOD).await;
+            was_unavailable = health.lock().is_unavailable();
+            if is_unavailable && !was_unavailable {
+                tracing::info!(%group, "this member is available again");
+            }
+        }
+    }
+
+    async fn survey(&self) -> Others {
+        let (parts, began) = (&self.parts, Instant::now());
+        let network = &parts.transfer.network;
+        let others = network.links.others().into_iter();
+        let mut replies: FuturesUnordered<_> = others.map(|id| self.ask(id)).collect();
+        let mut responding = BTreeSet::from([parts.options.self_id]);
+        while let Some(reply) = replies.next().await {
+            let Some((id, reply)) = reply else { continue };
+            if reply.sends_work.unwrap_or(reply.leads) {
+                return Others::Work;
+            }
+            responding.insert(id);
+        }
+        // A leader whose heartbeats arrive may serve its own clients, although nobody reaches it.
+        let leader = parts.role.borrow().leader;
+        let is_one_way = leader.is_some_and(|leader| !responding.contains(&leader))
+            && *parts.heard.lock() + parts.options.heartbeat * 2 > began;
+        match is_one_way || !is_quorum(&configs(&parts.raft, network), &responding) {
+            true => Others::Work,
+            false => Others::Fail,
+        }
+    }
+
+    async fn ask(&self, member: u64) -> Option<(u64, pb::SurveyReply)> {
+        let network = &self.parts.transfer.network;
+        let link = network.links.link(member, Lane::Health);
+        let request = pb::SurveyRequest {
+            hello: Some(network.identity.hello(member)),
+        };
+        let address = link.address();
+        let call = async { link.client()?.survey(request).await };
+        let reply = timeout(SURVEY_TIMEOUT, call).await.ok()?;
+        let reply = reply.inspect_err(|status| link.failed(&address, status));
+        Some((member, reply.ok()?.into_inner()))
+    }
+}
