@@ -163,6 +163,12 @@ impl Subscription {
             .min()
     }
 
+    /// Whether an open message is with no consumer.
+    pub fn has_due(&self, now: Now) -> bool {
+        let mut queues = self.queues.values();
+        queues.any(|queue| queue.due(now.steady_ms).next().is_some())
+    }
+
     fn current(&mut self, receipt: Receipt, now: Now) -> Result<(&mut Queue, State), HandleError> {
         let queue = self.queues.get_mut(&receipt.queue);
         let queue = queue.filter(|queue| receipt.offset < queue.cursor);

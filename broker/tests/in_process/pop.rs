@@ -451,3 +451,66 @@ async fn a_read_ban_reaches_retries_and_held_pops() {
     });
     assert_eq!(response.code, response::NO_PERMISSION);
 }
+
+async fn until_metric(member: &Member, name: &str, value: u64) {
+    within(name, async {
+        while member.metric(name) != value {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+}
+
+/// Returns after 1.5 s without a round, which an owner with a period of 1 s never reaches.
+async fn until_asleep(member: &Member, meanwhile: impl AsyncFn()) {
+    within("pause in the rounds", async {
+        loop {
+            let before = member.metric("raftmq_pop_rounds_total");
+            meanwhile().await;
+            tokio::time::sleep(Duration::from_millis(1500)).await;
+            if member.metric("raftmq_pop_rounds_total") == before {
+                return;
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_subscriptions_sleep_until_a_retry_arrives() {
+    let member = single(&["open"]).await;
+    succeeds(&member, create_topics(["U"], 1)).await;
+    assert_eq!(pop(&member, 1, 3_600_000, 0).await.len(), 1);
+    let held = pop_request(&wanted(1, 60_000, 60_000)).with_field("topic", "U");
+    let (got, ()) = tokio::join!(
+        receive(&member, held.with_field(FRONT_FIELD, "true")),
+        async {
+            until_metric(&member, "raftmq_pop_long_polls", 1).await;
+            // Nobody polls topic T, so its new messages are no work either.
+            until_asleep(&member, async || send_with(&member, "T", "new", &[]).await).await;
+            send_with(
+                &member,
+                "%RETRY%g",
+                "retry",
+                &[(properties::RETRY_TOPIC, "U")],
+            )
+            .await;
+        }
+    );
+    assert_eq!(bodies(&got), ["retry"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sleeping_subscription_follows_offset_commits_and_trims() {
+    let member = single(&["pulled", "trimmed"]).await;
+    assert_eq!(pop(&member, 2, 3_600_000, 0).await.len(), 2);
+    until_asleep(&member, async || {}).await;
+    assert_eq!(update(&member, 1).await, response::SUCCESS);
+    until_metric(&member, "raftmq_pop_open_messages", 1).await;
+    for _ in 0..6 {
+        assert_eq!(send(&member, "U", 0, vec![0; 3 << 20]).await.code, 0);
+    }
+    until_asleep(&member, async || {}).await;
+    member.group().trim(16 << 20).await.unwrap();
+    until_metric(&member, "raftmq_pop_trimmed_total", 1).await;
+}

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_broker::Broker;
 use raftmq_broker::config::checked::{self, Environment};
+use raftmq_broker::metrics::ProcessFigures;
+use raftmq_metrics::{Page, Source as _};
 use raftmq_proto::body::KvTable;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -147,6 +150,23 @@ impl Member {
         self.folder
     }
 
+    /// Replaces the member by a Raft port that accepts connections and never responds.
+    pub(crate) async fn fall_silent(self) -> TcpListener {
+        let port = self.port + 1;
+        self.stop().await;
+        silent_port(port).await
+    }
+
+    /// The value of a metric that has no labels of its own.
+    pub(crate) fn metric(&self, name: &str) -> u64 {
+        let (figures, mut page) = (ProcessFigures::new(["b".to_owned()]), Page::default());
+        figures.set("b", self.broker.figures());
+        figures.write(&mut page);
+        let text = String::from_utf8(page.into_text()).unwrap();
+        let line = text.lines().find(|line| line.starts_with(name)).unwrap();
+        line.rsplit(' ').next().unwrap().parse().unwrap()
+    }
+
     /// Stops gracefully and starts again on the same store.
     pub(crate) async fn restart(self) -> Member {
         let (conf, port) = (self.conf.clone(), self.port);
@@ -223,6 +243,19 @@ fn conf(id: usize, port: u16, peers: &str, more: &str) -> String {
          mappedFileSizeCommitLog=16777216\n\
          raftElectionTimeoutMinMs=700\nraftElectionTimeoutMaxMs=1000\n{more}"
     )
+}
+
+/// Takes the port of a stopped member. The kernel completes connections, and nobody reads them.
+pub(crate) async fn silent_port(port: u16) -> TcpListener {
+    let bind = async {
+        loop {
+            match TcpListener::bind(("127.0.0.1", port)) {
+                Ok(listener) => return listener,
+                Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
+    };
+    within("a free port", bind).await
 }
 
 struct Listener(mpsc::UnboundedSender<RemotingCommand>);

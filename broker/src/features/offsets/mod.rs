@@ -53,6 +53,11 @@ const V5_0_0: i32 = 413;
 const BATCH_MAX: usize = 2048;
 /// Maximum number of pending offsets: enough for every queue of every group of a large installation.
 const WAITING_MAX: usize = 2_000_000;
+/// Applied batches that wait for a reader of [`Offsets::commits`].
+const COMMITS_QUEUED_MAX: usize = 64;
+
+/// The offsets of one applied batch.
+pub(crate) type Commits = Arc<[(OffsetKey, i64)]>;
 
 /// The offsets of all groups, as the leader knows them.
 pub(crate) struct Offsets {
@@ -66,6 +71,7 @@ pub(crate) struct Offsets {
     /// Locked for writing after `committing`; see [`cursors`].
     cursors: tokio::sync::RwLock<()>,
     cursor_deletions: watch::Sender<()>,
+    commits: tokio::sync::broadcast::Sender<Commits>,
     /// Notified when a client waits for a saved offset: it is then proposed without waiting for the next tick.
     hurry: Notify,
     /// Changes whenever a batch was applied, or the pending offsets were given up.
@@ -94,6 +100,7 @@ impl Offsets {
             committing: tokio::sync::Mutex::default(),
             cursors: tokio::sync::RwLock::default(),
             cursor_deletions: watch::Sender::default(),
+            commits: tokio::sync::broadcast::Sender::new(COMMITS_QUEUED_MAX),
             hurry: Notify::new(),
             settled: watch::Sender::default(),
             pulled: Mutex::default(),
@@ -113,6 +120,11 @@ impl Offsets {
         // Under the lock, or a rewind could be applied and forgotten between the two reads.
         let pending = self.pending_offsets.lock();
         pending.known(&key, self.stored(&key))
+    }
+
+    /// The batches of offset commits that this leader applies from now on.
+    pub(crate) fn commits(&self) -> tokio::sync::broadcast::Receiver<Commits> {
+        self.commits.subscribe()
     }
 
     /// Topics in which a group has saved an offset, applied or not.
@@ -502,6 +514,8 @@ impl Offsets {
             match self.group.propose(vec![op], Duration::MAX).await {
                 Ok(_) => {
                     self.pending_offsets.lock().applied(&batch);
+                    // This fails unless POP is running.
+                    drop(self.commits.send(batch.into()));
                     self.settled.send_replace(());
                 }
                 Err(error) => {

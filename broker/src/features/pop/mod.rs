@@ -15,9 +15,10 @@ mod owner;
 mod polls;
 mod queues;
 mod receive;
+mod registry;
 mod source;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{
     AtomicU64, AtomicUsize,
@@ -36,16 +37,18 @@ use raftmq_proto::reason::Reason;
 use raftmq_proto::table;
 use raftmq_raft::Group;
 use raftmq_store::{Arrival, State};
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
 use crate::base::request::{Outcome, Refusal, header};
+use crate::base::time::next_tick;
 use crate::features::leader::{LeaderService, Leadership};
 use crate::features::pull::PullProcessor;
 use job::Job;
 use owner::Owner;
 pub(crate) use receive::add_attempt_id;
+use registry::{Mailbox, Registry};
 
 /// Subscriptions that a leader keeps in memory.
 const SUBSCRIPTIONS_MAX: usize = 100_000;
@@ -55,6 +58,8 @@ const MAILBOX_MAX: usize = 16_384;
 const POLL_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// How long a request that is not held waits for its step.
 const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
+/// How often the leader looks whether the log was trimmed.
+const TRIM_PERIOD: Duration = Duration::from_secs(1);
 
 /// See the module's description.
 pub(crate) struct Pops {
@@ -69,19 +74,8 @@ pub(crate) struct Pops {
 
 struct Owners {
     leadership: Leadership,
-    by_topic: HashMap<Arc<str>, HashMap<Arc<str>, Arc<Mailbox>>>,
-    count: usize,
+    mailboxes: Registry,
     start: mpsc::UnboundedSender<Owner>,
-}
-
-/// What an owner shares with requests and metrics.
-struct Mailbox {
-    jobs: mpsc::Sender<Job>,
-    /// Messages have arrived, or a cursor may have been deleted.
-    wake: Notify,
-    open: AtomicU64,
-    /// Acknowledged messages above the group's offsets, which its lag must not count.
-    acked_ahead: AtomicU64,
 }
 
 /// Totals over all subscriptions.
@@ -93,6 +87,7 @@ pub(crate) struct Counts {
     pub(crate) dead_letters: AtomicU64,
     pub(crate) trimmed: AtomicU64,
     pub(crate) throttled: AtomicU64,
+    pub(crate) rounds: AtomicU64,
 }
 
 impl Pops {
@@ -145,22 +140,15 @@ impl Pops {
         if let Some(mailbox) = owners.get(group, topic) {
             return deliver(mailbox, job);
         }
-        if owners.count >= SUBSCRIPTIONS_MAX {
+        if owners.mailboxes.count() >= SUBSCRIPTIONS_MAX {
             let text = format!("{SUBSCRIPTIONS_MAX} subscriptions pop already; add a broker group");
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
         let (jobs, inbox) = mpsc::channel(MAILBOX_MAX);
-        let mailbox = Arc::new(Mailbox {
-            jobs,
-            wake: Notify::new(),
-            open: AtomicU64::new(0),
-            acked_ahead: AtomicU64::new(0),
-        });
+        let mailbox = Arc::new(Mailbox::new(jobs));
         deliver(&mailbox, job)?;
         let (group, topic) = (Arc::<str>::from(group), Arc::<str>::from(topic));
-        let of_topic = owners.by_topic.entry(Arc::clone(&topic)).or_default();
-        of_topic.insert(Arc::clone(&group), Arc::clone(&mailbox));
-        owners.count += 1;
+        owners.mailboxes.insert(&group, &topic, &mailbox);
         let leadership = owners.leadership.clone();
         let owner = Owner::new(Arc::clone(self), leadership, group, topic, mailbox, inbox);
         owners.start.send(owner).map_err(|_ended| deposed())
@@ -172,12 +160,7 @@ impl Pops {
         let Some(owners) = owners.as_mut().filter(|_| is_idle()) else {
             return false;
         };
-        if let Some(of_topic) = owners.by_topic.get_mut(topic) {
-            owners.count -= usize::from(of_topic.remove(group).is_some());
-            if of_topic.is_empty() {
-                owners.by_topic.remove(topic);
-            }
-        }
+        owners.mailboxes.remove(group, topic);
         true
     }
 
@@ -196,18 +179,27 @@ impl Pops {
         }
     }
 
-    /// Wakes the subscriptions of topics with new messages. Runs on the apply task.
+    /// Wakes the subscriptions that wait for new messages. Runs on the apply task.
     pub(crate) fn arrived(&self, arrivals: &[Arrival]) {
         if self.counts.held.load(SeqCst) == 0 {
             return;
         }
-        if let Some(owners) = &*self.owners.read() {
-            let topics = arrivals
-                .iter()
-                .filter_map(|it| owners.by_topic.get(&it.topic));
-            for mailbox in topics.flat_map(HashMap::values) {
-                mailbox.wake.notify_one();
+        let has_polls = |mailbox: &&Arc<Mailbox>| mailbox.has_polls.load(SeqCst);
+        self.with_mailboxes(|mailboxes| {
+            for Arrival { topic, .. } in arrivals {
+                for mailbox in mailboxes.of_topic(topic).filter(has_polls) {
+                    mailbox.wake.notify_one();
+                }
+                for mailbox in mailboxes.of_retry_topic(topic).filter(has_polls) {
+                    mailbox.mark_stale();
+                }
             }
+        });
+    }
+
+    fn with_mailboxes(&self, visit: impl FnOnce(&Registry)) {
+        if let Some(owners) = &*self.owners.read() {
+            visit(&owners.mailboxes);
         }
     }
 
@@ -252,9 +244,7 @@ impl Pops {
     }
 
     /// Loads every subscription once, so that limits, offsets and metrics cover idle ones too.
-    /// Then tells the owners when cursors may have been deleted.
-    async fn watch_rows(self: &Arc<Self>) {
-        let mut deletions = self.pulls.offsets.cursor_deletions();
+    async fn load_all(self: &Arc<Self>) {
         let this = Arc::clone(self);
         let stored = crate::base::runtime::spawn_blocking(move || {
             let all = [table::POP_OPEN, table::POP_CURSORS].map(|it| this.subscriptions(it, &[]));
@@ -264,11 +254,49 @@ impl Pops {
             drop(self.send(&group, &topic, Job::Lag(oneshot::channel().0)));
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+    }
+
+    /// Tells the owners when cursors may have been deleted.
+    async fn watch_deletions(&self) {
+        let mut deletions = self.pulls.offsets.cursor_deletions();
         while deletions.changed().await.is_ok() {
-            let owners = self.owners.read();
-            let topics = owners.iter().flat_map(|it| it.by_topic.values());
-            for mailbox in topics.flat_map(HashMap::values) {
-                mailbox.wake.notify_one();
+            self.with_mailboxes(|them| them.all().for_each(|it| it.wake.notify_one()));
+        }
+    }
+
+    /// Tells the owners of a group's offset commits, which may come from consumers that pull.
+    async fn watch_offsets(&self) {
+        let mut commits = self.pulls.offsets.commits();
+        loop {
+            match commits.recv().await {
+                Ok(batch) => self.with_mailboxes(|them| {
+                    for (key, _) in batch.iter() {
+                        let retries = them.of_retry_topic(&key.topic).map(Arc::as_ref);
+                        let own = them.get(&key.group, &key.topic);
+                        retries.chain(own).for_each(Mailbox::mark_stale);
+                    }
+                }),
+                Err(broadcast::error::RecvError::Lagged(_)) => {
+                    self.with_mailboxes(|them| them.all().for_each(|it| it.mark_stale()));
+                }
+                Err(broadcast::error::RecvError::Closed) => return,
+            }
+        }
+    }
+
+    /// Tells the owners whose open messages retention has deleted.
+    async fn watch_trims(&self) {
+        let mut known = 0;
+        loop {
+            next_tick(TRIM_PERIOD).await;
+            let start = self.state().log_start();
+            if std::mem::replace(&mut known, start) != start {
+                self.with_mailboxes(|them| {
+                    let hit = them
+                        .all()
+                        .filter(|it| it.oldest_position.load(SeqCst) < start);
+                    hit.for_each(|it| it.mark_stale());
+                });
             }
         }
     }
@@ -279,7 +307,7 @@ type Names = (String, String);
 
 impl Owners {
     fn get(&self, group: &str, topic: &str) -> Option<&Mailbox> {
-        self.by_topic.get(topic)?.get(group).map(Arc::as_ref)
+        self.mailboxes.get(group, topic)
     }
 }
 
@@ -300,8 +328,7 @@ impl LeaderService for Pops {
             let (start, mut starting) = mpsc::unbounded_channel();
             *self.owners.write() = Some(Owners {
                 leadership,
-                by_topic: HashMap::new(),
-                count: 0,
+                mailboxes: Registry::default(),
                 start,
             });
             let _leading = Leading(Arc::clone(&self));
@@ -313,7 +340,15 @@ impl LeaderService for Pops {
                     while running.try_join_next().is_some() {}
                 }
             };
-            tokio::join!(owners, self.watch_rows());
+            // The watchers come first: they have subscribed before any owner reads the state.
+            let watchers = async {
+                tokio::join!(
+                    self.watch_deletions(),
+                    self.watch_offsets(),
+                    self.watch_trims()
+                )
+            };
+            tokio::join!(watchers, owners, self.load_all());
         })
     }
 }

@@ -3,10 +3,16 @@
 //! Invariant: a response that depends on the rows is sent after they are applied, or, if they did
 //! not change, after a quorum has confirmed this leader. So a deposed leader delivers nothing, and
 //! judges no receipt.
+//!
+//! An owner has no period. It sleeps until it gets a job, a held poll ends or can be served, or its
+//! mailbox is marked stale. Invariant: a refresh follows any such event within [`REFRESH_PAUSE`], and
+//! is repeated until nothing is left to retry.
 
 use std::collections::{HashMap, VecDeque};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::task;
 use std::time::{Duration, Instant};
 
 use raftmq_pop::{Now, Receipt, Subscription, rows};
@@ -20,16 +26,17 @@ use tokio::time::sleep;
 use super::acks::rejection;
 use super::dead_letters::Place;
 use super::job::{Job, Poll, Polled, Reply};
+use super::registry::Mailbox;
 use super::source::Stored;
-use super::{Mailbox, Pops, deposed};
+use super::{Pops, deposed};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::features::leader::Leadership;
 use crate::features::metadata_writer::refusal_of;
 use crate::features::offsets::rows_with_prefix;
 
-/// How often trims, offsets of pulling consumers and retry topics are looked at.
-const TICK: Duration = Duration::from_secs(1);
+/// Between two refreshes: looks at trims, offsets of pulling consumers and retry topics.
+const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 /// A subscription without open messages is unloaded after this long without a request.
 const IDLE: Duration = Duration::from_secs(30);
 /// Pause before a step is submitted again to a full proposer.
@@ -133,20 +140,25 @@ impl Owner {
     pub(super) async fn run(mut self) {
         let (mut loaded, mut jobs) = (None, Vec::new());
         let mut deletions = self.pops.pulls.offsets.cursor_deletions();
-        let (mut ticked, mut used) = (None::<Instant>, Instant::now());
+        let (mut refreshed, mut used) = (None::<Instant>, Instant::now());
         loop {
             if !self.inbox.is_empty() {
                 self.inbox.recv_many(&mut jobs, ROUND_MAX).await;
             }
-            if !jobs.is_empty() || !self.held.is_empty() {
+            let has_jobs = !jobs.is_empty();
+            if has_jobs || !self.held.is_empty() {
                 used = Instant::now();
             }
             let pops = Arc::clone(&self.pops);
+            pops.counts.rounds.fetch_add(1, Relaxed);
             let no_deletion = pops.pulls.offsets.keep_cursors().await;
             let may_be_deleted = deletions.borrow_and_update().has_changed();
-            let is_tick = may_be_deleted || ticked.is_none_or(|at| at.elapsed() >= TICK);
-            if is_tick {
-                ticked = Some(Instant::now());
+            let is_refresh =
+                may_be_deleted || refreshed.is_none_or(|at| at.elapsed() >= REFRESH_PAUSE);
+            // Before the state is read: a later change then marks the mailbox again.
+            self.mailbox.is_stale.store(has_jobs || !is_refresh, SeqCst);
+            if is_refresh {
+                refreshed = Some(Instant::now());
             }
             let worked = async {
                 let mut core = match loaded.take() {
@@ -156,41 +168,55 @@ impl Owner {
                 if may_be_deleted {
                     self.drop_deleted(&mut core)?;
                 }
-                if is_tick {
+                if is_refresh {
                     self.follow_others(&mut core);
                 }
-                let continues = self.round(&mut core, &mut jobs, is_tick).await?;
+                let continues = self.round(&mut core, &mut jobs, is_refresh).await?;
                 Ok::<_, Refusal>((core, continues))
             };
-            let mut pause = TICK;
-            match worked.await {
-                Ok((core, true)) => (loaded, pause) = (Some(core), Duration::ZERO),
-                Ok((core, false)) => {
-                    pause = self.pause(&core);
+            let pause = match worked.await {
+                Ok((core, true)) => {
                     loaded = Some(core);
+                    Some(Duration::ZERO)
                 }
+                Ok((core, false)) => self.pause(loaded.insert(core), refreshed),
                 // Memory is ahead of the rows, so they are read again.
                 Err(refusal) => {
                     self.fail(&mut jobs, &refusal);
-                    ticked = None;
+                    refreshed = None;
+                    Some(REFRESH_PAUSE)
                 }
-            }
+            };
             drop(no_deletion);
             self.count(loaded.as_ref().map_or(0, Subscription::open));
-            let is_idle = self.counted == (0, 0) && used.elapsed() >= IDLE;
+            let unload = (self.counted == (0, 0)).then(|| IDLE.saturating_sub(used.elapsed()));
+            let is_idle = unload == Some(Duration::ZERO);
             if is_idle && pops.retire(&self.group, &self.topic, || self.inbox.is_empty()) {
                 return;
             }
-            if pause.is_zero() {
-                tokio::task::yield_now().await;
-                continue;
+            match pause.into_iter().chain(unload).min() {
+                Some(Duration::ZERO) => tokio::task::yield_now().await,
+                pause => self.wait(&mut jobs, pause).await,
             }
-            tokio::select! {
-                biased;
-                _ = self.inbox.recv_many(&mut jobs, ROUND_MAX) => {}
-                () = self.mailbox.wake.notified() => {}
-                () = sleep(pause) => {}
+        }
+    }
+
+    /// Waits for jobs or another reason for a round, without a limit if `pause` is `None`.
+    async fn wait(&mut self, jobs: &mut Vec<Job>, pause: Option<Duration>) {
+        // A poll that nobody waits for holds memory that is no longer accounted for.
+        let abandoned = poll_fn(|context| {
+            let mut polls = self.held.iter_mut();
+            match polls.any(|poll| poll.reply.poll_closed(context).is_ready()) {
+                true => task::Poll::Ready(()),
+                false => task::Poll::Pending,
             }
+        });
+        tokio::select! {
+            biased;
+            _ = self.inbox.recv_many(jobs, ROUND_MAX) => {}
+            () = self.mailbox.wake.notified() => {}
+            () = abandoned => {}
+            () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
         }
     }
 
@@ -211,15 +237,18 @@ impl Owner {
         spawn_blocking(load).await.map_err(|_ended| deposed())?
     }
 
-    /// How long nothing becomes due.
-    fn pause(&self, core: &Subscription) -> Duration {
-        let Some(until) = self.held.iter().map(|poll| poll.until).min() else {
-            return TICK;
-        };
+    /// How long nothing becomes due; `None` if nothing ever does by itself.
+    fn pause(&self, core: &Subscription, refreshed: Option<Instant>) -> Option<Duration> {
         let now = self.now();
-        let due = core.next_deadline(now).map(|at| at.abs_diff(now.steady_ms));
-        let pause = until.saturating_duration_since(Instant::now());
-        pause.min(due.map_or(TICK, Duration::from_millis)).min(TICK)
+        let is_stale = self.mailbox.is_stale.load(SeqCst) || !self.is_settled(core, now);
+        let refresh = refreshed.filter(|_| is_stale).map(|at| at + REFRESH_PAUSE);
+        let until = self.held.iter().map(|poll| poll.until).min();
+        // Without a poll, a message that becomes visible needs no work.
+        let visible = until.and_then(|_| core.next_deadline(now));
+        let visible = visible.map(|at| Duration::from_millis(at.abs_diff(now.steady_ms)));
+        let times = refresh.into_iter().chain(until);
+        let pauses = times.map(|at| at.saturating_duration_since(Instant::now()));
+        pauses.chain(visible).min()
     }
 
     /// Decides the jobs, applies the rows, and responds. True if more can be done at once.
@@ -227,7 +256,7 @@ impl Owner {
         &mut self,
         core: &mut Subscription,
         jobs: &mut Vec<Job>,
-        is_tick: bool,
+        is_refresh: bool,
     ) -> Result<bool, Refusal> {
         let (mut round, now) = (Round::default(), self.now());
         for job in jobs.drain(..) {
@@ -236,7 +265,7 @@ impl Owner {
         // Before the queues are read: a message that arrives later then wakes this task.
         self.count(core.open());
         self.serve_polls(core, &mut round, now);
-        let writes = core.take_writes(is_tick, now);
+        let writes = core.take_writes(is_refresh, now);
         if !writes.is_empty() {
             if let Err(refusal) = self.apply(writes).await {
                 round.reject(&refusal);
@@ -376,6 +405,7 @@ impl Owner {
         let (counts, now) = (&self.pops.counts, (open, self.held.len()));
         let before = std::mem::replace(&mut self.counted, now);
         counts.open.fetch_add(now.0.wrapping_sub(before.0), Relaxed);
+        self.mailbox.has_polls.store(now.1 > 0, SeqCst);
         counts.held.fetch_add(now.1.wrapping_sub(before.1), SeqCst);
     }
 }

@@ -1,10 +1,10 @@
 //! Keeps a subscription's cursors in line with the group's offsets, resets and the log's start.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use bytes::Bytes;
 use raftmq_pop::rows::{self, RETRY_QUEUES};
-use raftmq_pop::{Source, Subscription};
+use raftmq_pop::{Now, Source, Subscription};
 use raftmq_proto::body::{PopLag, TopicConfig};
 use raftmq_proto::message::name;
 use raftmq_proto::table;
@@ -142,12 +142,32 @@ impl Owner {
                 }
                 let save =
                     |topic: &str, id| offsets.save(&self.group, topic, id, offset.cast_signed());
-                // The rows decide. The next tick saves the offset again.
+                // The rows decide. The next refresh saves the offset again.
                 drop(self.stored().with(id, save));
             }
         }
         self.mailbox.open.store(open as u64, Relaxed);
         self.mailbox.acked_ahead.store(acked, Relaxed);
+    }
+
+    /// Whether nothing is left that only a later attempt would complete, such as a rejected offset
+    /// or a message that a poll could not get. Publishes which trim would change that.
+    pub(super) fn is_settled(&self, core: &Subscription, now: Now) -> bool {
+        let (stored, has_polls) = (self.stored(), !self.held.is_empty());
+        let mut oldest = u64::MAX;
+        for (id, progress) in core.progress() {
+            let is_unsaved =
+                id / RETRY_QUEUES != 1 && self.saved(id).unwrap_or(0) < progress.offset;
+            if is_unsaved || has_polls && progress.cursor < stored.bounds(id).1 {
+                return false;
+            }
+            if progress.open > 0 {
+                oldest = oldest.min(stored.position(id, progress.offset).unwrap_or(0));
+            }
+        }
+        // Before the log's start is read: a later trim then marks the mailbox.
+        self.mailbox.oldest_position.store(oldest, SeqCst);
+        oldest >= stored.state.log_start() && !(has_polls && core.has_due(now))
     }
 
     /// The next messages of one queue or of all, and how many there are in all.

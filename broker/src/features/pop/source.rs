@@ -49,6 +49,11 @@ impl Stored<'_> {
         units.map_err(|error| error.to_string())
     }
 
+    /// Where a message is in the log.
+    pub(super) fn position(&self, queue: i32, offset: u64) -> Option<u64> {
+        Some(self.units(queue, offset, 1).ok()?.first()?.physical_offset)
+    }
+
     /// The key and record of a message, if it is wanted.
     fn select(&self, queue: i32, unit: &Unit, work: &mut usize) -> Result<Selected, String> {
         let filter = self.filter.filter(|_| queue < RETRY_QUEUES);

@@ -43,6 +43,11 @@ pub(super) fn write_pop(page: &mut Page, pops: &Pops) {
             "Pops that got no new messages because too many were open.",
             &counts.throttled,
         ),
+        (
+            "raftmq_pop_rounds_total",
+            "Times that a POP subscription was processed; constant while all are idle.",
+            &counts.rounds,
+        ),
     ] {
         page.counter(name, help, &[], count.load(Relaxed));
     }
