@@ -6,10 +6,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use crate::status::{Result, exhausted};
+
 pub(crate) const KIB: usize = 1024;
 pub(crate) const MIB: usize = 1024 * KIB;
 
-/// Requests up to this size never compete with larger ones.
+/// Requests that need up to this much memory never compete with larger ones.
 const SMALL_REQUEST: usize = 64 * KIB;
 
 /// A number of bytes or things.
@@ -120,11 +122,25 @@ impl Limits {
         }
     }
 
-    pub(crate) fn take_request(&self, bytes: usize) -> Option<Lease> {
+    fn requests(&self, bytes: usize) -> &Arc<Quota> {
         match bytes > SMALL_REQUEST {
-            true => self.large_requests.take(bytes),
-            false => self.small_requests.take(bytes),
+            true => &self.large_requests,
+            false => &self.small_requests,
         }
+    }
+
+    pub(crate) fn take_request(&self, bytes: usize) -> Option<Lease> {
+        self.requests(bytes).take(bytes)
+    }
+
+    /// Resizes a request's lease, which may move it to the other quota.
+    pub(crate) fn resize_request(&self, lease: &mut Lease, bytes: usize) -> Result<()> {
+        let quota = self.requests(bytes);
+        let resized = match Arc::ptr_eq(quota, &lease.quota) {
+            true => lease.resize(bytes).then_some(()),
+            false => quota.take(bytes).map(|moved| *lease = moved),
+        };
+        resized.ok_or_else(|| exhausted("request bytes in flight"))
     }
 
     pub(crate) fn usage(&self) -> [(&'static str, usize, usize); 10] {

@@ -1,6 +1,8 @@
 //! A pool of connections to servers, one per address.
 
-use std::collections::HashMap;
+mod any;
+
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -76,6 +78,8 @@ struct Pool {
     options: ClientOptions,
     handler: Arc<dyn Handler>,
     peers: Mutex<HashMap<String, Peer>>,
+    /// The addresses whose last request of [`Client::invoke_any`] failed.
+    failed: Mutex<HashSet<String>>,
     stop: CancellationToken,
 }
 
@@ -109,6 +113,7 @@ impl Client {
                 options,
                 handler,
                 peers,
+                failed: Mutex::default(),
                 stop,
             }),
         }

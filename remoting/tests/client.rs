@@ -429,3 +429,27 @@ fn an_attempt_that_ended_with_its_runtime_is_not_waited_for() {
     let answer = serving.block_on(client.invoke(&address, echo("later"), SOON));
     assert_eq!(answer.unwrap().body.into_bytes(), "later");
 }
+
+#[tokio::test]
+async fn a_silent_server_is_passed_over_and_then_asked_last() {
+    let ((_listener, silent), (server, _)) = (listener().await, serve(options()));
+    let addresses = [silent.to_string(), server.local_addr().to_string()];
+    let (client, request, hour) = (client(), echo(""), Duration::from_secs(3600));
+    // Neither a final response nor another one waits for the silent server's timeout.
+    for is_final in [|_: &RemotingCommand| true, |_: &RemotingCommand| false] {
+        let outcomes = client.invoke_any(&addresses, &request, hour, is_final);
+        let outcomes = tokio::time::timeout(SOON, outcomes).await.unwrap();
+        assert!(matches!(outcomes[..], [(1, Ok(_))]), "{outcomes:?}");
+    }
+    // This is too short for a second request, unless the silent server is known to fail.
+    let short = Duration::from_millis(150);
+    let passed_over = async {
+        loop {
+            let outcomes = client.invoke_any(&addresses, &request, short, |_| true);
+            if matches!(outcomes.await[..], [(1, Ok(_))]) {
+                break;
+            }
+        }
+    };
+    tokio::time::timeout(SOON, passed_over).await.unwrap();
+}

@@ -18,6 +18,7 @@ use crate::front::Shared;
 use crate::handle::Receipt;
 use crate::limits::Lease;
 use crate::rpc::{Origin, change_request};
+use crate::status::is_transient;
 
 /// Renewals per invisible time. Most may fail before a message is delivered again.
 const RENEWALS: u32 = 12;
@@ -134,16 +135,30 @@ async fn renew(cluster: &Cluster, broker: Arc<str>, batches: Vec<BatchAck>, call
         let request = RemotingCommand::request(request::RAFT_POP_RENEW).with_body(body.to_json());
         if let Err(status) = cluster.request(&broker, request, caller).await {
             tracing::debug!(%broker, cause = status.message, "renewal failed; it is repeated");
+            // Further timeouts would delay the next renewal in the other broker groups.
+            if is_transient(&status) {
+                return;
+            }
         }
     }
 }
 
 /// Returns the messages of a client that has terminated to its consumer group.
 pub(super) async fn release(client: &Client, cluster: &Cluster) {
-    let held = Vec::from_iter(client.renewals.lock().held.drain());
-    for messages in held.chunks(REQUEST_SIZE) {
+    let mut by_broker = BTreeMap::<_, Vec<_>>::new();
+    for ((_, _, offset), (origin, queue_id)) in client.renewals.lock().held.drain() {
+        let messages = by_broker.entry(Arc::clone(&origin.broker)).or_default();
+        messages.push((origin, queue_id, offset));
+    }
+    // Concurrently, so that a silent broker group delays no other.
+    let releases = Vec::from_iter(by_broker.into_values().map(|it| release_all(cluster, it)));
+    join_all(releases).await;
+}
+
+async fn release_all(cluster: &Cluster, messages: Vec<(Arc<Origin>, i32, u64)>) {
+    for messages in messages.chunks(REQUEST_SIZE) {
         let mut releases = Vec::new();
-        for ((_, _, offset), (origin, queue_id)) in messages {
+        for (origin, queue_id, offset) in messages {
             let (group, topic) = (&origin.group, &origin.topic);
             let handle = origin.handle(*queue_id, *offset);
             let request = change_request(group, topic, &handle, RELEASE_AFTER_MS, false);

@@ -54,7 +54,7 @@ impl Roles {
             SubscriptionData {
                 topic: topic.clone(),
                 expression_type: filter.kind.to_owned(),
-                sub_string: filter.expression.clone(),
+                sub_string: filter.expression.to_string(),
                 sub_version: version,
                 ..tags
                     .filter(|_| filter.kind == EXPRESSION_TAG)

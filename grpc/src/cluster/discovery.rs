@@ -1,6 +1,5 @@
 //! Builds a route from what the nameservers and the broker groups say, and creates missing topics.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -14,12 +13,14 @@ use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, Route, Share};
+use super::{Cluster, Route, Share, first_success};
 use crate::caller::Caller;
 use crate::status::{self, Result, malformed};
 use crate::v2::{Code, MessageType};
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
+/// For a broker group that is down. Every route query waits for it.
+const DOWN_RESPONSE_WITHIN: Duration = Duration::from_millis(100);
 /// How long a broker group that is down keeps its message groups.
 const KEEP_DOWN_GROUP: Duration = Duration::from_secs(3600);
 /// About the time that another front needs to create a topic in all broker groups.
@@ -99,20 +100,17 @@ impl Cluster {
             },
         );
         let mut outcome = nameservers.is_empty().then(Vec::new);
-        let in_turn = nameservers.iter().enumerate().cycle();
-        let in_turn = in_turn.skip(self.nameserver.load(Relaxed));
-        for (nth, address) in in_turn.take(nameservers.len()) {
-            let response = self.own.invoke(address, request.clone(), RESPONSE_WITHIN);
-            let Ok(response) = response.await else {
-                continue;
-            };
-            // A nameserver that has just restarted knows no topic, so the others are asked too.
+        // A nameserver that has just restarted knows no topic, so the others are asked too.
+        let is_listed = |response: &RemotingCommand| response.code == response::SUCCESS;
+        let outcomes = self
+            .own
+            .invoke_any(&nameservers, &request, RESPONSE_WITHIN, is_listed);
+        for response in outcomes.await.into_iter().flat_map(|(_, it)| it) {
             if response.code == response::TOPIC_NOT_EXIST {
                 outcome = Some(Vec::new());
             } else if response.code == response::SUCCESS
                 && let Ok(route) = TopicRouteData::from_json(&response.body.into_bytes())
             {
-                self.nameserver.store(nth, Relaxed);
                 self.directory.update(&route.broker_datas);
                 return Some(route.queue_datas.iter().map(Share::listed).collect());
             }
@@ -131,7 +129,10 @@ impl Cluster {
         let unlisted = unlisted.filter(|old| listed.iter().all(|new| new.broker != old.broker));
         let checks = unlisted.map(|old| async move {
             let mut share = old.clone();
-            match self.config(topic, &old.broker).await {
+            let within = old
+                .down_since
+                .map_or(RESPONSE_WITHIN, |_| DOWN_RESPONSE_WITHIN);
+            match self.config(topic, &old.broker, within).await {
                 Ok(config) => return Some(Share::configured(&old.broker, &config)),
                 Err(status) if status.code() == Code::TopicNotFound => return None,
                 Err(_) => {}
@@ -191,15 +192,13 @@ impl Cluster {
         if let Some(config) = self.local_topic(topic) {
             return Some(config);
         }
-        for share in shares.iter().filter(|share| share.down_since.is_none()) {
-            if let Ok(config) = self.config(topic, &share.broker).await {
-                return Some(config);
-            }
-        }
-        None
+        let listed = shares.iter().filter(|share| share.down_since.is_none());
+        let attempts =
+            Vec::from_iter(listed.map(|it| self.config(topic, &it.broker, RESPONSE_WITHIN)));
+        first_success(attempts).await.ok()
     }
 
-    async fn config(&self, topic: &str, broker: &str) -> Result<TopicConfig> {
+    async fn config(&self, topic: &str, broker: &str, within: Duration) -> Result<TopicConfig> {
         if let Some(member) = self.member(broker) {
             let missing = || Code::TopicNotFound.because(format!("{broker} lacks topic {topic}"));
             return member.topic(topic).as_deref().cloned().ok_or_else(missing);
@@ -209,7 +208,7 @@ impl Cluster {
             lo: None,
         };
         let request = RemotingCommand::request(request::GET_TOPIC_CONFIG).with_header(&header);
-        let deadline = Instant::now() + RESPONSE_WITHIN;
+        let deadline = Instant::now() + within;
         let response = self.directory.invoke(&self.own, broker, request, deadline);
         decode_config(status::check(response.await?)?)
     }

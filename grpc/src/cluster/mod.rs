@@ -1,6 +1,7 @@
 //! Reaches every broker group: through a member of this process, or else over remoting.
 
 mod discovery;
+mod hedge;
 mod remote;
 mod route;
 mod routes;
@@ -26,6 +27,7 @@ use crate::limits::MIB;
 use crate::member::Member;
 use crate::status::{self, Result};
 use crate::v2::{Code, Status};
+pub(crate) use hedge::first_success;
 use remote::Directory;
 pub(crate) use route::{Route, Share};
 pub(crate) use routes::Lookup;
@@ -38,8 +40,6 @@ pub(crate) struct Cluster {
     directory: Directory,
     routes: RwLock<HashMap<String, Arc<routes::Entry>>>,
     refreshes: Arc<Semaphore>,
-    /// The index of the nameserver that responded last.
-    nameserver: AtomicUsize,
     body_max: AtomicUsize,
     /// For the front's own requests: routes and topics. It signs with the broker's credentials.
     own: Client,
@@ -90,7 +90,6 @@ impl Cluster {
             directory: Directory::default(),
             routes: RwLock::default(),
             refreshes: Arc::new(Semaphore::new(routes::REFRESHES_MAX)),
-            nameserver: AtomicUsize::new(0),
             body_max: AtomicUsize::new(4 * MIB),
             own: Client::new(own),
             relay: Client::new(relay_options.clone()),

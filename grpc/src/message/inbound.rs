@@ -26,7 +26,7 @@ pub(crate) struct Inbound {
     pub(crate) id: String,
     /// Uncompressed.
     pub(crate) body: Bytes,
-    pub(crate) is_inflated: bool,
+    is_inflated: bool,
     pub(crate) properties: String,
     pub(crate) message_type: MessageType,
     pub(crate) message_group: Option<String>,
@@ -126,6 +126,13 @@ impl Inbound {
             born_ms,
         })
     }
+
+    /// Its memory, without a body that is a slice of the request.
+    pub(crate) fn bytes(&self) -> usize {
+        let group = self.message_group.as_ref().map_or(0, String::capacity);
+        let body = if self.is_inflated { self.body.len() } else { 0 };
+        size_of::<Self>() + self.id.capacity() + self.properties.capacity() + group + body
+    }
 }
 
 fn plain_body(mut body: Bytes, is_compressed: bool, max: usize) -> Result<Bytes> {
@@ -136,7 +143,8 @@ fn plain_body(mut body: Bytes, is_compressed: bool, max: usize) -> Result<Bytes>
             )),
             error => Code::MessageCorrupted.because(error.to_string()),
         })?;
-        body = plain.into();
+        // Without spare capacity, which no quota would count.
+        body = plain.into_boxed_slice().into();
     }
     match body.len() {
         0 => Err(Code::MessageBodyEmpty.because("the message body is empty")),

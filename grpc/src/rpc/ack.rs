@@ -15,6 +15,7 @@ use crate::call::Call;
 use crate::handle::Receipt;
 use crate::status::{Result, malformed, ok};
 use crate::time::millis;
+use crate::transport::Encoded;
 use crate::v2::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
@@ -22,14 +23,20 @@ use crate::v2::{
 };
 
 const ENTRIES_MAX: usize = 1024;
+/// Estimated memory of an entry in flight: its future, and its request to the broker group.
+const ENTRY_BYTES: usize = 2048;
 
-pub(super) async fn ack(call: &Call, request: AckMessageRequest) -> Result<AckMessageResponse> {
+pub(super) async fn ack(call: &Call, request: Encoded) -> Result<AckMessageResponse> {
+    let limits = &call.front.limits;
+    let (request, mut lease) = request.decode::<AckMessageRequest>(limits)?;
     let (topic, group) = (names::topic(&request.topic)?, names::group(&request.group)?);
     let mut entries = request.entries;
     let entries = match entries.len() {
         1 => vec![ack_entry(call, group, topic, entries.remove(0)).await],
         // Concurrent acks share a log entry.
         2..=ENTRIES_MAX => {
+            let bytes = lease.amount() + entries.len() * ENTRY_BYTES;
+            limits.resize_request(&mut lease, bytes)?;
             let acks = entries.into_iter();
             join_all(acks.map(|entry| ack_entry(call, group, topic, entry))).await
         }

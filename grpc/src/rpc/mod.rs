@@ -14,7 +14,6 @@ mod telemetry;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -23,7 +22,7 @@ use crate::call::Call;
 use crate::front::Shared;
 use crate::limits::{KIB, MIB};
 use crate::status::{self, Result, exhausted};
-use crate::transport::{Chunk, Connection, Frames, RequestStream, ResponseBody, decode};
+use crate::transport::{Chunk, Connection, Encoded, Frames, RequestStream, ResponseBody};
 use crate::v2::{Code, HeartbeatResponse, Status};
 pub(crate) use ack::change_request;
 pub(crate) use attempts::Attempts;
@@ -44,13 +43,16 @@ enum Method {
     Ack,
     Receive,
     /// Its future is boxed, so that the task of a send or an ack stays small.
-    Other(for<'a> fn(&'a Call, Bytes) -> BoxFuture<'a, Result<Frames>>),
+    Other(for<'a> fn(&'a Call, Encoded) -> BoxFuture<'a, Result<Frames>>),
 }
 
 macro_rules! other {
     ($handler:path) => {
         Method::Other(|call, request| {
-            Box::pin(async move { Ok(Frames::of(&$handler(call, decode(request)?).await?)) })
+            Box::pin(async move {
+                let (request, _lease) = request.decode(&call.front.limits)?;
+                Ok(Frames::of(&$handler(call, request).await?))
+            })
         })
     };
 }
@@ -129,12 +131,12 @@ async fn respond(method: Method, call: Result<Call>, mut stream: RequestStream) 
         ),
         _ => (REQUEST_MAX, Code::PayloadTooLarge),
     };
-    let (request, _lease) = stream.read(&call.front.limits, max, too_large).await?;
+    let request = stream.read(&call.front.limits, max, too_large).await?;
     stream.finish().await;
     match method {
         Method::Send => Ok(Frames::of(&send::send(&call, request).await?)),
-        Method::Ack => Ok(Frames::of(&ack::ack(&call, decode(request)?).await?)),
-        Method::Receive => Box::pin(receive::receive(&call, decode(request)?)).await,
+        Method::Ack => Ok(Frames::of(&ack::ack(&call, request).await?)),
+        Method::Receive => Box::pin(receive::receive(&call, request)).await,
         Method::Other(handler) => handler(&call, request).await,
     }
 }

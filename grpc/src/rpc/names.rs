@@ -1,5 +1,7 @@
 //! Validates topics, consumer groups and filters.
 
+use std::sync::Arc;
+
 use raftmq_proto::body::{EXPRESSION_SQL92, EXPRESSION_TAG};
 use raftmq_proto::filter::TagFilter;
 use raftmq_proto::message::name;
@@ -32,7 +34,8 @@ pub(super) fn group(resource: &Option<Resource>) -> Result<&str> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Filter {
     pub(crate) kind: &'static str,
-    pub(crate) expression: String,
+    /// Shared, as a receive needs its filter once for each broker group.
+    pub(crate) expression: Arc<str>,
 }
 
 impl Filter {
@@ -50,6 +53,7 @@ impl Filter {
         } else {
             EXPRESSION_TAG
         };
+        let expression = expression.into();
         Ok(Self { kind, expression })
     }
 }

@@ -87,7 +87,7 @@ impl Watch {
             poll_time: millis(POLL_TIME),
             born_time: now_ms(),
             exp_type: Some(key.filter.kind.to_owned()),
-            exp: Some(key.filter.expression.clone()),
+            exp: Some(key.filter.expression.to_string()),
             ..NotificationRequestHeader::default()
         };
         let request = RemotingCommand::request(request::NOTIFICATION).with_header(&header);

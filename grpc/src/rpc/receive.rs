@@ -11,7 +11,7 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PopMessageRequestHeader;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::attempts::Attempt;
 use super::notifications::{self, Key};
@@ -20,7 +20,7 @@ use crate::call::Call;
 use crate::cluster::{Lookup, REQUEST_WITHIN, Share};
 use crate::status::{self, Result, exhausted, is_transient, ok, quoted};
 use crate::time::{duration_ms, millis, now_ms, timestamp};
-use crate::transport::Frames;
+use crate::transport::{Encoded, Frames};
 use crate::v2::receive_message_response::Content;
 use crate::v2::{self, Code, Message, ReceiveMessageRequest, ReceiveMessageResponse, Status};
 
@@ -34,38 +34,52 @@ const CANCEL_GRACE: Duration = Duration::from_millis(250);
 const ATTEMPT_ID_MAX: usize = 255;
 /// Before a broker group that failed is asked again within one receive.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How long a pop has before other broker groups are tried too. The messages of the slower pop are
+/// released.
+const HEDGE_AFTER: Duration = Duration::from_millis(500);
+/// Of its strings: a receive, its pop request, and that request on its way to another process.
+const COPIES: usize = 3;
 
+/// What a long poll keeps of its request.
 struct Receive<'a> {
     call: &'a Call,
-    group: &'a str,
-    topic: &'a str,
+    group: String,
+    topic: String,
+    namespace: String,
+    /// The broker group of the request's queue; may be empty.
+    named: String,
     filter: Filter,
     batch_size: i32,
     invisible_ms: i64,
     auto_renew: bool,
-    attempt_id: Option<&'a str>,
+    attempt_id: Option<String>,
     poll_end: Instant,
 }
 
-pub(super) async fn receive(call: &Call, mut request: ReceiveMessageRequest) -> Result<Frames> {
-    let queue = request.message_queue.take().unwrap_or_default();
-    let receive = Receive::new(call, &request, &queue.topic)?;
+pub(super) async fn receive(call: &Call, request: Encoded) -> Result<Frames> {
+    let limits = &call.front.limits;
+    let (request, mut lease) = request.decode(limits)?;
+    let receive = Receive::new(call, &request)?;
+    drop(request);
+    limits.resize_request(&mut lease, receive.bytes())?;
     if call.connection.unsent_bytes.is_half_used() {
         return Err(exhausted("unsent responses on this connection"));
     }
-    call.check_subscription(receive.group, receive.topic)?;
+    call.check_subscription(&receive.group, &receive.topic)?;
     let client = call.client()?;
-    client.subscribes(receive.group, receive.topic, &receive.filter);
-    let named = queue.broker.as_ref().map_or("", |broker| &broker.name);
+    client.subscribes(&receive.group, &receive.topic, &receive.filter);
     let delivery = tokio::select! {
-        delivery = timeout_at(call.deadline, receive.run(named)) => delivery.map_err(|_elapsed| {
+        delivery = timeout_at(call.deadline, receive.run()) => delivery.map_err(|_elapsed| {
             Code::ProxyTimeout.because("no broker group responded before the call's deadline")
         })??,
         () = call.connection.draining.cancelled() => None,
         () = client.terminated.cancelled() => None,
     };
     let mut delivery = delivery.ok_or_else(|| Code::MessageNotFound.because("no new message"))?;
-    let messages = delivery.take_messages(&queue.topic.clone().unwrap_or_default());
+    let messages = delivery.take_messages(&v2::Resource {
+        resource_namespace: receive.namespace,
+        name: receive.topic,
+    });
     if receive.auto_renew {
         delivery.renew_for(client);
     }
@@ -96,12 +110,10 @@ pub(super) fn check_invisible_time(duration: Option<v2::Duration>, min_ms: i64) 
 }
 
 impl<'a> Receive<'a> {
-    fn new(
-        call: &'a Call,
-        request: &'a ReceiveMessageRequest,
-        topic: &'a Option<v2::Resource>,
-    ) -> Result<Self> {
-        let (topic, group) = (names::topic(topic)?, names::group(&request.group)?);
+    fn new(call: &'a Call, request: &ReceiveMessageRequest) -> Result<Self> {
+        let no_queue = v2::MessageQueue::default();
+        let queue = request.message_queue.as_ref().unwrap_or(&no_queue);
+        let (topic, group) = (names::topic(&queue.topic)?, names::group(&request.group)?);
         let invisible_ms = match request.auto_renew {
             true => millis(call.front.options.renewed_invisible),
             false => {
@@ -123,26 +135,37 @@ impl<'a> Receive<'a> {
             let text = format!("the long polling timeout of {poll_ms} ms is negative");
             return Err(Code::IllegalPollingTime.because(text));
         };
+        let namespace = queue.topic.as_ref().map(|it| it.resource_namespace.clone());
+        let named = queue.broker.as_ref().map(|it| it.name.clone());
         let now = Instant::now();
         let left = call.deadline.saturating_duration_since(now);
         Ok(Self {
             call,
-            group,
-            topic,
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            namespace: namespace.unwrap_or_default(),
+            named: named.unwrap_or_default(),
             filter: Filter::new(request.filter_expression.clone())?,
             batch_size: request.batch_size.min(BATCH_MAX),
             invisible_ms,
             auto_renew: request.auto_renew,
-            attempt_id: Some(request.attempt_id()).filter(|id| !id.is_empty()),
+            attempt_id: request.attempt_id.clone().filter(|id| !id.is_empty()),
             poll_end: now + poll.min(POLL_MAX).min(left - POLL_MARGIN.min(left / 2)),
         })
     }
 
-    async fn run(&self, named: &str) -> Result<Option<Delivery>> {
-        let cluster = &self.call.front.cluster;
-        let mut route = cluster.route(self.topic, Lookup::Cached).await?;
+    fn bytes(&self) -> usize {
+        let attempt_id = self.attempt_id.as_ref().map_or(0, String::len);
+        let relayed =
+            self.group.len() + self.topic.len() + self.filter.expression.len() + attempt_id;
+        COPIES * relayed + self.namespace.len() + self.named.len()
+    }
+
+    async fn run(&self) -> Result<Option<Delivery>> {
+        let (cluster, named) = (&self.call.front.cluster, self.named.as_str());
+        let mut route = cluster.route(&self.topic, Lookup::Cached).await?;
         if route.share(named).is_none() && !named.is_empty() {
-            route = cluster.route(self.topic, Lookup::Fresh).await?;
+            route = cluster.route(&self.topic, Lookup::Fresh).await?;
         }
         // A push consumer has a receive open at each broker group. A simple consumer has only one.
         let is_wanted = |share: &&Share| {
@@ -172,24 +195,46 @@ impl<'a> Receive<'a> {
         // A short poll may end before any notification returns, so it tries every broker group.
         let is_short = self.poll_time() < POLL_MARGIN;
         let up = shares.iter().filter(|share| is_short || share.is_up());
-        for share in up.take(if is_short { shares.len() } else { 1 }) {
-            match self.pop(share, Duration::ZERO).await {
-                Ok(None) => has_response = true,
-                Err(status) if is_transient(&status) => failure = Some(status),
-                outcome => return outcome,
+        let first = Vec::from_iter(up.copied().take(if is_short { shares.len() } else { 1 }));
+        // Invariant: a broker group is in at most one of `untried`, `pops` and `waits`.
+        let (mut pops, mut waits) = (FuturesUnordered::new(), FuturesUnordered::new());
+        for share in shares {
+            if !first.iter().any(|it| it.broker == share.broker) {
+                waits.push(self.wait(share, Duration::ZERO));
             }
         }
-        let waits = shares.iter().map(|share| self.wait(share, Duration::ZERO));
-        let mut waits: FuturesUnordered<_> = waits.collect();
-        while !self.poll_time().is_zero()
-            && let Ok(Some((share, ready))) = timeout_at(self.poll_end, waits.next()).await
-        {
-            let popped = match ready {
-                Ok(()) => self.pop(share, Duration::ZERO).await,
-                Err(status) => Err(status),
+        let (mut untried, mut hedge_at) = (first.into_iter(), Instant::now());
+        loop {
+            let may_pop = pops.is_empty() || Instant::now() >= hedge_at;
+            if may_pop && let Some(share) = untried.next() {
+                pops.push(self.pop_now(share, true));
+                hedge_at = Instant::now() + HEDGE_AFTER;
+                continue;
+            }
+            let is_over = self.poll_time().is_zero();
+            if is_over && pops.is_empty() {
+                break;
+            }
+            let (share, is_first, popped) = tokio::select! {
+                biased;
+                Some(done) = pops.next() => done,
+                () = sleep_until(hedge_at), if !may_pop => continue,
+                () = sleep_until(self.poll_end), if !is_over => continue,
+                Some((share, ready)) = waits.next(), if may_pop && !is_over => {
+                    let Err(status) = ready else {
+                        pops.push(self.pop_now(share, false));
+                        hedge_at = Instant::now() + HEDGE_AFTER;
+                        continue;
+                    };
+                    (share, false, Err(status))
+                }
             };
             match popped {
-                Ok(None) => waits.push(self.wait(share, Duration::ZERO)),
+                Ok(None) => {
+                    has_response |= is_first;
+                    waits.push(self.wait(share, Duration::ZERO));
+                }
+                Err(status) if is_first && !is_transient(&status) => return Err(status),
                 Err(status) if status.code() == Code::Unauthorized => return Err(status),
                 Err(status) => {
                     failure = Some(status);
@@ -202,13 +247,22 @@ impl<'a> Receive<'a> {
         failure.filter(|_| !is_any_up).map_or(Ok(None), Err)
     }
 
+    /// A pop that does not wait for messages. Returns its arguments with the outcome.
+    async fn pop_now<'s>(
+        &self,
+        share: &'s Share,
+        is_first: bool,
+    ) -> (&'s Share, bool, Result<Option<Delivery>>) {
+        (share, is_first, self.pop(share, Duration::ZERO).await)
+    }
+
     async fn wait<'s>(&self, share: &'s Share, pause: Duration) -> (&'s Share, Result<()>) {
         if !pause.is_zero() {
             sleep(pause).await;
         }
         let key = Key {
-            group: self.group.to_owned(),
-            topic: self.topic.to_owned(),
+            group: self.group.clone(),
+            topic: self.topic.clone(),
             filter: self.filter.clone(),
             broker: Arc::clone(&share.broker),
             user: self.call.caller.user().to_owned(),
@@ -226,11 +280,12 @@ impl<'a> Receive<'a> {
         let slot = slot.ok_or_else(|| exhausted("long polls"))?;
         let request = self.pop_request(poll_time);
         let broker = Arc::clone(&share.broker);
-        let origin = (self.group.into(), self.topic.into(), Arc::clone(&broker));
+        let origin = (self.group.clone(), self.topic.clone(), Arc::clone(&broker));
         let caller = self.call.caller.detached();
         let session = caller.session.clone();
         let attempt = self
             .attempt_id
+            .as_ref()
             .map(|id| Attempt::begin(&front.attempts, id, session.id()));
         let (mut sender, popped) = oneshot::channel();
         // The task outlasts a cancelled call, so that messages which arrive late are released.
@@ -275,16 +330,16 @@ impl<'a> Receive<'a> {
         // With an attempt ID, a pop that is repeated after a failover gets the same messages.
         let random = || format!("{:x}", RandomState::new().hash_one(Instant::now()));
         RemotingCommand::request(request::POP_MESSAGE).with_header(&PopMessageRequestHeader {
-            consumer_group: self.group.to_owned(),
-            topic: self.topic.to_owned(),
+            consumer_group: self.group.clone(),
+            topic: self.topic.clone(),
             queue_id: -1,
             max_msg_nums: self.batch_size,
             invisible_time: self.invisible_ms,
             poll_time: millis(poll_time),
             born_time: now_ms(),
             exp_type: Some(self.filter.kind.to_owned()),
-            exp: Some(self.filter.expression.clone()),
-            attempt_id: Some(self.attempt_id.map_or_else(random, str::to_owned)),
+            exp: Some(self.filter.expression.to_string()),
+            attempt_id: Some(self.attempt_id.clone().unwrap_or_else(random)),
             renew: self.auto_renew.then_some(true),
             ..PopMessageRequestHeader::default()
         })

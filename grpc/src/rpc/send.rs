@@ -14,11 +14,9 @@ use crate::cluster::{Lookup, Route};
 use crate::handle::TransactionId;
 use crate::limits::Lease;
 use crate::message::Inbound;
-use crate::status::{self, Result, exhausted, lite_topics, malformed, ok};
-use crate::transport::{decode, field_lengths};
-use crate::v2::{
-    Code, Message, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry,
-};
+use crate::status::{self, Result, lite_topics, malformed, ok};
+use crate::transport::{Encoded, field_lengths};
+use crate::v2::{Code, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry};
 
 const MESSAGES_MAX: usize = 1024;
 /// Broker groups that a send tries while it is certain that nothing was stored.
@@ -30,15 +28,15 @@ struct Batch {
     /// Not empty.
     messages: Vec<Inbound>,
     body: Bytes,
-    _inflated: Option<Lease>,
+    _lease: Lease,
 }
 
-pub(super) async fn send(call: &Call, request: Bytes) -> Result<SendMessageResponse> {
-    if field_lengths(&request).nth(MESSAGES_MAX).is_some() {
+pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageResponse> {
+    if field_lengths(&request.bytes).nth(MESSAGES_MAX).is_some() {
         let text = format!("a request may have at most {MESSAGES_MAX} messages");
         return Err(Code::PayloadTooLarge.because(text));
     }
-    let batch = Batch::new(call, decode::<SendMessageRequest>(request)?.messages)?;
+    let batch = Batch::new(call, request)?;
     let (cluster, first) = (&call.front.cluster, &batch.messages[0]);
     if first.message_type == MessageType::Transaction {
         // A producer need not list its topics in its settings.
@@ -80,7 +78,9 @@ pub(super) async fn send(call: &Call, request: Bytes) -> Result<SendMessageRespo
 }
 
 impl Batch {
-    fn new(call: &Call, messages: Vec<Message>) -> Result<Self> {
+    fn new(call: &Call, request: Encoded) -> Result<Self> {
+        let (limits, encoded) = (&call.front.limits, request.bytes.len());
+        let (SendMessageRequest { messages }, mut lease) = request.decode(limits)?;
         let first = messages.first();
         let first = first.ok_or_else(|| Code::MessageCorrupted.because("no message to send"))?;
         let topic = names::topic(&first.topic)?.to_owned();
@@ -98,11 +98,10 @@ impl Batch {
             }
             valid.push(message);
         }
-        let mut inflated = None;
-        if valid.iter().any(|message| message.is_inflated) {
-            let lease = call.front.limits.take_request(bytes);
-            inflated = Some(lease.ok_or_else(|| exhausted("request bytes in flight"))?);
-        }
+        // The request to the broker group copies the properties, and a batch also the bodies.
+        let held = valid.iter().map(|it| it.bytes() + it.properties.len());
+        let copied = if valid.len() > 1 { bytes } else { 0 };
+        limits.resize_request(&mut lease, encoded + held.sum::<usize>() + copied)?;
         let body = match &*valid {
             [single] => single.body.clone(),
             several => batch_body(several)?,
@@ -111,7 +110,7 @@ impl Batch {
             topic,
             messages: valid,
             body,
-            _inflated: inflated,
+            _lease: lease,
         })
     }
 

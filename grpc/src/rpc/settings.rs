@@ -11,14 +11,14 @@ use raftmq_proto::header::PollingInfoRequestHeader;
 use super::{Filter, names};
 use crate::call::Call;
 use crate::clients::Roles;
-use crate::cluster::{Cluster, Lookup, Route};
+use crate::cluster::{Cluster, Lookup, Route, first_success};
 use crate::status::{Result, is_transient, lite_topics, malformed};
 use crate::time::duration;
 use crate::v2::retry_policy::Strategy;
 use crate::v2::settings::PubSub;
 use crate::v2::{
     ClientType, Code, CustomizedBackoff, ExponentialBackoff, Language, MessageType, Metric,
-    RetryPolicy, Settings,
+    RetryPolicy, Settings, Status,
 };
 
 const RECEIVE_BATCH: i32 = 32;
@@ -113,27 +113,25 @@ pub(super) async fn group_config(
 ) -> Result<SubscriptionGroupConfig> {
     let mut shares: Vec<_> = route.shares.iter().collect();
     shares.sort_by_cached_key(|share| !share.is_up());
-    let mut outcome = Ok(SubscriptionGroupConfig::new(group));
+    let (cluster, mut attempts) = (&call.front.cluster, Vec::new());
     for share in shares {
-        match call
-            .front
-            .cluster
-            .request(&share.broker, polling_info(group, topic), &call.caller)
-            .await
-        {
-            Ok(response) => {
-                let config = SubscriptionGroupConfig::from_json(&response.body.into_bytes());
-                return config.map_err(malformed);
-            }
-            Err(status) if is_transient(&status) => {
+        attempts.push(async move {
+            let request = polling_info(group, topic);
+            let outcome = cluster.request(&share.broker, request, &call.caller).await;
+            if outcome.as_ref().is_err_and(is_transient) {
                 share.mark_failed();
-                outcome = Err(status);
             }
-            Err(status) if status.code() == Code::TooManyRequests => outcome = Err(status),
-            Err(_) => {}
+            outcome
+        });
+    }
+    match first_success(attempts).await {
+        Ok(it) => SubscriptionGroupConfig::from_json(&it.body.into_bytes()).map_err(malformed),
+        Err(failures) => {
+            let may_pass = |it: &Status| is_transient(it) || it.code() == Code::TooManyRequests;
+            let failure = failures.into_iter().rfind(may_pass);
+            failure.map_or_else(|| Ok(SubscriptionGroupConfig::new(group)), Err)
         }
     }
-    outcome
 }
 
 /// The request that creates a consumer group if necessary, and returns its configuration.

@@ -11,7 +11,7 @@ use crate::call::Call;
 use crate::clients::{Client, Stream};
 use crate::limits::{Lease, MIB};
 use crate::status::{Result, exhausted, is_transient, ok};
-use crate::transport::{Part, RequestStream, ResponseBody, decode, field_lengths};
+use crate::transport::{Part, RequestStream, ResponseBody, field_lengths};
 use crate::v2::telemetry_command::Command;
 use crate::v2::{
     Code, HeartbeatRequest, HeartbeatResponse, NotifyClientTerminationRequest,
@@ -86,13 +86,16 @@ async fn read_commands(
 ) -> Result<()> {
     while requests.has_more().await {
         let read = requests.read(&call.front.limits, COMMAND_MAX, Code::PayloadTooLarge);
-        let (bytes, _lease) = read.await?;
-        let others = field_lengths(&bytes).filter(|(field, _)| *field != STACK_TRACE_FIELD);
+        let mut encoded = read.await?;
+        let others = field_lengths(&encoded.bytes).filter(|(field, _)| *field != STACK_TRACE_FIELD);
         if others.map(|(_, length)| length).sum::<usize>() > REQUEST_MAX {
             let text = format!("the command is larger than {REQUEST_MAX} bytes");
             return Err(Code::PayloadTooLarge.because(text));
         }
-        let command: TelemetryCommand = decode(bytes)?;
+        if field_lengths(&encoded.bytes).all(|(field, _)| field != STACK_TRACE_FIELD) {
+            encoded.max = REQUEST_MAX;
+        }
+        let (command, _lease) = encoded.decode::<TelemetryCommand>(&call.front.limits)?;
         match command.command {
             Some(Command::Settings(settings)) => {
                 let settings = apply_settings(call, client, settings).await?;

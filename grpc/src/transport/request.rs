@@ -8,7 +8,8 @@ use hyper::body::Incoming;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use tokio::time::timeout;
 
-use crate::limits::{Lease, Limits};
+use super::Encoded;
+use crate::limits::Limits;
 use crate::status::{Result, exhausted};
 use crate::v2::{Code, Status};
 
@@ -45,7 +46,7 @@ impl RequestStream {
         limits: &Limits,
         max: usize,
         too_large: Code,
-    ) -> Result<(Bytes, Lease)> {
+    ) -> Result<Encoded> {
         let read = async {
             let mut prefix = self.take(5).await?;
             let (is_compressed, length) = (prefix.get_u8() != 0, prefix.get_u32() as usize);
@@ -56,7 +57,8 @@ impl RequestStream {
                     "the request has {length} bytes; the limit is {max}"
                 ))
             } else if let Some(lease) = limits.take_request(length) {
-                return Ok((self.take(length).await?, lease));
+                let bytes = self.take(length).await?;
+                return Ok(Encoded { bytes, lease, max });
             } else {
                 exhausted("request bytes in flight")
             };
@@ -116,12 +118,7 @@ fn too_slow() -> Status {
     ))
 }
 
-pub(crate) fn decode<M: prost::Message + Default>(bytes: Bytes) -> Result<M> {
-    M::decode(bytes).map_err(|error| Code::BadRequest.because(error.to_string()))
-}
-
-/// Number and encoded length of each top-level field, up to the first malformed one. Decoding
-/// turns two bytes into a whole struct, so large requests are checked with this first.
+/// Number and encoded length of each top-level field, up to the first malformed one.
 pub(crate) fn field_lengths(mut bytes: &[u8]) -> impl Iterator<Item = (u32, usize)> {
     std::iter::from_fn(move || {
         let before = Some(bytes.len()).filter(|length| *length > 0)?;

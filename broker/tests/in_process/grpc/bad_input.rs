@@ -222,6 +222,63 @@ async fn streams_that_never_read_are_closed_and_their_messages_released() {
     assert_eq!(node.used("connections"), 1);
 }
 
+/// 2 bytes each on the wire, and 32 in memory.
+fn empty_addresses(count: usize) -> Option<Endpoints> {
+    Some(Endpoints {
+        addresses: vec![Address::default(); count],
+        ..Endpoints::default()
+    })
+}
+
+#[tokio::test]
+async fn requests_are_limited_by_their_decoded_size() {
+    let node = Node::single("").await;
+    let client = node.client("c").await;
+    let keys = message("m", |it| it.keys = vec![String::new(); 600_000]);
+    let sent = client.try_send(vec![keys]).await;
+    assert_eq!(code(&sent.status), Code::PayloadTooLarge);
+    let route = client.request(QueryRouteRequest {
+        topic: resource("T"),
+        endpoints: empty_addresses(100_000),
+    });
+    let route = client.api().query_route(route).await.unwrap();
+    assert_eq!(code(&route.get_ref().status), Code::PayloadTooLarge);
+    let settings = Settings {
+        access_point: empty_addresses(100_000),
+        ..consumer_settings()
+    };
+    let ended = client.telemetry(settings).await.next().await.unwrap_err();
+    assert!(ended.message().contains("too many fields"), "{ended}");
+
+    let mut largest = message("m", |it| it.keys = vec!["key".to_owned(); 16]);
+    largest.user_properties = (0..128).map(|n| (n.to_string(), "v".to_owned())).collect();
+    let sent = client.try_send(vec![largest; 1024]).await;
+    assert_eq!(code(&sent.status), Code::Ok);
+}
+
+#[tokio::test]
+async fn a_long_poll_is_charged_for_what_it_keeps() {
+    let node = Node::single("").await;
+    let client = node.client("c").await;
+    client.route("T").await;
+    let (mut padded, mut filtered) = (poll(60_000), poll(60_000));
+    let queue = padded.message_queue.as_mut().unwrap();
+    queue.broker.as_mut().unwrap().endpoints = empty_addresses(20_000);
+    filtered.filter_expression = Some(FilterExpression {
+        expression: "t".repeat(50_000),
+        ..FilterExpression::default()
+    });
+    let charged = async {
+        until("two long polls", async || node.used("pops") == 2).await;
+        node.used("small_request_bytes") + node.used("large_request_bytes")
+    };
+    tokio::select! {
+        _ = client.receive(padded) => panic!("ended"),
+        _ = client.receive(filtered) => panic!("ended"),
+        bytes = charged => assert!((150_000..151_000).contains(&bytes), "{bytes}"),
+    }
+}
+
 /// An HTTP/2 frame.
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = &(payload.len() as u32).to_be_bytes()[1..];

@@ -7,7 +7,7 @@ use raftmq_grpc::v2::*;
 
 use super::client::{code, mapped_endpoints, message, plain, poll, resource, system};
 use super::nodes::{Cluster, Node, until};
-use crate::support::within;
+use crate::support::{silent_port, within};
 
 fn keyed(key: u32) -> Message {
     let key = key.to_string();
@@ -132,4 +132,24 @@ async fn handles_and_ids_work_through_any_front_after_a_change_of_leader() {
     }
     assert_eq!(relay.receive_all(1).await[0].body, "half");
     assert_eq!(second.receive(poll(0)).await, []);
+}
+
+#[tokio::test]
+async fn a_silent_group_delays_no_receive_from_another() {
+    let mut cluster = Cluster::start(1, "").await;
+    let client = cluster.a.client("c").await;
+    // The first plain send goes to group a.
+    client.send(plain("m")).await;
+    let b = cluster.b.remove(0);
+    let port = b.broker.address().port();
+    within("a failure", b.broker.abandon()).await;
+    let _silent = silent_port(port).await;
+    let mut receive = poll(60_000);
+    let queue = receive.message_queue.as_mut().unwrap();
+    queue.broker.as_mut().unwrap().name = "b".to_owned();
+    let mut request = client.request(receive);
+    // Before the pop at group b times out.
+    request.set_timeout(Duration::from_secs(8));
+    let (code, messages) = client.try_receive(request).await;
+    assert_eq!((code, messages.len()), (Code::Ok, 1));
 }
