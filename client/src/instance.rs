@@ -33,6 +33,8 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(100);
 const HEARTBEAT_DENIED_PAUSE: Duration = Duration::from_secs(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a heartbeat waits for followers once the leaders have responded.
+const FOLLOWERS_WITHIN: Duration = Duration::from_millis(200);
 const ROUTES_EVERY: Duration = Duration::from_secs(30);
 /// Pause between requests for the route of a topic that has none yet: it is about to be created,
 /// and its consumers wait for the route.
@@ -81,7 +83,7 @@ pub(crate) struct Inner {
     registered: Mutex<LocalGroups>,
     /// A readers-writer lock that keeps heartbeats (readers) and unregistrations (writers) apart. If
     /// they overlapped, a broker could get them in the wrong order, and forget a consumer that runs.
-    announcing: RwLock<()>,
+    announcing: Arc<RwLock<()>>,
     heartbeat_now: Arc<Notify>,
     closed: watch::Sender<bool>,
 }
@@ -145,7 +147,7 @@ impl Instance {
             unique_keys: UniqueKeys::new(),
             member_health: MemberHealth::default(),
             registered: Mutex::new(LocalGroups::default()),
-            announcing: RwLock::new(()),
+            announcing: Arc::default(),
             heartbeat_now: Arc::new(Notify::new()),
             closed: watch::Sender::new(false),
         });
@@ -360,13 +362,14 @@ impl Inner {
         addresses
     }
 
-    /// Sends one heartbeat to every broker that should know this client and waits for the answers.
+    /// Sends one heartbeat to every broker that should know this client. Waits for the leaders, and
+    /// briefly for the followers.
     /// Fails only if access control rejected it and no broker accepted it.
     pub(crate) async fn heartbeat(self: &Arc<Self>) -> Result<()> {
         if !self.registered.lock().left.is_empty() {
             self.say_goodbye().await;
         }
-        let _beside_others = self.announcing.read().await;
+        let announcing = Arc::clone(&self.announcing).read_owned().await;
         let (body, everyone) = {
             let registered = self.registered.lock();
             if registered.producer_groups.is_empty() && registered.consumers.is_empty() {
@@ -393,8 +396,13 @@ impl Inner {
                 !registered.consumers.is_empty(),
             )
         };
-        let mut sends = JoinSet::new();
+        let (mut leaders, mut followers) = (JoinSet::new(), JoinSet::new());
+        let leading = self.heartbeat_addresses(false);
         for address in self.heartbeat_addresses(everyone) {
+            let sends = match leading.contains(&address) {
+                true => &mut leaders,
+                false => &mut followers,
+            };
             let request = RemotingCommand::request(request::HEART_BEAT).with_body(body.clone());
             let inner = Arc::clone(self);
             sends.spawn(async move {
@@ -421,14 +429,27 @@ impl Inner {
                 })
             });
         }
-        let (mut is_accepted, mut denied) = (false, None);
-        while let Some(outcome) = sends.join_next().await {
-            match outcome {
-                Ok(Ok(())) => is_accepted = true,
-                Ok(Err(error)) if error.is_access_denied() => denied = Some(error),
-                _ => {}
-            }
+        let mut outcomes = Vec::new();
+        while let Some(outcome) = leaders.join_next().await {
+            outcomes.extend(outcome);
         }
+        while let Some(outcome) = match outcomes.iter().any(Result::is_ok) {
+            true => tokio::time::timeout(FOLLOWERS_WITHIN, followers.join_next())
+                .await
+                .ok()
+                .flatten(),
+            false => followers.join_next().await,
+        } {
+            outcomes.extend(outcome);
+        }
+        // A slow follower still gets its heartbeat, and gets it before any unregistration.
+        tokio::spawn(async move {
+            while followers.join_next().await.is_some() {}
+            drop(announcing);
+        });
+        let is_accepted = outcomes.iter().any(Result::is_ok);
+        let mut errors = outcomes.into_iter().filter_map(Result::err);
+        let denied = errors.find(Error::is_access_denied);
         denied.filter(|_| !is_accepted).map_or(Ok(()), Err)
     }
 }

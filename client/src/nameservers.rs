@@ -18,8 +18,6 @@ use crate::security::Security;
 
 /// A nameserver on the same network accepts at once or is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// After this long without an answer the next nameserver is asked beside the silent one.
-const HEDGE_AFTER: Duration = Duration::from_millis(200);
 /// Most nameservers in a list; a longer one is refused.
 const SERVERS_MAX: usize = 64;
 
@@ -108,51 +106,26 @@ impl NameServers {
         conclusive: fn(&RemotingCommand) -> bool,
     ) -> Result<RemotingCommand> {
         self.require_any()?;
-        let count = self.addresses.len();
-        let mut untried = (0..count).map(|step| (first + step) % count);
-        let mut asked: JoinSet<(usize, Result<RemotingCommand>)> = JoinSet::new();
-        let ask = |asked: &mut JoinSet<_>, index: usize| {
-            let (this, request) = (self.clone(), request.clone());
-            asked.spawn(async move {
-                let address = this.addresses[index].clone();
-                let answer = this.client.invoke(&address, request, timeout).await;
-                (
-                    index,
-                    answer.map_err(|cause| Error::Connection { address, cause }),
-                )
-            });
-        };
-        let deadline = tokio::time::Instant::now() + timeout;
-        let mut inconclusive = None;
-        let mut last_error = None;
-        loop {
-            if asked.is_empty() {
-                match untried.next() {
-                    Some(index) => ask(&mut asked, index),
-                    None => break,
+        let (count, mut addresses) = (self.addresses.len(), self.addresses.to_vec());
+        addresses.rotate_left(first % count);
+        let outcomes = self
+            .client
+            .invoke_any(&addresses, &request, timeout, conclusive);
+        let (mut inconclusive, mut last_error) = (None::<RemotingCommand>, None);
+        for (nth, outcome) in outcomes.await {
+            let kept = inconclusive.as_ref().map(|kept| kept.code);
+            match outcome {
+                Ok(reply) if conclusive(&reply) => {
+                    self.good
+                        .store((first % count + nth) % count, Ordering::Relaxed);
+                    return Ok(reply);
                 }
-            }
-            tokio::select! {
-                Some(done) = asked.join_next() => match done {
-                    Ok((index, Ok(reply))) => {
-                        if conclusive(&reply) {
-                            self.good.store(index, Ordering::Relaxed);
-                            return Ok(reply);
-                        }
-                        let kept = inconclusive.as_ref().map(|kept: &RemotingCommand| kept.code);
-                        if kept != Some(response::TOPIC_NOT_EXIST) {
-                            inconclusive = Some(reply);
-                        }
-                    }
-                    Ok((_, Err(error))) => last_error = Some(error),
-                    Err(_) => return Err(Error::Closed),
-                },
-                () = tokio::time::sleep(HEDGE_AFTER), if untried.len() > 0 => {
-                    if let Some(index) = untried.next() {
-                        ask(&mut asked, index);
-                    }
+                Ok(_) if kept == Some(response::TOPIC_NOT_EXIST) => {}
+                Ok(reply) => inconclusive = Some(reply),
+                Err(cause) => {
+                    let address = addresses[nth].clone();
+                    last_error = Some(Error::Connection { address, cause });
                 }
-                () = tokio::time::sleep_until(deadline) => break,
             }
         }
         match (inconclusive, last_error) {
@@ -170,22 +143,21 @@ impl NameServers {
     /// # Errors
     /// The first failure, after all were tried.
     pub async fn tell_all(&self, request: RemotingCommand, timeout: Duration) -> Result<()> {
-        let mut outcome = self.require_any();
-        for address in self.addresses.iter() {
-            let told = self
-                .client
-                .invoke(address, request.clone(), timeout)
-                .await
-                .map_err(|cause| Error::Connection {
-                    address: address.clone(),
-                    cause,
-                })
-                .and_then(|reply| expect_success(address, reply));
-            if let (Ok(()), Err(error)) = (&outcome, told) {
-                outcome = Err(error);
-            }
+        self.require_any()?;
+        let mut requests = JoinSet::new();
+        for (nth, address) in self.addresses.iter().cloned().enumerate() {
+            let (client, request) = (self.client.clone(), request.clone());
+            requests.spawn(async move {
+                let outcome = match client.invoke(&address, request, timeout).await {
+                    Ok(reply) => expect_success(&address, reply),
+                    Err(cause) => Err(Error::Connection { address, cause }),
+                };
+                (nth, outcome)
+            });
         }
-        outcome
+        let mut outcomes = requests.join_all().await;
+        outcomes.sort_by_key(|(nth, _)| *nth);
+        outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
     }
 
     /// The route of `topic`, `None` when no nameserver knows the topic.

@@ -23,6 +23,7 @@ use crate::clock::GroupClock;
 use crate::health::{Obstacle, Prober, Trouble};
 use crate::members::{MemberChange, MemberError, MemberStatus};
 use crate::network::{ForwardError, ForwardHandler, Origin, cause};
+use crate::network::{Forwarded, all_responses, first_response};
 use crate::options::{GroupOptions, Peer, StartError};
 use crate::parts::Parts;
 use crate::progress::{MemberProgress, progress};
@@ -344,7 +345,7 @@ impl Group {
         request: &'a RemotingCommand,
         timeout: Duration,
     ) -> BoxFuture<'a, Vec<RemotingCommand>> {
-        Box::pin(self.ask_each(request, timeout, false))
+        Box::pin(all_responses(self.ask_each(request, timeout, false)))
     }
 
     /// As [`ask_others`](Self::ask_others), but a leader waits only briefly for members that do not
@@ -354,15 +355,42 @@ impl Group {
         request: &'a RemotingCommand,
         timeout: Duration,
     ) -> BoxFuture<'a, Vec<RemotingCommand>> {
-        Box::pin(self.ask_each(request, timeout, true))
+        Box::pin(all_responses(self.ask_each(request, timeout, true)))
     }
 
-    async fn ask_each(
-        &self,
-        request: &RemotingCommand,
+    /// As [`ask_others`](Self::ask_others), for a request that one member is enough for. Returns the
+    /// first response that `is_enough`, and cancels the other requests.
+    pub fn ask_any<'a>(
+        &'a self,
+        request: &'a RemotingCommand,
+        timeout: Duration,
+        is_enough: fn(&RemotingCommand) -> bool,
+    ) -> BoxFuture<'a, Option<RemotingCommand>> {
+        Box::pin(first_response(
+            self.ask_each(request, timeout, false),
+            is_enough,
+        ))
+    }
+
+    /// As [`ask_any`](Self::ask_any), with the patience of [`ask_reachable`](Self::ask_reachable).
+    pub fn ask_any_reachable<'a>(
+        &'a self,
+        request: &'a RemotingCommand,
+        timeout: Duration,
+        is_enough: fn(&RemotingCommand) -> bool,
+    ) -> BoxFuture<'a, Option<RemotingCommand>> {
+        Box::pin(first_response(
+            self.ask_each(request, timeout, true),
+            is_enough,
+        ))
+    }
+
+    fn ask_each<'a>(
+        &'a self,
+        request: &'a RemotingCommand,
         timeout: Duration,
         hurry: bool,
-    ) -> Vec<RemotingCommand> {
+    ) -> Vec<Forwarded<'a>> {
         let (forwarder, own) = (&self.inner.forwarder, self.local_addr());
         let lease = self.inner.lease.length();
         let silent: Vec<u64> = progress(&self.inner.raft)
@@ -376,10 +404,9 @@ impl Group {
                 true => timeout.min(SILENT_MEMBER_WAIT),
                 false => timeout,
             };
-            forwarder.send(member, request, Origin::member(own), timeout, false)
+            Box::pin(forwarder.send(member, request, Origin::member(own), timeout, false)) as _
         });
-        let answers = futures::future::join_all(asked).await;
-        answers.into_iter().filter_map(Result::ok).collect()
+        asked.collect()
     }
 
     /// Changes the members of the group, one change at a time. Returns once the change is

@@ -1,5 +1,6 @@
 //! `brokerStatus`: a broker's runtime numbers.
 
+use futures::future::join_all;
 use raftmq_proto::body::KvTable;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +27,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     };
     let mut tables: BTreeMap<&str, KvTable> = BTreeMap::new();
     let mut failure = None;
-    for address in &addresses {
-        match call.admin.broker_runtime(address).await {
+    let requests = Vec::from_iter(addresses.iter().map(|it| call.admin.broker_runtime(it)));
+    for (address, outcome) in addresses.iter().zip(join_all(requests).await) {
+        match outcome {
             Ok(table) => drop(tables.insert(address, table)),
             Err(error) => {
                 let error = anyhow::Error::from(error);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_client::local_time::now_ms;
 use raftmq_proto::body::{ClusterInfo, KvTable};
@@ -77,22 +78,23 @@ async fn members(admin: &Admin, only: Option<&str>) -> anyhow::Result<Vec<Member
             .filter_map(|name| info.broker_addr_table.get(name))
         {
             for (broker_id, address) in &group.broker_addrs {
-                let table = match admin.broker_runtime(address).await {
-                    Ok(table) => Some(table),
-                    Err(error) => {
-                        // The row is printed all the same, with zeros, as in RocketMQ.
-                        eprintln!("{address}: {}", one_line(&error.into()));
-                        None
-                    }
-                };
                 members.push(Member {
                     cluster: cluster.clone(),
                     broker_name: group.broker_name.clone(),
                     broker_id: *broker_id,
                     address: address.clone(),
-                    table,
+                    table: None,
                 });
             }
+        }
+    }
+    let requests = Vec::from_iter(members.iter().map(|it| admin.broker_runtime(&it.address)));
+    let outcomes = join_all(requests).await;
+    for (member, outcome) in members.iter_mut().zip(outcomes) {
+        match outcome {
+            Ok(table) => member.table = Some(table),
+            // The row is printed all the same, with zeros, as in RocketMQ.
+            Err(error) => eprintln!("{}: {}", member.address, one_line(&error.into())),
         }
     }
     Ok(members)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use futures::future::{join_all, select_ok};
 use raftmq_client::{Admin, Error};
 use raftmq_proto::body::{BrokerData, ClusterInfo};
 use serde_json::json;
@@ -17,6 +18,9 @@ const NO_CLUSTER: &str =
 /// How long a command waits for an election, and how often it asks the nameserver meanwhile.
 const ELECTION_WITHIN: Duration = Duration::from_secs(2);
 const ELECTION_POLL: Duration = Duration::from_millis(100);
+/// How long a member has before the next one is asked too. A status takes 500 ms if a member is
+/// silent.
+const HEDGE_AFTER: Duration = Duration::from_millis(750);
 
 /// The broker groups of a cluster.
 pub(crate) fn groups<'a>(
@@ -142,17 +146,19 @@ pub(crate) async fn any_member(admin: &Admin, given: &Given) -> anyhow::Result<S
     let name = given.value("g").unwrap_or_default();
     let info = admin.cluster_info().await?;
     let group = info.broker_addr_table.get(name);
-    let mut failure = None;
-    for address in group.iter().flat_map(|group| group.broker_addrs.values()) {
-        match admin.member_status(address).await {
-            Ok(_) => return Ok(address.clone()),
-            Err(error) => failure = failure.or(Some(error)),
-        }
+    let mut requests = Vec::new();
+    let addresses = group.into_iter().flat_map(|it| it.broker_addrs.values());
+    for (nth, address) in (0..).zip(addresses) {
+        requests.push(Box::pin(async move {
+            tokio::time::sleep(HEDGE_AFTER * nth).await;
+            admin.member_status(address).await.map(|_| address.clone())
+        }));
     }
-    match failure {
-        Some(error) => Err(error.into()),
-        None => anyhow::bail!("the name server knows no broker group {name}"),
-    }
+    anyhow::ensure!(
+        !requests.is_empty(),
+        "the name server knows no broker group {name}"
+    );
+    Ok(select_ok(requests).await?.0)
 }
 
 /// Name of the group that a broker address belongs to.
@@ -220,8 +226,12 @@ pub(crate) async fn on_brokers(
 ) -> anyhow::Result<()> {
     let brokers = brokers(call.admin, call.given).await?;
     let mut done = Done::default();
+    let mut requests = Vec::new();
     for address in &brokers {
-        done.note(address, ask(call.admin, address).await);
+        requests.push(ask(call.admin, address));
+    }
+    for (address, outcome) in brokers.iter().zip(join_all(requests).await) {
+        done.note(address, outcome);
     }
     if !call.json(|| json!({"brokers": done.at}))? && done.at.len() == brokers.len() {
         let text = if brokers.is_empty() {

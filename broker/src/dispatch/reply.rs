@@ -127,11 +127,11 @@ async fn push(
         Ok(()) => return Ok(()),
         Err(refusal) => refusal,
     };
-    let answers = dispatch.group.ask_others(&message, OTHERS_WITHIN).await;
-    if answers
-        .iter()
-        .any(|answer| answer.code == response::SUCCESS)
-    {
+    let is_delivered = |answer: &RemotingCommand| answer.code == response::SUCCESS;
+    let delivered = dispatch
+        .group
+        .ask_any(&message, OTHERS_WITHIN, is_delivered);
+    if delivered.await.is_some() {
         return Ok(());
     }
     tracing::info!(

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use raftmq_proto::body::{ClusterInfo, MessageQueue, TopicConfig, TopicRouteData, perm};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -30,8 +31,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// Attempts at a group, which may be electing a leader, and the time between them.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
-/// Leaves time for a second nameserver before a client gives up.
-const ROUTE_WITHIN: Duration = Duration::from_secs(1);
+/// Leaves time for a response before a client gives up.
+const ROUTE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Makes topics in other groups.
 pub(crate) struct TopicPropagation {
@@ -64,14 +65,7 @@ impl TopicPropagation {
         let mut outcome = Err(Refusal::busy(
             "no nameserver responds with the topic's route",
         ));
-        for address in &self.registered.nameservers() {
-            let Ok(response) = self
-                .client
-                .invoke(address, query.clone(), ROUTE_WITHIN)
-                .await
-            else {
-                continue;
-            };
+        for response in self.ask_nameservers(&query, ROUTE_WITHIN).await {
             if response.code == response::TOPIC_NOT_EXIST {
                 outcome = Ok(None);
             } else if let Ok(mut route) = TopicRouteData::from_json(&response.body.to_bytes()) {
@@ -125,7 +119,7 @@ impl TopicPropagation {
     }
 
     async fn make(&self, topic: &TopicConfig) {
-        let mut done = Vec::new();
+        let mut done = Vec::<String>::new();
         for attempt in 1..=ATTEMPTS {
             let Some(info) = self.cluster().await else {
                 return;
@@ -133,20 +127,20 @@ impl TopicPropagation {
             let names = info.cluster_addr_table.get(&self.names.cluster);
             let others = names.into_iter().flatten();
             let others = others.filter(|name| **name != self.names.broker);
-            let mut is_last = true;
-            for group in others {
-                if done.contains(group) {
-                    continue;
-                }
-                let members = info.broker_addr_table.get(group);
+            let missing = Vec::from_iter(others.filter(|name| !done.contains(*name)));
+            // Concurrently, so that a silent group delays no other.
+            let mut attempts = Vec::new();
+            for group in &missing {
+                let members = info.broker_addr_table.get(*group);
                 let leader = members.and_then(|members| members.broker_addrs.get(&0));
-                match leader {
-                    Some(leader) if self.make_at(leader, topic).await => done.push(group.clone()),
-                    _ => is_last = false,
-                }
+                attempts.push(async move { Some(self.make_at(leader?, topic).await) });
             }
-            if is_last {
+            let made = join_all(attempts).await;
+            if made.iter().all(|made| *made == Some(true)) {
                 return;
+            }
+            for (group, made) in missing.into_iter().zip(made) {
+                done.extend((made == Some(true)).then(|| group.clone()));
             }
             if attempt < ATTEMPTS {
                 sleep(PAUSE).await;
@@ -159,16 +153,23 @@ impl TopicPropagation {
     }
 
     async fn cluster(&self) -> Option<ClusterInfo> {
-        for address in &self.registered.nameservers() {
-            let question = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
-            let answer = self.client.invoke(address, question, ANSWER_WITHIN).await;
-            if let Ok(answer) = answer
-                && let Ok(info) = ClusterInfo::from_json(&answer.body.to_bytes())
-            {
-                return Some(info);
-            }
-        }
-        None
+        let request = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
+        let response = self.ask_nameservers(&request, ANSWER_WITHIN).await.pop()?;
+        ClusterInfo::from_json(&response.body.to_bytes()).ok()
+    }
+
+    /// The responses up to the first successful one.
+    async fn ask_nameservers(
+        &self,
+        request: &RemotingCommand,
+        within: Duration,
+    ) -> Vec<RemotingCommand> {
+        let addresses = self.registered.nameservers();
+        let succeeded = |response: &RemotingCommand| response.code == response::SUCCESS;
+        let outcomes = self
+            .client
+            .invoke_any(&addresses, request, within, succeeded);
+        outcomes.await.into_iter().flat_map(|(_, it)| it).collect()
     }
 
     /// Makes the topic in the group of a leader, unless the group has it already. Returns whether the group has the topic now.

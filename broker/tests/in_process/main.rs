@@ -17,6 +17,7 @@ mod ports;
 mod rewind;
 mod room;
 mod rules;
+mod silent;
 mod single_member;
 mod support;
 mod tls;

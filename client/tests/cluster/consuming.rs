@@ -613,3 +613,14 @@ async fn a_refused_filter_is_logged_as_one_warning() {
     eventually("more pulls", || pulls() >= before + 8).await;
     assert_eq!(warnings.about("CODE: 23"), 1, "{:?}", warnings.0);
 }
+
+#[tokio::test]
+async fn a_silent_follower_does_not_delay_the_start() {
+    let cluster = Cluster::start(2, "T");
+    cluster.set_mood(1, Mood::Hangs);
+    // Shorter than the timeout of the follower's heartbeat.
+    let within = Duration::from_millis(2900);
+    let started = tokio::time::timeout(within, consumer(&cluster, options("g"))).await;
+    assert!(started.is_ok());
+    assert!(cluster.asked(request::HEART_BEAT, 0) > 0);
+}

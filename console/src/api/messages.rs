@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use hyper::StatusCode;
 use raftmq_admin::command::{traces_as_json, tracks};
 use raftmq_client::{MessageExt, decode_records};
@@ -131,9 +132,11 @@ async fn by_key<T>(
         let mut keys = record.property(properties::KEYS).unwrap_or("").split(' ');
         record.property(properties::UNIQ_KEY) == Some(key) || keys.any(|it| it == key)
     };
-    let mut outcomes = Vec::new();
-    for group in brokers.groups().await? {
-        let outcome = match brokers.call(&group, &request).await {
+    let (groups, mut outcomes) = (brokers.groups().await?, Vec::new());
+    let calls = Vec::from_iter(groups.iter().map(|group| brokers.call(group, &request)));
+    let responses = join_all(calls).await;
+    for (group, response) in groups.into_iter().zip(responses) {
+        let outcome = match response {
             Err(error) if error.status == StatusCode::NOT_FOUND => Ok(Vec::new()),
             outcome => outcome.and_then(|response| {
                 let body = response.body.into_bytes();

@@ -1,6 +1,7 @@
 //! A client's request on its way from the member that got it to the leader.
 
 mod budget;
+mod gather;
 mod server;
 
 use std::error::Error as _;
@@ -19,6 +20,7 @@ use super::{Identity, Lane, Links};
 use crate::pb;
 pub(super) use budget::charge_until_written;
 use budget::{Limiter, Permit, SMALL_FRAME};
+pub(crate) use gather::{Forwarded, all_responses, first_response};
 pub(super) use server::ForwardServer;
 
 /// Bytes of requests that this member forwards at a time. Encoding copies each up to twice.

@@ -30,6 +30,7 @@ pub(crate) mod wire;
 
 pub(crate) use client::Network;
 pub use forward::{ForwardError, ForwardHandler, Origin};
+pub(crate) use forward::{Forwarded, all_responses, first_response};
 pub(crate) use forward::{Forwarder, cause};
 pub(crate) use identity::{Identity, random};
 pub(crate) use link::{Lane, Links, PeerAddress};

@@ -106,15 +106,18 @@ async fn run(
     let change = build(code, call.given)?;
     let leaders = clusters::chosen(call.admin, call.given).await?;
     let mut done = clusters::Done::default();
+    let (admin, requests, mut sends) = (call.admin, &change.requests, Vec::new());
     for address in &leaders.addresses {
-        let admin = call.admin;
-        let send = async {
-            for request in &change.requests {
+        sends.push(async move {
+            for request in requests {
                 admin.invoke(address, request.clone(), TIMEOUT).await?;
             }
             Ok(())
-        };
-        if done.note(address, send.await).is_some() && !call.given.has("json") {
+        });
+    }
+    let outcomes = futures::future::join_all(sends).await;
+    for (address, outcome) in leaders.addresses.iter().zip(outcomes) {
+        if done.note(address, outcome).is_some() && !call.given.has("json") {
             writeln!(call.out, "{done_text} {address} success.")?;
         }
     }

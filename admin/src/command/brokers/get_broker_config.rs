@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::join_all;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
@@ -39,8 +40,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let mut all = BTreeMap::new();
     let mut done = clusters::Done::default();
-    for (address, title) in titles {
-        let outcome = call.admin.broker_settings(&address).await;
+    let requests = Vec::from_iter(titles.iter().map(|it| call.admin.broker_settings(&it.0)));
+    let outcomes = join_all(requests).await;
+    for ((address, title), outcome) in titles.into_iter().zip(outcomes) {
         let Some(settings) = done.note(&address, outcome) else {
             continue;
         };

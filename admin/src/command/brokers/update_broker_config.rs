@@ -1,5 +1,6 @@
 //! `updateBrokerConfig`: changes a setting of running brokers, and in their conf files.
 
+use futures::future::join_all;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
@@ -37,8 +38,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         None => clusters::members(call.admin, call.given.required("c")).await?,
     };
     let mut done = clusters::Done::default();
-    for address in &addresses {
-        let outcome = call.admin.update_broker_setting(address, key, value).await;
+    let updates = addresses.iter();
+    let updates =
+        Vec::from_iter(updates.map(|it| call.admin.update_broker_setting(it, key, value)));
+    for (address, outcome) in addresses.iter().zip(join_all(updates).await) {
         if done.note(address, outcome).is_some() && !call.given.has("json") {
             writeln!(call.out, "update broker config success, {address}")?;
         }

@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_client::local_time::{LocalTime, now_ms};
 use serde_json::{Value, json};
@@ -95,32 +96,46 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A member that takes longer is shown as unreachable, so that it does not stall the display.
+const MEMBER_WITHIN: Duration = Duration::from_secs(2);
+
 async fn members(admin: &Admin) -> anyhow::Result<Vec<Member>> {
-    let mut members = Vec::new();
+    let (mut all, mut members) = (Vec::new(), Vec::new());
     for (name, group) in admin.cluster_info().await?.broker_addr_table {
         for (id, address) in group.broker_addrs {
-            let runtime = admin.broker_runtime(&address).await.ok();
-            let leads = runtime.as_ref().is_some_and(|runtime| {
-                runtime
-                    .table
-                    .get("brokerActive")
-                    .is_some_and(|active| active == "true")
-            });
-            let tps = runtime.map(|runtime| {
-                ["putTps", "getTransferredTps"].map(|key| {
-                    let averages = runtime.table.get(key);
-                    let last = averages.and_then(|text| text.split(' ').next()?.parse().ok());
-                    last.unwrap_or(0.0)
-                })
-            });
-            members.push(Member {
-                group: name.clone(),
-                id,
-                address,
-                leads,
-                tps,
-            });
+            all.push((name.clone(), id, address));
         }
+    }
+    let mut requests = Vec::new();
+    for (_, _, address) in &all {
+        requests.push(tokio::time::timeout(
+            MEMBER_WITHIN,
+            admin.broker_runtime(address),
+        ));
+    }
+    let runtimes = join_all(requests).await;
+    for ((name, id, address), runtime) in all.into_iter().zip(runtimes) {
+        let runtime = runtime.ok().and_then(Result::ok);
+        let leads = runtime.as_ref().is_some_and(|runtime| {
+            runtime
+                .table
+                .get("brokerActive")
+                .is_some_and(|active| active == "true")
+        });
+        let tps = runtime.map(|runtime| {
+            ["putTps", "getTransferredTps"].map(|key| {
+                let averages = runtime.table.get(key);
+                let last = averages.and_then(|text| text.split(' ').next()?.parse().ok());
+                last.unwrap_or(0.0)
+            })
+        });
+        members.push(Member {
+            group: name,
+            id,
+            address,
+            leads,
+            tps,
+        });
     }
     drop_second_addresses(&mut members);
     Ok(members)

@@ -1,6 +1,7 @@
 //! `wipeWritePerm` and `addWritePerm`: whether producers send to a broker group. Each nameserver takes the write permission out of its own
 //! routes, or gives it back.
 
+use futures::future::join_all;
 use raftmq_client::Admin;
 use serde_json::json;
 
@@ -34,9 +35,11 @@ async fn run(call: Call<'_>, is_writable: bool) -> anyhow::Result<()> {
     let verb = if is_writable { "add" } else { "wipe" };
     let mut rows = Vec::new();
     let mut failures = Vec::new();
-    for address in addresses {
-        let changed = admin.set_broker_writable(address, broker_name, is_writable);
-        let (end, topics) = match changed.await {
+    let changes = addresses.iter();
+    let changes =
+        Vec::from_iter(changes.map(|it| admin.set_broker_writable(it, broker_name, is_writable)));
+    for (address, changed) in addresses.iter().zip(join_all(changes).await) {
+        let (end, topics) = match changed {
             Ok(topics) => (format!("OK, {topics}"), Some(topics)),
             Err(error) => {
                 failures.push(format!("{address}: {}", one_line(&error.into())));

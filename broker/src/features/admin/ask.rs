@@ -139,13 +139,14 @@ impl Admin {
             return None;
         }
         let relayed = request.clone().with_field(RELAYED_FIELD, "true");
-        let responses = self
-            .group
-            .ask_reachable(&relayed, ASK_TIMEOUT + OTHERS_WITHIN);
-        responses.await.into_iter().find(|response| {
+        let is_from_consumer = |response: &RemotingCommand| {
             let remark = response.remark.as_deref().unwrap_or_default();
             !remark.ends_with(NOT_ONLINE)
-        })
+        };
+        let within = ASK_TIMEOUT + OTHERS_WITHIN;
+        self.group
+            .ask_any_reachable(&relayed, within, is_from_consumer)
+            .await
     }
 
     /// Answers `INVOKE_BROKER_TO_GET_CONSUMER_STATUS` (223): the offsets that each consumer of a group has reached, which may be

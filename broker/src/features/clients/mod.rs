@@ -107,6 +107,13 @@ impl Listening {
     }
 }
 
+fn connection_list_request(group: &str) -> RemotingCommand {
+    let header = GetConsumerConnectionListRequestHeader {
+        consumer_group: group.to_owned(),
+    };
+    RemotingCommand::request(request::GET_CONSUMER_CONNECTION_LIST).with_header(&header)
+}
+
 impl Clients {
     pub(crate) fn registry(&self) -> MutexGuard<'_, Registry<Session>> {
         self.registry.lock()
@@ -366,7 +373,14 @@ impl Clients {
 
     /// Asks the other members for a consumer group's subscriptions, and keeps the answer.
     pub(crate) async fn learn(&self, group: &str) {
-        if let Some(known) = self.known_to_others(group).await.pop() {
+        let request = connection_list_request(group);
+        let is_known = |answer: &RemotingCommand| answer.code == response::SUCCESS;
+        let answer = self
+            .group
+            .ask_any_reachable(&request, OTHERS_WITHIN, is_known)
+            .await;
+        if let Some(Ok(known)) = answer.map(|it| ConsumerConnection::from_json(&it.body.to_bytes()))
+        {
             self.subscriptions_from_peers.lock().insert(group, known);
         }
     }
@@ -407,11 +421,7 @@ impl Clients {
     /// What the other members know about a consumer group. Those that have no heartbeat of it, or do not answer in time, are left
     /// out.
     async fn known_to_others(&self, group: &str) -> Vec<ConsumerConnection> {
-        let header = GetConsumerConnectionListRequestHeader {
-            consumer_group: group.to_owned(),
-        };
-        let request =
-            RemotingCommand::request(request::GET_CONSUMER_CONNECTION_LIST).with_header(&header);
+        let request = connection_list_request(group);
         let answers = self.group.ask_reachable(&request, OTHERS_WITHIN).await;
         let known = answers.into_iter().filter_map(|answer| {
             let known = ConsumerConnection::from_json(&answer.body.to_bytes());

@@ -1,12 +1,12 @@
 //! Asks producers how their transactions ended (request 39). RocketMQ: `TransactionalMessageServiceImpl.check`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use raftmq_proto::code::request;
+use futures::future::{BoxFuture, join_all};
+use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::CheckTransactionStateRequestHeader;
 use raftmq_proto::message::record::{self, RecordRef};
@@ -113,14 +113,7 @@ impl Transactions {
             let counted = self.count(asked, leadership).await;
             self.give_up(given_up, leadership).await;
             // Asking may take long. By now all transactions are free, for their producers to end them.
-            for (half, checks, record) in counted {
-                match question(half, checks, &record) {
-                    Some((group, question)) => {
-                        self.ask_producer(group, question, &mut absent).await;
-                    }
-                    None => tracing::error!(half, "a half message that names no queue"),
-                }
-            }
+            self.ask_producers(counted, &mut absent).await;
             match next {
                 Some(next) => from = next,
                 None => return,
@@ -130,23 +123,18 @@ impl Transactions {
 
     /// Leaves out the transactions of gRPC producers, whose group is their topic, while none is
     /// connected. Some SDKs are without a stream for longer than all checks take.
-    async fn reachable(&self, open: Vec<Open>, present: &mut HashMap<String, bool>) -> Vec<Open> {
-        let mut reachable = Vec::new();
-        for open in open {
-            let record = RecordRef::parse(&open.record).ok();
-            let [group, topic] = [properties::PGROUP, properties::REAL_TOPIC]
-                .map(|name| record.and_then(|record| record.property(name)));
-            if let Some(group) = group.filter(|_| group == topic) {
-                if !present.contains_key(group) {
-                    present.insert(group.to_owned(), self.has_producer(group).await);
-                }
-                if present.get(group) == Some(&false) {
-                    continue;
-                }
-            }
-            reachable.push(open);
-        }
-        reachable
+    async fn reachable(
+        &self,
+        mut open: Vec<Open>,
+        present: &mut HashMap<String, bool>,
+    ) -> Vec<Open> {
+        let unknown = open.iter().filter_map(grpc_group);
+        let unknown: BTreeSet<_> = unknown.filter(|it| !present.contains_key(*it)).collect();
+        let lookups = Vec::from_iter(unknown.iter().map(|group| self.has_producer(group)));
+        let found = join_all(lookups).await;
+        present.extend(unknown.into_iter().map(str::to_owned).zip(found));
+        open.retain(|open| grpc_group(open).is_none_or(|group| present.get(group) == Some(&true)));
+        open
     }
 
     async fn has_producer(&self, group: &str) -> bool {
@@ -155,8 +143,10 @@ impl Transactions {
         }
         let request = RemotingCommand::request(request::GET_PRODUCER_CONNECTION_LIST);
         let request = request.with_field("producerGroup", group);
-        let responses = self.group.ask_reachable(&request, OTHERS_WITHIN).await;
-        responses.iter().any(|response| response.code == 0)
+        let found = self
+            .group
+            .ask_any_reachable(&request, OTHERS_WITHIN, succeeded);
+        found.await.is_some()
     }
 
     /// Counts a check of each transaction and frees it. Returns the half messages about which producers are to be asked.
@@ -180,27 +170,52 @@ impl Transactions {
         open.into_iter().map(free).collect()
     }
 
-    /// Asks one producer of the group, as any of them can answer. If none is connected here, the other members ask theirs:
-    /// producers may not know yet that this member leads. `absent`: the groups of which no member had a producer in this round.
-    async fn ask_producer(
-        &self,
-        group: String,
-        question: RemotingCommand,
-        absent: &mut HashSet<String>,
-    ) {
-        if self.ask_here(&group, &question) || absent.contains(&group) {
-            return;
-        }
-        let answers = self.group.ask_others(&question, OTHERS_WITHIN).await;
-        if !answers.iter().any(|answer| answer.code == 0) {
-            tracing::info!(
-                group,
-                "no producer of the group is connected, so its transactions are not checked"
-            );
-            if absent.len() < CHUNK {
-                absent.insert(group);
+    /// Asks the producer groups concurrently: finding that one has no producer takes the response
+    /// of every member. `absent`: the groups of which no member had a producer in this round.
+    async fn ask_producers(&self, counted: Vec<(u64, u32, Bytes)>, absent: &mut HashSet<String>) {
+        let mut by_group = BTreeMap::<_, Vec<_>>::new();
+        for (half, checks, record) in counted {
+            match question(half, checks, &record) {
+                Some((group, question)) => by_group.entry(group).or_default().push(question),
+                None => tracing::error!(half, "a half message that names no queue"),
             }
         }
+        let mut groups = Vec::new();
+        for (group, questions) in &by_group {
+            groups.push(self.ask_group(group, questions, !absent.contains(group)));
+        }
+        for (group, is_present) in by_group.keys().zip(join_all(groups).await) {
+            if !is_present && absent.len() < CHUNK {
+                absent.insert(group.clone());
+            }
+        }
+    }
+
+    /// Asks one producer each time, as any of a group can respond. If none is connected here, the
+    /// other members ask theirs, as producers may not know yet that this member leads. Returns
+    /// whether the others are still worth asking.
+    async fn ask_group(
+        &self,
+        group: &str,
+        questions: &[RemotingCommand],
+        mut relays: bool,
+    ) -> bool {
+        for question in questions {
+            if self.ask_here(group, question) || !relays {
+                continue;
+            }
+            let relayed = self
+                .group
+                .ask_any_reachable(question, OTHERS_WITHIN, succeeded);
+            relays = relayed.await.is_some();
+            if !relays {
+                tracing::info!(
+                    group,
+                    "no producer of the group is connected, so its transactions are not checked"
+                );
+            }
+        }
+        relays
     }
 
     /// Asks a producer that is connected to this member; false if there is none.
@@ -232,6 +247,17 @@ impl Transactions {
             "no producer of group {group} is connected to this member"
         )))
     }
+}
+
+fn succeeded(response: &RemotingCommand) -> bool {
+    response.code == response::SUCCESS
+}
+
+/// The producer group of a transaction, if that is its topic.
+fn grpc_group(open: &Open) -> Option<&str> {
+    let record = RecordRef::parse(&open.record).ok()?;
+    let group = record.property(properties::PGROUP);
+    group.filter(|_| group == record.property(properties::REAL_TOPIC))
 }
 
 /// Up to [`CHUNK`] open transactions from a key on, without those that another task has claimed, and the
