@@ -1,4 +1,4 @@
-//! The HTTP server of `/metrics`, `/healthz`, `/readyz` and `/availz`, which are all read-only.
+//! The HTTP server of `/metrics` and the health checks, which are all read-only.
 //!
 //! Each connection gets one response and is closed after a few seconds at the latest. Only a few
 //! are open at once, and a new one displaces the oldest, so silent clients cannot fail a health
@@ -24,7 +24,7 @@ use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use crate::Page;
+use crate::{Check, CheckError, Page, Scope};
 
 /// Connections served at once.
 const CONNECTIONS_MAX: usize = 32;
@@ -46,19 +46,11 @@ pub trait Source: Send + Sync + 'static {
     /// caused the earlier one is closed before that call returns.
     fn write(&self, page: &mut Page);
 
-    /// Whether this server serves requests, for `/readyz`.
+    /// Runs a health check. Must not block.
     ///
     /// # Errors
-    /// When it does not: the reason, in one line.
-    fn ready(&self) -> Result<(), String>;
-
-    /// Whether a load balancer should keep its clients here, for `/availz`.
-    ///
-    /// # Errors
-    /// When it should not: the reason, in one line.
-    fn available(&self) -> Result<(), String> {
-        self.ready()
-    }
+    /// When it does not pass.
+    fn check(&self, check: Check, scope: Scope<'_>) -> Result<(), CheckError>;
 }
 
 /// Publishes the figures of a [`Source`] over HTTP until it is dropped.
@@ -158,14 +150,16 @@ impl Pages {
             answer.headers_mut().insert(ALLOW, allowed);
             return answer;
         }
+        let scope = Scope::of(request.uri().query().unwrap_or_default());
         match request.uri().path() {
             "/metrics" => self.metrics().await,
             "/healthz" => text(StatusCode::OK, "ok\n"),
-            "/readyz" => verdict(self.source.ready()),
-            "/availz" => verdict(self.source.available()),
+            "/readyz" => verdict(self.source.check(Check::Ready, scope)),
+            "/availz" => verdict(self.source.check(Check::Available, scope)),
+            "/leaderz" => verdict(self.source.check(Check::Leads, scope)),
             _ => text(
                 StatusCode::NOT_FOUND,
-                "there are /metrics, /healthz, /availz and /readyz\n",
+                "there are /metrics, /healthz, /availz, /leaderz and /readyz\n",
             ),
         }
     }
@@ -198,14 +192,13 @@ impl Pages {
     }
 }
 
-fn verdict(outcome: Result<(), String>) -> Response<Full<Bytes>> {
-    match outcome {
-        Ok(()) => text(StatusCode::OK, "ok\n"),
-        Err(reason) => {
-            let line = reason.replace(['\r', '\n'], " ");
-            text(StatusCode::SERVICE_UNAVAILABLE, format!("{line}\n"))
-        }
-    }
+fn verdict(outcome: Result<(), CheckError>) -> Response<Full<Bytes>> {
+    let (status, reason) = match outcome {
+        Ok(()) => return text(StatusCode::OK, "ok\n"),
+        Err(CheckError::Failed(reason)) => (StatusCode::SERVICE_UNAVAILABLE, reason),
+        Err(CheckError::NotFound(reason)) => (StatusCode::NOT_FOUND, reason),
+    };
+    text(status, format!("{}\n", reason.replace(['\r', '\n'], " ")))
 }
 
 fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
@@ -231,8 +224,11 @@ mod tests {
             page.gauge("raftmq_up", "Whether it is up.", &[], true);
         }
 
-        fn ready(&self) -> Result<(), String> {
-            self.0.map_err(str::to_owned)
+        fn check(&self, check: Check, scope: Scope<'_>) -> Result<(), CheckError> {
+            match scope {
+                Scope::All => self.0.map_err(|why| CheckError::Failed(why.to_owned())),
+                _ => Err(CheckError::NotFound(format!("{check:?} {scope:?}"))),
+            }
         }
     }
 
@@ -293,6 +289,18 @@ mod tests {
                 "GET and HEAD\n",
             ),
             (&ready, "GET / HTTP/1.1\r\n\r\n", "404", "and /readyz\n"),
+            (
+                &ready,
+                "GET /availz?x=1&group=a HTTP/1.1\r\n\r\n",
+                "404",
+                "Available Group(\"a\")\n",
+            ),
+            (
+                &ready,
+                "GET /leaderz?any HTTP/1.1\r\n\r\n",
+                "404",
+                "Leads Any\n",
+            ),
             (&ready, &long, "431", ""),
         ] {
             let answer = ask(exporter, request).await;

@@ -4,11 +4,13 @@
 //! A process keeps plain counters and writes them into a [`Page`] at every scrape. There is no registry of metrics: the
 //! figures of a deleted topic disappear by themselves, and to count something costs one plain counter.
 
+mod check;
 mod http;
 mod log;
 mod page;
 mod replace_file;
 
+pub use check::{Check, CheckError, Scope};
 pub use http::{Exporter, Source};
 pub use log::{WorkerGuard, start_log};
 pub use page::{Distribution, Number, Page};

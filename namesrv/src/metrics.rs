@@ -6,7 +6,7 @@ use std::net::ToSocketAddrs;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftmq_metrics::{Exporter, Page, Source};
+use raftmq_metrics::{Check, CheckError, Exporter, Page, Scope, Source};
 use raftmq_proto::body::MASTER_ID;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -125,8 +125,13 @@ impl Source for RequestMetrics {
     }
 
     /// Always ready: from its start on a nameserver answers with what brokers have registered so far.
-    fn ready(&self) -> Result<(), String> {
-        Ok(())
+    fn check(&self, check: Check, _scope: Scope<'_>) -> Result<(), CheckError> {
+        match check {
+            Check::Ready | Check::Available => Ok(()),
+            Check::Leads => Err(CheckError::NotFound(
+                "nameservers have no leader".to_owned(),
+            )),
+        }
     }
 }
 

@@ -34,7 +34,13 @@ impl Processors {
         made: watch::Sender<bool>,
     ) -> Vec<JoinHandle<()>> {
         let services = self.leader_services(group, node, made);
+        let guard = Arc::clone(&self.dispatch.guard);
+        let obstacle = move || {
+            let why = "its users and policies may be outdated (accessRulesMaxAgeMillis)";
+            guard.is_outdated().then(|| why.to_owned())
+        };
         vec![
+            spawn(group.run_probes(Box::new(obstacle))),
             spawn(Arc::clone(&self.access).follow()),
             spawn(Arc::clone(&self.clients).run_expiry()),
             spawn(Arc::clone(&self.offsets).run_saving()),

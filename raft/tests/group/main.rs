@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod failover;
+mod health;
 mod membership;
 mod network;
 mod replication;

@@ -221,6 +221,10 @@ impl Admin {
             ),
             ("raftRecovering", self.group.recovering().to_string()),
         ]);
+        let trouble = self.group.trouble();
+        let described = trouble.map(|it| (it.to_string(), it.cause().to_owned()));
+        let (text, cause) = described.unwrap_or_default();
+        table.extend([("raftTrouble", text), ("raftTroubleCause", cause)]);
     }
 
     /// The last trim that this member brought about; empty if there was none.

@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use raftmq_metrics::{Distribution, Page};
+use raftmq_metrics::{Check, Distribution, Page};
 use raftmq_proto::table;
-use raftmq_raft::{Group, QuorumState, RoleState};
+use raftmq_raft::{Group, QuorumState, RoleState, Trouble};
 use raftmq_remoting::Server;
 use raftmq_store::durations::BOUNDS_US;
 use raftmq_store::{DurationCounts, State};
 
+use super::checks;
 use super::pop::write_pop;
 use super::security::write_security;
 use super::top::{NAMES_TOLD, OTHERS, Top};
@@ -24,8 +25,6 @@ use crate::listeners::endpoint::Endpoint;
 
 /// Maximum number of rows of a table that are counted: a scrape must not read millions.
 const ROWS_COUNTED: usize = 10_000;
-/// A follower that still has to apply more committed entries than this is not ready.
-const ENTRIES_BEHIND_MAX: u64 = 1000;
 
 /// Gives access to the figures of a member, without keeping the member running.
 #[derive(Clone)]
@@ -68,59 +67,14 @@ impl MemberFigures {
         }
     }
 
-    /// Whether the member can serve: it leads, or follows a leader and has applied nearly all that is committed.
+    /// Runs a health check.
     ///
     /// # Errors
     /// With the reason.
-    pub fn ready(&self) -> Result<(), String> {
-        let dispatch = self.running()?;
-        let group = &dispatch.group;
-        if *group.quorum_state().borrow() == QuorumState::Electing {
-            return Err("no leader is known, one is being elected".to_owned());
-        }
-        if group.recovering() {
-            return Err("this member catches up and does not vote yet".to_owned());
-        }
-        let role = *group.role().borrow();
-        match role.state {
-            _ if role.serving => return Ok(()),
-            RoleState::Leader => {
-                return Err(
-                    "this member was elected and still applies what its predecessors acknowledged"
-                        .to_owned(),
-                );
-            }
-            _ if role.leader.is_none() => return Err("no leader is known".to_owned()),
-            _ => {}
-        }
-        let marks = group.watermarks();
-        let index = |id: Option<raftmq_store::LogId>| id.map_or(0, |id| id.index);
-        let behind = index(marks.committed).saturating_sub(index(marks.applied));
-        if behind > ENTRIES_BEHIND_MAX {
-            return Err(format!("{behind} committed entries are not applied yet"));
-        }
-        Ok(())
-    }
-
-    /// Whether requests to this member reach a leader, now or after the election in progress.
-    pub(super) fn available(&self) -> Result<(), String> {
-        self.running().map(drop)
-    }
-
-    fn running(&self) -> Result<Arc<Dispatch>, String> {
-        let stopped = || "this member is starting or stopping".to_owned();
-        let dispatch = self.dispatch.upgrade().ok_or_else(stopped)?;
-        let group = &dispatch.group;
-        if let Some(reason) = &*group.fatal().borrow() {
-            return Err(format!("this member has failed: {reason}"));
-        }
-        if *group.removed().borrow() {
-            return Err("this member was removed from its group".to_owned());
-        }
-        if let QuorumState::Lost(loss) = &*group.quorum_state().borrow() {
-            return Err(loss.to_string());
-        }
-        Ok(dispatch)
+    pub fn check(&self, check: Check) -> Result<(), String> {
+        let dispatch = self.dispatch.upgrade();
+        let dispatch = dispatch.ok_or("this member is starting or stopping")?;
+        checks::run(check, &dispatch.group)
     }
 
     /// Writes all figures; false if the member has ended.
@@ -129,6 +83,7 @@ impl MemberFigures {
             return false;
         };
         write_role(page, &dispatch.group);
+        write_health(page, &dispatch.group);
         write_log(page, &dispatch.group);
         write_durations(page, &dispatch);
         write_disk(page, &dispatch.group);
@@ -257,7 +212,7 @@ fn write_role(page: &mut Page, group: &Group) {
         (
             "raftmq_raft_serving",
             "Whether this member leads, has applied everything acknowledged before, and hears a quorum.",
-            f64::from(u8::from(group.serves())),
+            f64::from(u8::from(checks::leads(group))),
         ),
         (
             "raftmq_raft_leader_known",
@@ -298,6 +253,19 @@ fn write_role(page: &mut Page, group: &Group) {
                 silent.as_secs_f64(),
             );
         }
+    }
+}
+
+fn write_health(page: &mut Page, group: &Group) {
+    let help = "Whether the member passes /availz.";
+    let is_available = checks::run(Check::Available, group).is_ok();
+    page.gauge("raftmq_member_available", help, &[], is_available);
+    let (id, trouble) = (group.self_id().to_string(), group.trouble());
+    for cause in Trouble::CAUSES {
+        let help = "1 for the cause of the trouble that the member has, 0 for the others.";
+        let labels = [("member", id.as_str()), ("cause", cause)];
+        let applies = trouble.as_ref().is_some_and(|it| it.cause() == cause);
+        page.gauge("raftmq_member_trouble", help, &labels, applies);
     }
 }
 

@@ -1,7 +1,8 @@
-//! The figures of the process over HTTP (`metricsPromExporterPort`): `/metrics`, `/healthz`, `/readyz`.
+//! The figures of the process over HTTP (`metricsPromExporterPort`): `/metrics` and the health checks.
 //!
 //! One listener serves the figures of all members of the process. The label `group` tells them apart.
 
+mod checks;
 mod member;
 mod pop;
 mod security;
@@ -10,7 +11,7 @@ mod top;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftmq_metrics::{Exporter, Page, Source};
+use raftmq_metrics::{Check, CheckError, Exporter, Page, Scope, Source};
 use raftmq_remoting::Budget;
 
 pub use member::MemberFigures;
@@ -43,15 +44,6 @@ impl ProcessFigures {
     fn members(&self) -> Vec<(String, Option<MemberFigures>)> {
         self.members.lock().clone()
     }
-
-    fn check_all(&self, check: fn(&MemberFigures) -> Result<(), String>) -> Result<(), String> {
-        for (group, figures) in self.members() {
-            let starting = || Err("this member is starting".to_owned());
-            let outcome = figures.as_ref().map_or_else(starting, check);
-            outcome.map_err(|reason| format!("group {group}: {reason}"))?;
-        }
-        Ok(())
-    }
 }
 
 impl Source for ProcessFigures {
@@ -69,13 +61,27 @@ impl Source for ProcessFigures {
         page.set_common(&[]);
     }
 
-    /// All members have to be ready: a load balancer cannot send a client to some of them.
-    fn ready(&self) -> Result<(), String> {
-        self.check_all(MemberFigures::ready)
-    }
-
-    fn available(&self) -> Result<(), String> {
-        self.check_all(MemberFigures::available)
+    fn check(&self, check: Check, scope: Scope<'_>) -> Result<(), CheckError> {
+        let members = self.members();
+        let run = |(group, figures): &(String, Option<MemberFigures>)| {
+            let starting = || Err("this member is starting".to_owned());
+            let outcome = figures.as_ref().map_or_else(starting, |it| it.check(check));
+            outcome.map_err(|reason| CheckError::Failed(format!("group {group}: {reason}")))
+        };
+        match scope {
+            Scope::Any if members.iter().any(|member| run(member).is_ok()) => Ok(()),
+            Scope::Any | Scope::All => members.iter().try_for_each(run),
+            Scope::Group(name) => match members.iter().find(|(group, _)| group == name) {
+                Some(member) => run(member),
+                None => {
+                    let groups: Vec<&str> = members.iter().map(|(it, _)| it.as_str()).collect();
+                    Err(CheckError::NotFound(format!(
+                        "no such group: this process has members of {}",
+                        groups.join(", ")
+                    )))
+                }
+            },
+        }
     }
 }
 
