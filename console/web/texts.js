@@ -126,6 +126,7 @@ const TEXTS = {
   groupUnreachable: ["The status of {0} is unknown", "无法获取 {0} 的状态"],
   groupsWithLeader: ["Broker groups with a leader", "有 Leader 的 Broker 组"],
   hours: ["{0} h", "{0} 小时"],
+  impaired: ["Impaired", "异常"],
   incomplete: [
     "Incomplete: these did not respond, and are left out",
     "结果不完整：以下来源未响应，未计入",
@@ -163,6 +164,7 @@ const TEXTS = {
   ],
   maxOffset: ["Max offset", "最大位点"],
   member: ["Member", "成员"],
+  memberImpaired: ["{0} is impaired", "{0} 状态异常"],
   membersUnknown: ["The members are unknown.", "成员未知。"],
   membersUp: ["Members reachable", "在线成员"],
   message: ["Message", "消息"],

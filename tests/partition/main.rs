@@ -6,6 +6,7 @@
 //! `cargo test … --test partition -- NAME` runs the tests whose names contain NAME.
 
 mod cases;
+mod partial;
 
 use std::process::ExitCode;
 
@@ -19,7 +20,7 @@ fn main() -> ExitCode {
         java::fetch();
     }
     let network = network::enter().context("no network namespace can be made here");
-    for (name, case) in cases::ALL {
+    for (name, case) in cases::ALL.iter().chain(partial::ALL) {
         suite.run(name, network.as_ref().err(), case);
     }
     suite.verdict()

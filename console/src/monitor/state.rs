@@ -55,6 +55,8 @@ pub(super) struct GroupState {
     pub(super) failure: Option<Failure>,
     members: Vec<GroupMember>,
     disks: BTreeMap<u64, f64>,
+    /// What is wrong with each member, in its own words.
+    troubles: BTreeMap<u64, String>,
     counters: Option<Counters>,
     samples: VecDeque<Sample>,
     events: VecDeque<Event>,
@@ -115,6 +117,11 @@ impl GroupState {
             number(it, "raftMemberId").zip(ratio)
         };
         self.disks = runtimes.iter().filter_map(disk).collect();
+        let trouble = |it: &Runtime| {
+            let text = it.get("raftTrouble").filter(|text| !text.is_empty());
+            number(it, "raftMemberId").zip(text.cloned())
+        };
+        self.troubles = runtimes.iter().filter_map(trouble).collect();
         // A leader with two addresses reports its counters at one, and zeros at the other.
         let leaders = runtimes.iter();
         let leaders = leaders.filter(|it| number(it, "brokerActive") == Some(true));
@@ -146,6 +153,7 @@ impl GroupState {
             let mut value = json!(member);
             let disk = self.disks.get(&member.id).filter(|_| member.answers);
             value["diskRatio"] = json!(disk);
+            value["trouble"] = json!(self.troubles.get(&member.id));
             value["flushedPosition"] = json!(member.flushed_position.map(|it| it.to_string()));
             value
         };
@@ -241,6 +249,20 @@ mod tests {
         assert!(shown["members"][0]["appliedIndex"].is_null() && shown["leader"].is_null());
         state.set_members(Err(Failure::new(StatusCode::FORBIDDEN, "denied")), 2);
         assert!(state.members.is_empty() && state.events.is_empty());
+    }
+
+    #[test]
+    fn a_member_has_its_trouble_while_it_reports_it() {
+        let mut state = GroupState::default();
+        state.set_members(members("Lxf", 1), 0);
+        for (text, shown) in [("blocked", json!("blocked")), ("", Value::Null)] {
+            let mut runtime = leader(1, 0);
+            runtime.insert("raftTrouble".to_owned(), text.to_owned());
+            state.set_runtimes(&[runtime], 0);
+            let members = &state.to_json("g")["members"];
+            assert!(members[0]["trouble"].is_null());
+            assert_eq!(members[1]["trouble"], shown);
+        }
     }
 
     #[test]

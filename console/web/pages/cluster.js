@@ -29,6 +29,7 @@ import {
  * @property {number} [appliedIndex]
  * @property {number} [lagEntries]
  * @property {?number} diskRatio
+ * @property {?string} trouble
  */
 /**
  * @typedef {object} Change
@@ -171,6 +172,7 @@ function groupCard(view, group, history, seconds) {
     title,
     [
       group.error && notice("bad", t("groupUnreachable", group.name), [group.error]),
+      group.members.map(trouble),
       members,
       h("div.padded", {}, legend, chart(samples, [now - seconds * 1000, now], elections)),
     ],
@@ -179,7 +181,13 @@ function groupCard(view, group, history, seconds) {
 }
 
 /** @param {Member} member */
-function role({ answers, recovering, role }) {
+function trouble({ id, recovering, trouble }) {
+  return trouble && notice(recovering ? "warn" : "bad", t("memberImpaired", `n${id}`), [trouble]);
+}
+
+/** @param {Member} member */
+function role({ answers, recovering, role, trouble }) {
+  if (trouble && !recovering) return badge(t("impaired"), "bad");
   if (!answers) return badge(t("unreachable"), "bad");
   if (role === "leader") return badge(t("leader"), "good");
   if (recovering) return badge(t("catchingUp"), "warn");

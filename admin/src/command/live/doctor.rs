@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::exposure::{self, Server};
 use super::lag::Sample;
-use super::{Call, Command, Running};
+use super::{Call, Command, Running, trouble};
 use crate::command::message_text::visible;
 use crate::command::one_line;
 use crate::security;
@@ -256,7 +256,7 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
         ));
         return findings;
     };
-    findings.extend(of_members(name, &members));
+    let mut troubles = BTreeMap::new();
     let mut versions = BTreeMap::<String, BTreeSet<&str>>::new();
     let mut differing = BTreeMap::new();
     for address in addresses {
@@ -271,6 +271,7 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
         let Ok(runtime) = admin.broker_runtime(address).await else {
             continue;
         };
+        troubles.extend(trouble::of_member(name, &runtime.table));
         let text = |key: &str| {
             runtime
                 .table
@@ -300,6 +301,7 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
         let version = text("brokerVersionDesc").to_owned();
         versions.entry(version).or_default().insert(address);
     }
+    findings.splice(..0, of_members(name, &members, troubles));
     findings.extend(differing.into_iter().map(|(key, values)| {
         finding(
             format!("the members of {name} differ in {key}: {values}"),
@@ -318,8 +320,12 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
     findings
 }
 
-/// Findings from the status that the members report.
-fn of_members(name: &str, group: &GroupMembers) -> Vec<Finding> {
+/// Findings from the status that the members report. `troubles` are their own diagnoses, by ID.
+fn of_members(
+    name: &str,
+    group: &GroupMembers,
+    mut troubles: BTreeMap<u64, Finding>,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     let voters = group
         .members
@@ -358,7 +364,10 @@ fn of_members(name: &str, group: &GroupMembers) -> Vec<Finding> {
         }));
     }
     for member in &group.members {
-        if !member.answers {
+        // A member whose Raft thread is blocked does not respond to the others, although it runs.
+        if let Some(trouble) = troubles.remove(&member.id) {
+            findings.push(trouble);
+        } else if !member.answers {
             findings.push(finding(
                 format!("member {} does not answer", place(member)),
                 "start it; if its machine is gone for good: mqadmin replaceMember",
@@ -419,7 +428,7 @@ mod tests {
             members,
             ..GroupMembers::default()
         };
-        of_members("b", &group)
+        of_members("b", &group, BTreeMap::new())
             .into_iter()
             .map(|found| found.what)
             .collect()

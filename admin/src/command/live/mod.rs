@@ -6,6 +6,7 @@ mod lag;
 mod start_monitoring;
 mod stats_all;
 mod top;
+mod trouble;
 
 use super::{Call, Command, Running, groups};
 

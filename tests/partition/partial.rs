@@ -1,0 +1,179 @@
+//! Members that are only partly broken, and what their health checks say.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use raftmq_tests::calls;
+use raftmq_tests::cluster::{Cluster, GROUP, Options};
+use raftmq_tests::fault::Flush;
+use raftmq_tests::network::{Network, host};
+use raftmq_tests::suite::{Case, leave_out};
+use raftmq_tests::wait::{pause, wait_ok};
+use raftmq_tests::wire::Connection;
+
+/// Every case with its name.
+pub(crate) const ALL: &[(&str, Case)] = &[
+    ("a_leader_without_large_packets_gives_way", stuck_leader),
+    ("a_follower_without_large_packets_is_named", stuck_follower),
+    ("hung_disks_everywhere_depose_nobody", hung_disks),
+];
+
+const TOPIC: &str = "partial";
+const WITHIN: Duration = Duration::from_secs(30);
+const STEP: Duration = Duration::from_millis(100);
+/// Longer than a stuck leader or a failing health check needs to act.
+const QUIET: Duration = Duration::from_secs(3);
+
+/// Drops the packets above 1,400 bytes from one member to others, for as long as it exists.
+struct BlackHole;
+
+impl BlackHole {
+    fn new(from: usize, to: &[usize]) -> Result<BlackHole> {
+        let to: Vec<_> = to.iter().map(|member| host(*member)).collect();
+        let (from, to) = (host(from), to.join(", "));
+        nft(&format!(
+            "add table ip hole; add chain ip hole routed {{ type filter hook forward priority 0; }}; \
+             add rule ip hole routed ip saddr {from} ip daddr {{ {to} }} meta length > 1400 drop"
+        ))?;
+        Ok(BlackHole)
+    }
+}
+
+impl Drop for BlackHole {
+    fn drop(&mut self) {
+        nft("delete table ip hole").ok(); // what follows fails if this does
+    }
+}
+
+fn nft(commands: &str) -> Result<()> {
+    let output = Command::new("nft").arg(commands).output()?;
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "nft: {complaint}");
+    Ok(())
+}
+
+/// A group that n0 leads, and prefers to.
+fn start(options: Options) -> Result<Cluster> {
+    let options = options.steady().with("preferredLeaderId", "n0");
+    let mut cluster = Cluster::start(options.with("metricsExporterType", "PROM"))?;
+    cluster.create_topic(TOPIC, 1)?;
+    wait_status(0, "/leaderz", 200)?;
+    cluster.wait_registered(0)?;
+    Ok(cluster)
+}
+
+fn send_large(cluster: &Cluster, member: usize) -> Result<()> {
+    let mut connection = Connection::open(&cluster.members[member].address())?;
+    let request = calls::send_request(TOPIC, 0, "", &[7; 4000]);
+    calls::send(&mut connection, &request).map(drop)
+}
+
+/// The body of a page that has to have this status.
+fn page(member: usize, path: &str, status: u16) -> Result<String> {
+    let mut stream = TcpStream::connect((host(member), 5557))?;
+    stream.set_read_timeout(Some(WITHIN))?;
+    write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").context("no body")?;
+    let is_expected = head.get(9..12) == Some(&status.to_string());
+    ensure!(is_expected, "{path} of n{member}: {response}");
+    Ok(body.to_owned())
+}
+
+fn wait_status(member: usize, path: &str, status: u16) -> Result<String> {
+    wait_ok(path, WITHIN, STEP, || page(member, path, status))
+}
+
+/// Waits until the member's metrics name the cause, and requires that `doctor` says `words`.
+fn wait_named(cluster: &Cluster, member: usize, cause: &str, words: &str) -> Result<()> {
+    let labels = format!("group=\"{GROUP}\",member=\"{member}\",cause=\"{cause}\"");
+    let line = format!("raftmq_member_trouble{{{labels}}} 1");
+    wait_ok(&line, WITHIN, STEP, || {
+        ensure!(page(member, "/metrics", 200)?.contains(&line), "it is 0");
+        Ok(())
+    })?;
+    let report = String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?;
+    let finding = format!("member n{member} of {GROUP}: {words}");
+    ensure!(report.contains(&finding), "{report}");
+    Ok(())
+}
+
+fn stuck_leader() -> Result<()> {
+    if nft("list tables").is_err() {
+        return leave_out("there is no nft");
+    }
+    let network = Network::new(3)?;
+    let mut cluster = start(network.options())?;
+    let own_group = format!("/availz?group={GROUP}");
+    page(0, &own_group, 200)?;
+    ensure!(page(0, "/availz?group=other", 404)?.contains(GROUP));
+
+    let hole = BlackHole::new(0, &[1, 2])?;
+    wait_ok("a send", WITHIN, STEP, || send_large(&cluster, 1))?;
+    wait_status(0, &own_group, 503)?;
+    wait_named(&cluster, 0, "sends", "sends through it fail")?;
+    pause(QUIET);
+    page(0, "/leaderz", 503)?;
+    for member in [1, 2] {
+        page(member, &own_group, 200)?;
+        send_large(&cluster, member)?;
+    }
+    let turns = cluster.said(0, "gives way");
+    ensure!(turns == 1, "the preferred member gave way {turns} times");
+
+    // No client sends anything to n0 meanwhile.
+    drop(hole);
+    wait_status(0, &own_group, 200)?;
+    wait_status(0, "/leaderz", 200)?;
+    send_large(&cluster, 0)?;
+    cluster.passed()
+}
+
+/// Forwarding works, so the follower stays available.
+fn stuck_follower() -> Result<()> {
+    if nft("list tables").is_err() {
+        return leave_out("there is no nft");
+    }
+    let network = Network::new(3)?;
+    let mut cluster = start(network.options())?;
+    let hole = BlackHole::new(0, &[1])?;
+    send_large(&cluster, 1)?;
+    ensure!(wait_status(1, "/readyz", 503)?.contains("replicated nothing"));
+    page(1, "/availz", 200)?;
+    wait_named(&cluster, 1, "replication", "it is behind its leader")?;
+    drop(hole);
+    wait_status(1, "/readyz", 200)?;
+    ensure!(cluster.said(0, "gives way") == 0);
+    cluster.passed()
+}
+
+/// The followers' flushes hang, so nobody can do better than the leader.
+fn hung_disks() -> Result<()> {
+    let network = Network::new(3)?;
+    let mut cluster = start(Options {
+        faulty: true,
+        ..network.options()
+    })?;
+    send_large(&cluster, 0)?;
+    for member in [1, 2] {
+        cluster.set_flush(member, Flush::Slow(WITHIN * 4))?;
+    }
+    ensure!(send_large(&cluster, 0).is_err(), "no quorum has flushed");
+    cluster.wait_said(0, "no other member can do better")?;
+    pause(QUIET);
+    for member in 0..3 {
+        page(member, "/availz", 200)?;
+    }
+    wait_named(&cluster, 0, "commit", "it leads and has committed nothing")?;
+    wait_named(&cluster, 1, "disk", "its disk has not finished a flush")?;
+    for member in [1, 2] {
+        cluster.set_flush(member, Flush::Well)?;
+    }
+    wait_status(0, "/readyz", 200)?;
+    ensure!(cluster.said(0, "gives way") == 0);
+    cluster.passed()
+}
