@@ -58,6 +58,7 @@ if $TESTS; then
     need go golang-go
     # A test has keepalived move a virtual IP to the leader.
     need keepalived keepalived
+    need curl curl
     need haproxy haproxy
     need jq jq
     need ip iproute2

@@ -20,6 +20,31 @@ tests:
           - {labels: '{group="leaderless"}', value: 1}
           - {labels: '{group="starting"}', value: 1}
 
+  - interval: 1m
+    input_series:
+      - {series: 'raftmq_member_up{group="a",namespace="staging"}', values: 1x10}
+      - {series: 'raftmq_raft_serving{group="a",namespace="staging"}', values: 1x10}
+      - {series: 'raftmq_member_up{group="a",namespace="production"}', values: 1x10}
+      - {series: 'raftmq_raft_serving{group="a",namespace="production"}', values: 0x10}
+    promql_expr_test:
+      - expr: sum by (namespace) (ALERTS{alertname="RaftMQNoLeader",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{namespace="production"}', value: 1}
+
+  - interval: 15s
+    input_series:
+      - {series: 'raftmq_member_trouble{member="0",cause="sends"}', values: 0x38 1 1}
+      - {series: 'raftmq_member_trouble{member="1",cause="blocked"}', values: 0x20 1x19}
+      - {series: 'raftmq_member_trouble{member="1",cause="disk"}', values: 1x20 0x19}
+      - {series: 'raftmq_member_trouble{member="2",cause="replication"}', values: 1x37 0 1 1}
+    promql_expr_test:
+      - expr: sum by (member, cause) (ALERTS{alertname="RaftMQMemberImpaired",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{member="1",cause="blocked"}', value: 1}
+          - {labels: '{member="2",cause="replication"}', value: 1}
+
   # The tests' clock starts at 0, and 14 days are 1209600 s.
   - interval: 1m
     input_series:

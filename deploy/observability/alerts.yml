@@ -1,12 +1,13 @@
 # Alert rules for Prometheus: few, and each says what to do. See docs/metrics.md.
+# Aggregations keep the labels that tell apart equally named groups of different clusters.
 groups:
   - name: raftmq
     rules:
       - alert: RaftMQNoLeader
         # Members that are down or starting have no raftmq_raft_serving, so groups are remembered.
         expr: >-
-          max by (group) (max_over_time(raftmq_member_up[1d]))
-          unless max by (group) (raftmq_raft_serving) == 1
+          max by (cluster, namespace, job, release, group) (max_over_time(raftmq_member_up[1d]))
+          unless max by (cluster, namespace, job, release, group) (raftmq_raft_serving) == 1
         for: 30s
         labels:
           severity: critical
@@ -22,6 +23,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           action: "Look whether the process runs and what its log says last, and start it. Until it is back, its groups survive one failure less."
+
+      - alert: RaftMQMemberImpaired
+        # Smoothed, so that a member that recovers for moments does not reset the alert.
+        expr: avg_over_time(raftmq_member_trouble[2m]) > 0.5
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Member n{{ $labels.member }} of {{ $labels.group }} at {{ $labels.instance }} is impaired: {{ $labels.cause }}"
+          action: "mqadmin doctor and the member's /readyz describe the cause. Check its disk, and its links to the other members with full-size packets."
 
       - alert: RaftMQMemberBehind
         expr: raftmq_raft_member_silent_seconds > 30 or raftmq_raft_member_lag_entries > 100000
@@ -86,8 +97,8 @@ groups:
 
       - alert: RaftMQSendsFail
         expr: >
-          sum by (group) (rate(raftmq_send_duration_seconds_count{outcome="failed"}[5m]))
-          / sum by (group) (rate(raftmq_send_duration_seconds_count[5m])) > 0.01
+          sum by (cluster, namespace, job, release, group) (rate(raftmq_send_duration_seconds_count{outcome="failed"}[5m]))
+          / sum by (cluster, namespace, job, release, group) (rate(raftmq_send_duration_seconds_count[5m])) > 0.01
         for: 5m
         labels:
           severity: warning

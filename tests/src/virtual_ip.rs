@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::binaries::{Binaries, crate_dir};
-use crate::cluster::Cluster;
+use crate::binaries::crate_dir;
+use crate::cluster::{Cluster, GROUP};
 use crate::process::Process;
 
 /// The address in the recipe.
@@ -25,16 +25,14 @@ impl VirtualIp {
     /// Starts one beside each member of a cluster whose endpoint is at [`ADDRESS`].
     pub fn start(cluster: &Cluster) -> Result<VirtualIp> {
         let endpoint = cluster.endpoint.as_deref();
-        let port = endpoint.and_then(|endpoint| endpoint.strip_prefix(ADDRESS)?.strip_prefix(':'));
-        let port = port.context("the endpoint is at another address")?;
+        let is_there = endpoint.is_some_and(|endpoint| endpoint.starts_with(ADDRESS));
+        ensure!(is_there, "the endpoint is at another address");
         let recipe = recipe()?;
-        let admin = Binaries::locate()?.admin.display().to_string();
         let mut keepers = Vec::new();
         for member in &cluster.members {
             let mut conf = recipe.clone();
             for (theirs, ours) in [
-                ("/opt/raftmq/bin/mqadmin", admin.as_str()),
-                (":10900", &format!(":{port}")),
+                ("group=RaftNode00", &format!("group={GROUP}")),
                 ("interface eth0", &format!("interface {LAN}")),
                 ("priority 100", &format!("priority {}", 100 - member.number)),
             ] {

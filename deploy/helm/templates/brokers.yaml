@@ -17,12 +17,13 @@ startupProbe:
   periodSeconds: 2
   timeoutSeconds: 15
   failureThreshold: 1000000
-# Several failures, so that an election does not empty the leader endpoint.
+# The Services are load balancers. With /readyz, a fault of the whole group would empty them, and cut
+# consumers off from reads. A pod has one group, so the check need not name it.
 readinessProbe:
-  httpGet: {path: /readyz, port: metrics}
+  httpGet: {path: /availz, port: metrics}
   periodSeconds: 1
   timeoutSeconds: 1
-  failureThreshold: 4
+  failureThreshold: 2
 {{- end }}
 
 {{- $security := include "raftmq.security" (dict "root" $ "component" "broker") | fromYaml }}

@@ -14,6 +14,8 @@ spec:
       relabelings:
         # The job name that deploy/observability/alerts.yml expects.
         - {targetLabel: job, replacement: raftmq}
+        # Keeps equally named groups of two releases apart in the alerts.
+        - {targetLabel: release, replacement: {{ .Release.Name | quote }}}
         # A pod keeps its name, but not its address.
         - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}
