@@ -1,5 +1,5 @@
-/* Preloaded into a broker under test. Files say how long the flushes of its commit log take, or that they fail, and how far its
- * wall clock is off. */
+/* Preloaded into a broker under test. Files say how long the flushes of its commit log take, or that they fail, whether its
+ * disk hangs, and how far its wall clock is off. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -8,9 +8,79 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <sys/time.h>
+#include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
+
+/* These files are mapped, as programs write and read the clock too often to open a file each time. */
+static long long none;
+/* How far the wall clock is off, in nanoseconds. */
+static volatile long long *shift = &none;
+/* The calls of this level and below block, if they concern the store. */
+static volatile long long *hang = &none;
+enum { FLUSHES = 1, WRITES = 2 };
+
+static volatile long long *map_word(const char *variable) {
+    const char *path = getenv(variable);
+    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    if (file < 0)
+        return &none;
+    void *mapped = mmap(NULL, sizeof none, PROT_READ, MAP_SHARED, file, 0);
+    close(file);
+    return mapped == MAP_FAILED ? &none : mapped;
+}
+
+__attribute__((constructor)) static void map_words(void) {
+    shift = map_word("RAFTMQ_TEST_CLOCK");
+    hang = map_word("RAFTMQ_TEST_HANG");
+}
+
+static const char *path_of(int fd, char path[static 4096]) {
+    char link[64];
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    ssize_t size = readlink(link, path, 4095);
+    path[size > 0 ? size : 0] = 0;
+    return path;
+}
+
+static void hold_path(const char *path, int level) {
+    const char *store = *hang >= level ? getenv("RAFTMQ_TEST_STORE") : NULL;
+    if (!store || strncmp(path, store, strlen(store)))
+        return;
+    struct timespec step = {0, 10 * 1000 * 1000};
+    while (*hang >= level)
+        nanosleep(&step, NULL);
+}
+
+static void hold(int fd, int level) {
+    char path[4096];
+    if (*hang >= level)
+        hold_path(path_of(fd, path), level);
+}
+
+/* Defines a function of libc that waits, and then calls the real one. */
+#define HELD(type, name, parameters, arguments, wait)                                              \
+    type name parameters {                                                                         \
+        static type(*next) parameters;                                                             \
+        if (!next)                                                                                 \
+            next = (type(*) parameters)dlsym(RTLD_NEXT, #name);                                    \
+        wait;                                                                                      \
+        return next arguments;                                                                     \
+    }
+
+/* The calls by which the store and RocksDB change files. */
+HELD(ssize_t, write, (int fd, const void *data, size_t n), (fd, data, n), hold(fd, WRITES))
+HELD(ssize_t, pwrite, (int fd, const void *data, size_t n, off_t at), (fd, data, n, at), hold(fd, WRITES))
+HELD(ssize_t, pwrite64, (int fd, const void *data, size_t n, off64_t at), (fd, data, n, at), hold(fd, WRITES))
+HELD(ssize_t, pwritev, (int fd, const struct iovec *data, int n, off_t at), (fd, data, n, at), hold(fd, WRITES))
+HELD(int, fallocate, (int fd, int mode, off_t at, off_t n), (fd, mode, at, n), hold(fd, WRITES))
+HELD(int, ftruncate, (int fd, off_t n), (fd, n), hold(fd, WRITES))
+HELD(int, ftruncate64, (int fd, off64_t n), (fd, n), hold(fd, WRITES))
+HELD(int, mkdir, (const char *path, mode_t mode), (path, mode), hold_path(path, WRITES))
+HELD(int, rename, (const char *from, const char *to), (from, to), hold_path(to, WRITES))
+HELD(int, unlink, (const char *path), (path), hold_path(path, WRITES))
 
 /* The milliseconds a flush is to take, -1 when it is to fail, 0 when all is well. */
 static long wanted(void) {
@@ -26,15 +96,13 @@ static long wanted(void) {
 }
 
 static int is_log(int fd) {
-    char link[64], path[4096];
-    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    ssize_t size = readlink(link, path, sizeof path - 1);
-    path[size > 0 ? size : 0] = 0;
-    return strstr(path, "/commitlog/") != NULL;
+    char path[4096];
+    return strstr(path_of(fd, path), "/commitlog/") != NULL;
 }
 
 /* Whether the flush is to fail, after the time that it is to take. */
 static int hampered(int fd) {
+    hold(fd, FLUSHES);
     if (!is_log(fd))
         return 0;
     struct timespec step = {0, 10 * 1000 * 1000};
@@ -54,21 +122,6 @@ int fdatasync(int fd) {
 int fsync(int fd) {
     int (*next)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fsync");
     return hampered(fd) ? -1 : next(fd);
-}
-
-/* How far the wall clock is off, in nanoseconds. The file is mapped, as programs read the clock too often to open a file each time. */
-static long long none;
-static volatile long long *shift = &none;
-
-__attribute__((constructor)) static void look_at_the_clock(void) {
-    const char *path = getenv("RAFTMQ_TEST_CLOCK");
-    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    if (file < 0)
-        return;
-    void *mapped = mmap(NULL, sizeof *shift, PROT_READ, MAP_SHARED, file, 0);
-    close(file);
-    if (mapped != MAP_FAILED)
-        shift = mapped;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {

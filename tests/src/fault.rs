@@ -1,5 +1,5 @@
-//! Slow and failing flushes and wrong clocks in unmodified programs: a small library in C (`fault.c`) is preloaded and
-//! replaces some functions of libc.
+//! Slow and failing flushes, hung disks and wrong clocks in unmodified programs: a small library in
+//! C (`fault.c`) is preloaded and replaces some functions of libc.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,23 @@ pub enum Flush {
     Slow(Duration),
     /// With an I/O error.
     Failing,
+}
+
+/// The environment variable that names the directory to which a [`Hang`] applies.
+pub const STORE_VARIABLE: &str = "RAFTMQ_TEST_STORE";
+
+/// Which calls on the files of a store block.
+///
+/// No file system is really frozen. So a blocked process can be killed, and a test that dies leaves
+/// nothing to thaw.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hang {
+    /// None.
+    Nothing = 0,
+    /// Flushes. Writes still reach the page cache.
+    Flushes = 1,
+    /// Flushes and all changes, as after `fsfreeze`. Reads continue.
+    Writes = 2,
 }
 
 /// The compiled library, and the files that tell it which faults each member has.
@@ -48,13 +65,16 @@ impl Library {
     /// Has the library loaded into what `command` will start, as the member of that number. Faults that were set for this
     /// member before stay in force.
     pub fn load(&self, command: &mut Command, member: usize) -> Result<()> {
-        let clock = self.clock_place(member);
-        if !clock.is_file() {
-            std::fs::write(&clock, 0_i64.to_ne_bytes()).context("write a clock's file")?;
+        let (clock, hang) = (self.clock_place(member), self.hang_place(member));
+        for place in [&clock, &hang] {
+            if !place.is_file() {
+                write_word(place, 0)?;
+            }
         }
         command
             .env("LD_PRELOAD", &self.library)
             .env("RAFTMQ_TEST_FLUSH", self.flush_place(member))
+            .env("RAFTMQ_TEST_HANG", hang)
             .env("RAFTMQ_TEST_CLOCK", clock);
         Ok(())
     }
@@ -76,15 +96,16 @@ impl Library {
 
     /// Sets a member's wall clock `ahead_ms` milliseconds ahead of this machine's from now on. `CLOCK_MONOTONIC` stays right.
     pub fn set_clock(&self, member: usize, ahead_ms: i64) -> Result<()> {
-        let place = self.clock_place(member);
-        // In place: running members have it mapped, and an aligned word changes in one step.
-        std::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&place)
-            .and_then(|file| file.write_all_at(&(ahead_ms * 1_000_000).to_ne_bytes(), 0))
-            .with_context(|| format!("write {}", place.display()))
+        write_word(&self.clock_place(member), ahead_ms * 1_000_000)
+    }
+
+    /// Sets which calls on a member's store block from now on, and releases the others.
+    pub fn set_hang(&self, member: usize, hang: Hang) -> Result<()> {
+        write_word(&self.hang_place(member), hang as i64)
+    }
+
+    fn hang_place(&self, member: usize) -> PathBuf {
+        self.folder.join(format!("hang-n{member}"))
     }
 
     fn flush_place(&self, member: usize) -> PathBuf {
@@ -94,4 +115,15 @@ impl Library {
     fn clock_place(&self, member: usize) -> PathBuf {
         self.folder.join(format!("clock-n{member}"))
     }
+}
+
+/// Writes in place: running members have the file mapped, and an aligned word changes in one step.
+fn write_word(place: &Path, word: i64) -> Result<()> {
+    std::fs::OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(place)
+        .and_then(|file| file.write_all_at(&word.to_ne_bytes(), 0))
+        .with_context(|| format!("write {}", place.display()))
 }

@@ -12,6 +12,7 @@ use raftmq_client::{
 
 use crate::history::{FoundKey, found_key};
 use crate::readback::Contents;
+use crate::secure::client_instance;
 
 type Got = Arc<Mutex<HashMap<(i32, i64), FoundKey>>>;
 
@@ -74,7 +75,7 @@ async fn consume(
             }
             std::future::ready(ConsumeStatus::Success)
         };
-        let member = PushConsumer::start(nameservers, options, listener).await;
+        let member = PushConsumer::within(client_instance(nameservers)?, options, listener).await;
         members.push(member.context("start a push consumer")?);
     }
     let start = Instant::now();

@@ -24,6 +24,10 @@ const EVERY: Duration = Duration::from_millis(50);
 /// For how long a route may name a member that has died or was deposed.
 pub const LATE: Duration = Duration::from_millis(1_500);
 
+/// How long a nameserver that was unreachable may take to learn what it has missed. TCP's
+/// retransmissions have backed off meanwhile.
+const RELEARNS_WITHIN: Duration = Duration::from_secs(10);
+
 /// What a nameserver said.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteAnswer {
@@ -59,6 +63,8 @@ pub struct Timeline {
     pub reigns: Vec<TermLeader>,
     /// The address that follows leadership, where there is one.
     pub endpoint: Option<String>,
+    /// Nameservers that were unreachable, from when to when.
+    pub silences: Vec<(String, Nanos, Nanos)>,
 }
 
 /// Wrong answers of one nameserver in a row, for one reason.
@@ -125,7 +131,7 @@ impl Timeline {
         };
         // The wrong answers under way, by nameserver.
         let mut open: BTreeMap<&str, Complaint> = BTreeMap::new();
-        for told in &self.told {
+        for told in self.told.iter().filter(|told| !self.is_excused(told)) {
             let wrong = told.leader.as_deref().and_then(|leader| {
                 let (since, why) = self.wrong(told, leader)?;
                 Some(Complaint {
@@ -157,6 +163,14 @@ impl Timeline {
         }
         report.complaints.extend(open.into_values());
         report
+    }
+
+    fn is_excused(&self, told: &RouteAnswer) -> bool {
+        self.silences.iter().any(|(nameserver, from, to)| {
+            *nameserver == told.nameserver
+                && told.answered >= *from
+                && told.called.since(*to) <= RELEARNS_WITHIN
+        })
     }
 
     /// Since when the answer has been wrong, and why. It is judged by what was true when the nameserver was asked, as it
@@ -251,6 +265,13 @@ impl RouteWatch {
     /// The harness is about to start this member.
     pub fn started(&self, address: &str) {
         self.fact(address, Nanos::now(), true);
+    }
+
+    /// A nameserver has been unreachable from `from` until now.
+    pub fn was_silent(&self, nameserver: &str, from: Nanos) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.silences
+            .push((nameserver.to_owned(), from, Nanos::now()));
     }
 
     fn fact(&self, address: &str, at: Nanos, alive: bool) {
@@ -360,6 +381,7 @@ mod tests {
                 })
                 .collect(),
             endpoint: Some("all".to_owned()),
+            silences: Vec::new(),
         }
     }
 
@@ -403,6 +425,15 @@ mod tests {
             judge(&never),
             ["nameserver ns names a as the leader 4400 ms after it was gone"]
         );
+    }
+
+    #[test]
+    fn a_nameserver_that_was_silent_gets_time_to_relearn() {
+        for (stale_until, complaints) in [(15_000, 0), (17_000, 1)] {
+            let mut late = timeline(&[(0, stale_until, "a")], KILLED, REIGNS);
+            late.silences = vec![("ns".to_owned(), Nanos(4_000_000_000), Nanos(6_000_000_000))];
+            assert_eq!(judge(&late).len(), complaints);
+        }
     }
 
     #[test]

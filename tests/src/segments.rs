@@ -15,6 +15,7 @@
 //! | 44 | 4 | length of the command, with which the body begins |
 
 use std::fs::{File, OpenOptions};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,7 +27,8 @@ use crate::cluster::Cluster;
 use crate::record;
 use crate::wait::wait_ok;
 
-const HEADER: usize = 48;
+/// Bytes of an entry's header.
+pub const HEADER: usize = 48;
 
 /// What was compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,6 +207,32 @@ pub fn last_entry(folder: &Path) -> Result<(Vec<u8>, u64)> {
         last.with_context(|| format!("{} is empty", folder.display()))?,
         at,
     ))
+}
+
+/// The places of the intact entries with which the bytes of a segment begin.
+pub fn intact_entries(segment: &[u8]) -> Vec<Range<usize>> {
+    let word = |bytes: &[u8], at: usize| {
+        u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+    };
+    let (mut entries, mut at) = (Vec::new(), 0);
+    while let Some(header) = segment.get(at..at + HEADER) {
+        let place = at..at + (word(header, 4) as usize).max(HEADER);
+        let Some(entry) = segment.get(place.clone()) else {
+            break;
+        };
+        if crc32c::crc32c_append(crc32c::crc32c(&entry[..40]), &entry[44..]) != word(entry, 40) {
+            break;
+        }
+        at = place.end;
+        entries.push(place);
+    }
+    entries
+}
+
+/// The records of an intact entry.
+pub fn records(entry: &[u8]) -> Result<Vec<record::Record<'_>>> {
+    let command = u32::from_be_bytes([entry[44], entry[45], entry[46], entry[47]]) as usize;
+    record::parse_all(entry.get(HEADER + command..).unwrap_or_default())
 }
 
 /// Overwrites bytes of a stopped member's log, as far as they fit the segment.
@@ -445,6 +473,15 @@ mod tests {
             let (_keep, log) = log("bad", &bytes);
             assert!(walk(&log, 0, end).is_err(), "byte {at} was flipped");
         }
+    }
+
+    #[test]
+    fn intact_entries_end_at_a_filler_at_corruption_and_at_a_cut() {
+        let (mut bytes, _) = image();
+        assert_eq!(intact_entries(&bytes).last(), Some(&(3_000..4_000)));
+        assert_eq!(intact_entries(&bytes[..2_999]).len(), 2);
+        bytes[1_500] ^= 1;
+        assert_eq!(intact_entries(&bytes).len(), 1);
     }
 
     #[test]

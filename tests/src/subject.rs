@@ -87,6 +87,11 @@ pub trait Subject {
         bail!("{} cannot change its members", self.name())
     }
 
+    /// The cluster, if it is RaftMQ's.
+    fn cluster(&self) -> Result<&Cluster> {
+        bail!("{} is not RaftMQ", self.name())
+    }
+
     /// The library that makes flushes slow and shifts clocks; an error without `Options::faulty`.
     fn library(&self) -> Result<&Library>;
 
@@ -245,6 +250,10 @@ impl Subject for Cluster {
         }
         self.replacing = None;
         Ok(())
+    }
+
+    fn cluster(&self) -> Result<&Cluster> {
+        Ok(self)
     }
 
     fn library(&self) -> Result<&Library> {

@@ -9,12 +9,15 @@
 //! | 8 + n | rest | body |
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::io::{BufRead, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Map, Value, json};
+
+use crate::secure::{Access, TlsStream};
 
 /// Largest frame in bytes. The server closes a connection that sends a larger one.
 pub const FRAME_MAX: usize = 16 * 1024 * 1024;
@@ -266,10 +269,41 @@ impl Reply {
     }
 }
 
-/// One blocking connection with one request under way at a time.
+#[derive(Debug)]
+enum Stream {
+    Plain(TcpStream),
+    Secure(Box<TlsStream>, Arc<Access>),
+}
+
+impl Stream {
+    fn socket(&self) -> &TcpStream {
+        match self {
+            Stream::Plain(socket) => socket,
+            Stream::Secure(tls, _) => &tls.sock,
+        }
+    }
+
+    fn reader(&mut self) -> &mut dyn Read {
+        match self {
+            Stream::Plain(socket) => socket,
+            Stream::Secure(tls, _) => tls,
+        }
+    }
+
+    /// Waits for bytes without consuming them; 0 at the end of the stream.
+    fn peek(&mut self) -> std::io::Result<usize> {
+        match self {
+            Stream::Plain(socket) => socket.peek(&mut [0]),
+            Stream::Secure(tls, _) => tls.fill_buf().map(<[u8]>::len),
+        }
+    }
+}
+
+/// One blocking connection with one request under way at a time. It uses TLS and signs its requests
+/// if the cluster is [secured](crate::secure).
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     next_opaque: i32,
 }
 
@@ -287,6 +321,12 @@ impl Connection {
         stream
             .set_write_timeout(Some(WRITE_TIMEOUT))
             .context("set the timeout")?;
+        let stream = match Access::current() {
+            Some(access) => {
+                Stream::Secure(Box::new(access.connect(stream, resolved.ip())?), access)
+            }
+            None => Stream::Plain(stream),
+        };
         Ok(Connection {
             stream,
             next_opaque: 1,
@@ -295,24 +335,34 @@ impl Connection {
 
     /// Writes bytes as they are.
     pub fn write_raw(&mut self, bytes: &[u8]) -> Result<()> {
-        self.stream.write_all(bytes).context("write")
+        match &mut self.stream {
+            Stream::Plain(socket) => socket.write_all(bytes),
+            Stream::Secure(tls, _) => tls.write_all(bytes).and_then(|()| tls.flush()),
+        }
+        .context("write")
     }
 
     /// Writes a request and returns its opaque, without waiting for the reply.
     pub fn write(&mut self, request: &Request) -> Result<i32> {
         let opaque = self.next_opaque;
         self.next_opaque += 1;
-        self.write_raw(&request.to_frame(opaque))?;
+        let frame = match &self.stream {
+            Stream::Plain(_) => request.to_frame(opaque),
+            Stream::Secure(_, access) => access.sign(request.clone()).to_frame(opaque),
+        };
+        self.write_raw(&frame)?;
         Ok(opaque)
     }
 
     /// As [`Connection::write`], giving up when the other side takes nothing for `within`.
     pub fn write_within(&mut self, request: &Request, within: Duration) -> Result<i32> {
         self.stream
+            .socket()
             .set_write_timeout(Some(within))
             .context("set the timeout")?;
         let written = self.write(request);
         self.stream
+            .socket()
             .set_write_timeout(Some(WRITE_TIMEOUT))
             .context("set the timeout")?;
         written
@@ -345,15 +395,16 @@ impl Connection {
     }
 
     /// Whether a frame begins in time. Nothing is taken from the stream, so that a frame is never read in halves.
-    fn has_more(&self, within: Duration) -> Result<bool> {
+    fn has_more(&mut self, within: Duration) -> Result<bool> {
         use std::io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
         if within.is_zero() {
             return Ok(false);
         }
         self.stream
+            .socket()
             .set_read_timeout(Some(within))
             .context("set the timeout")?;
-        match self.stream.peek(&mut [0]) {
+        match self.stream.peek() {
             Ok(0) => bail!("the server has closed the connection"),
             Ok(_) => Ok(true),
             Err(error) if [Interrupted, TimedOut, WouldBlock].contains(&error.kind()) => Ok(false),
@@ -363,16 +414,19 @@ impl Connection {
 
     fn read_frame(&mut self, within: Duration) -> Result<Reply> {
         self.stream
+            .socket()
             .set_read_timeout(Some(within))
             .context("set the timeout")?;
         let mut length = [0_u8; 4];
         self.stream
+            .reader()
             .read_exact(&mut length)
             .context("read a reply")?;
         let length = u32::from_be_bytes(length) as usize;
         ensure!(length <= FRAME_MAX, "a reply of {length} bytes");
         let mut bytes = vec![0; length];
         self.stream
+            .reader()
             .read_exact(&mut bytes)
             .context("read the rest of a reply")?;
         Reply::parse(&bytes)
@@ -396,10 +450,10 @@ impl Connection {
         let mut buffer = [0_u8; 4096];
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() || self.stream.set_read_timeout(Some(left)).is_err() {
+            if left.is_zero() || self.stream.socket().set_read_timeout(Some(left)).is_err() {
                 return false;
             }
-            match self.stream.read(&mut buffer) {
+            match self.stream.reader().read(&mut buffer) {
                 Ok(0) => return true,
                 Ok(_) => {}
                 Err(error) => {
@@ -417,6 +471,7 @@ impl Connection {
     /// Closes this side for writing only.
     pub fn half_close(&self) -> Result<()> {
         self.stream
+            .socket()
             .shutdown(std::net::Shutdown::Write)
             .context("shut down writing")
     }

@@ -19,6 +19,7 @@ use crate::calls::{self, MessageId, Refusal, response};
 use crate::clock::Nanos;
 use crate::figures::say;
 use crate::history::{Ack, History, Key, Outcome, Send, since};
+use crate::secure::client_instance;
 use crate::wait::{pause, wait_for};
 use crate::wire::Connection;
 
@@ -225,7 +226,8 @@ async fn send_with_client(
 ) -> Result<()> {
     let mut options = ProducerOptions::new("HARNESS_CLIENT_PRODUCER");
     options.compress_over = usize::MAX; // the checker looks at bodies
-    let producer = Producer::start(&plan.nameservers, options).context("start a producer")?;
+    let instance = client_instance(&plan.nameservers)?;
+    let producer = Producer::within(instance, options).context("start a producer")?;
     let queue = queue_of(&producer, plan, plan.queue_of(number)).await?;
     for seq in 0.. {
         if stop.load(Ordering::Relaxed) {

@@ -14,10 +14,11 @@ use crate::binaries::Binaries;
 use crate::calls;
 use crate::clock::Nanos;
 use crate::disk::{self, Disk};
-use crate::fault::{Flush, Library};
+use crate::fault::{Flush, Library, STORE_VARIABLE};
 use crate::figures::say;
 use crate::ports::free_port;
 use crate::process::{Process, tail};
+use crate::secure::{self, Secured};
 use crate::wait::wait_ok;
 use crate::wire::Connection;
 
@@ -106,6 +107,8 @@ pub struct Cluster {
     disks: Vec<Disk>,
     /// The library that injects faults into the members, with [`Options::faulty`].
     library: Option<Library>,
+    /// With [`Options::secure`].
+    secured: Option<Secured>,
     /// The number of the next member.
     numbered: usize,
     /// The id of the member that is being replaced.
@@ -128,6 +131,9 @@ impl Cluster {
         }
         self.start_all()?;
         self.wait_serving()?;
+        if self.secured.is_some() {
+            secure::create_application(self)?;
+        }
         self.wait_all_vote()
     }
 
@@ -135,6 +141,9 @@ impl Cluster {
     pub fn prepare(options: Options) -> Result<Cluster> {
         let programs = options.programs()?;
         let root = make_root()?;
+        let mut hosts = vec![options.nameserver_host.as_str()];
+        hosts.extend(options.sites.iter().map(|site| site.host.as_str()));
+        let secured = options.secure.then(|| Secured::generate(&root, &hosts));
         let mut cluster = Cluster {
             root,
             endpoint: None,
@@ -142,6 +151,7 @@ impl Cluster {
             members: Vec::new(),
             disks: Vec::new(),
             library: None,
+            secured: secured.transpose()?,
             numbered: options.members,
             replacing: None,
             passed: false,
@@ -151,7 +161,10 @@ impl Cluster {
             let port = free_port()?;
             let conf = cluster.root.join(format!("namesrv{number}.conf"));
             let kv = cluster.root.join(format!("kvConfig{number}.json"));
-            let text = format!("listenPort={port}\nkvConfigPath={}\n", kv.display());
+            let mut text = format!("listenPort={port}\nkvConfigPath={}\n", kv.display());
+            if let Some(secured) = &cluster.secured {
+                text.push_str(&secured.nameserver_lines);
+            }
             std::fs::write(&conf, text).context("write a nameserver's conf")?;
             let log = cluster.root.join(format!("namesrv{number}.out"));
             cluster.nameservers.push(Nameserver {
@@ -241,6 +254,9 @@ impl Cluster {
         line("cleanFileForciblyEnable", &false);
         for (key, value) in &self.options.conf {
             line(key, value);
+        }
+        if let Some(secured) = &self.secured {
+            conf.push_str(&secured.broker_lines);
         }
         conf
     }
@@ -384,6 +400,7 @@ impl Cluster {
         command.current_dir(&self.root).env("HOME", &self.root);
         if let Some(library) = &self.library {
             library.load(&mut command, index)?;
+            command.env(STORE_VARIABLE, &member.store);
         }
         let member = &mut self.members[index];
         ensure!(!member.is_running(), "{} is still running", member.name());
@@ -441,6 +458,9 @@ impl Cluster {
     fn run_tool(&self, program: &Path, words: &[&str]) -> Result<Output> {
         let mut command = Command::new(program);
         let command = command.current_dir(&self.root).env("HOME", &self.root);
+        if let Some(secured) = &self.secured {
+            secured.authorize(command);
+        }
         let (name, options) = words.split_first().context("no command")?;
         command.args([*name, "-n", &self.nameserver_addresses()]);
         let output = command.args(options).output();

@@ -61,6 +61,8 @@ pub struct Options {
     /// Lets a test make the flushes of members slow or fail and shift their clocks, see
     /// [`crate::fault::Library`].
     pub faulty: bool,
+    /// Enforces TLS on all ports and access control, see [`crate::secure`].
+    pub secure: bool,
 }
 
 impl Default for Options {
@@ -77,6 +79,7 @@ impl Default for Options {
             disk_bytes: None,
             log_bytes_max: LOG_MAX,
             faulty: false,
+            secure: false,
         }
     }
 }
