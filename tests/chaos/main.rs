@@ -1,4 +1,5 @@
-//! Chaos in short, from fixed seeds: each fault alone, some at a time, and liveness on small disks.
+//! Chaos in short, from fixed seeds: each total fault alone, some at a time, liveness on small
+//! disks, and the partial faults with TLS, access control and backups.
 //! `cargo run --release --bin chaos` is the long form.
 //!
 //! This process moves into namespaces of its own before it starts any thread, so nothing outside is touched. Where that is not
@@ -7,8 +8,9 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use raftmq_tests::chaos::kind::Kind;
 use raftmq_tests::chaos::run::{Length, RunOptions, run};
-use raftmq_tests::chaos::schedule::{Kind, ScheduleOptions};
+use raftmq_tests::chaos::schedule::ScheduleOptions;
 use raftmq_tests::disk::enter_private_mounts;
 use raftmq_tests::figures::say;
 use raftmq_tests::linearizability;
@@ -27,10 +29,14 @@ const STORAGE: [Kind; 5] = [
 /// The seeds are chosen for short pauses and these faults. `alone`: the leader's clock, and later a
 /// majority's, is a year ahead. `mixed`: a wipe during a long pause. `small_disks`: a wipe with one
 /// clock a year ahead, then a full disk and a restart with a majority a year behind.
-fn cases() -> [(&'static str, RunOptions); 3] {
+/// `partial`: every partial fault, and one changed store per round, so that none is skipped.
+fn cases() -> [(&'static str, RunOptions); 4] {
+    let (partial, total): (Vec<_>, Vec<_>) = Kind::ALL.into_iter().partition(|it| it.is_partial());
     let options = |seed, kinds: &[Kind], mixed, rounds| RunOptions {
         original: false,
         small_disks: false,
+        secure: false,
+        backups: false,
         wishes: ScheduleOptions {
             seed,
             kinds: kinds.to_vec(),
@@ -43,10 +49,16 @@ fn cases() -> [(&'static str, RunOptions); 3] {
         small_disks: true,
         ..options(3_899, &STORAGE, true, 2)
     };
+    let partial = RunOptions {
+        secure: true,
+        backups: true,
+        ..options(89_813, &partial, true, 5)
+    };
     [
-        ("alone", options(2_440, &Kind::ALL, false, Kind::ALL.len())),
-        ("mixed", options(893, &Kind::ALL, true, 6)),
+        ("alone", options(2_440, &total, false, total.len())),
+        ("mixed", options(893, &total, true, 6)),
         ("small_disks", small_disks),
+        ("partial", partial),
     ]
 }
 

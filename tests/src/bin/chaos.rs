@@ -5,6 +5,7 @@
 //! chaos --minutes 20 --alone             one at a time, so that what each costs shows
 //! chaos --minutes 10 --original          the same for RocketMQ in DLedger mode, from its published jars
 //! chaos --minutes 10 --small-disks       with retention at work, and liveness checks
+//! chaos --minutes 30 --secure --backups  with TLS and access control, and backups during the faults
 //! chaos --seed 7 --faults kill,pause     the faults that follow from seed 7
 //! ```
 
@@ -13,8 +14,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Arg, ArgAction, Command, value_parser};
+use raftmq_tests::chaos::kind::Kind;
 use raftmq_tests::chaos::run::{Length, RunOptions, run};
-use raftmq_tests::chaos::schedule::{Kind, ScheduleOptions};
+use raftmq_tests::chaos::schedule::ScheduleOptions;
 use raftmq_tests::clock::Nanos;
 use raftmq_tests::disk::enter_private_mounts;
 use raftmq_tests::figures::say;
@@ -40,6 +42,8 @@ fn main() -> Result<ExitCode> {
     let wanted = RunOptions {
         original,
         small_disks: matches.get_flag("small-disks"),
+        secure: matches.get_flag("secure"),
+        backups: matches.get_flag("backups"),
         wishes: ScheduleOptions {
             seed: seed.unwrap_or_else(|| Nanos::now().0 % 1_000_000),
             kinds,
@@ -123,6 +127,11 @@ fn command() -> Command {
                 "Small disks with pending messages; checks liveness after each round",
             )
             .conflicts_with("original"),
+        )
+        .arg(flag("secure", "TLS on all ports, and access control").conflicts_with("original"))
+        .arg(
+            flag("backups", "Takes and checks backups during the faults")
+                .conflicts_with("original"),
         )
         .arg(flag("mixed", "Two or three at a time (default)"))
 }

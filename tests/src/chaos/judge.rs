@@ -61,8 +61,11 @@ impl Findings {
             Ok(value) => Some(value),
             Err(error) => {
                 let text = format!("{what}: {error:#}");
-                say(format!("FINDING {text}"));
-                self.list.push(text);
+                // A member in a crash loop would repeat its finding many times a second.
+                if !self.list.contains(&text) {
+                    say(format!("FINDING {text}"));
+                    self.list.push(text);
+                }
                 None
             }
         }

@@ -2,22 +2,31 @@
 //! producers, consumers and administrators at work, and a judgement at the end.
 //!
 //! ```text
-//! seed ─▶ schedule ─▶ run ─▶ faults ─▶ Subject (processes), Network (cuts), Links (proxy), Library (clock, flushes), disks
+//! seed ─▶ schedule ─▶ run ─▶ faults ─▶ Subject (processes), Network (cuts), Filter, Links (proxy), Library (clock, flushes),
+//!                      │              disks, corruption
 //!                      │
 //!                      ├── clients: producers, producers in order, a consumer group, topics made, readers,
 //!                      │            the clients of messages that come later, and consumers that pop
+//!                      ├── health: /availz against sends; backups; an intruder under access control
 //!                      ├── liveness: on small disks, checks after each round
 //!                      └─▶ judge ─▶ findings
 //! ```
 
+pub mod backups;
 pub mod clocks;
+pub mod corruption;
 pub mod faults;
 pub mod group;
+pub mod health;
+pub mod intruder;
 pub mod judge;
+pub mod kind;
 pub mod later;
 pub mod liveness;
 pub mod ordered;
 pub mod pop;
+mod random;
+pub mod report;
 pub mod run;
 pub mod schedule;
 pub mod topics;

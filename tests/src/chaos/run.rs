@@ -7,20 +7,25 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::backups::Backups;
 use super::clocks::{self, ClockHistory, GroupTime};
 use super::faults::{FaultInjector, Lasting};
 use super::group::{GROUP, GroupProgress};
+use super::health::{self, Health};
+use super::intruder::Intruder;
 use super::judge::{Findings, Stream, Work, judge};
+use super::kind::Kind;
 use super::later::{self, Later};
 use super::liveness::{self, Liveness};
 use super::ordered::Ordered;
 use super::pop::Pop;
-use super::schedule::{Kind, Planned, Round, Schedule, ScheduleOptions};
+use super::report::Report;
+use super::schedule::{Planned, Round, Schedule, ScheduleOptions};
 use super::topics::Topics;
 use crate::calls;
 use crate::clock::Nanos;
 use crate::cluster::{Cluster, Options};
-use crate::figures::{Series, ms, say};
+use crate::figures::{ms, say};
 use crate::history::{History, Outcome};
 use crate::leadership::{Leadership, fixed};
 use crate::linearizability;
@@ -104,6 +109,10 @@ pub struct RunOptions {
     pub original: bool,
     /// Small disks whose log is trimmed all the time, with the checks of [`liveness`].
     pub small_disks: bool,
+    /// TLS on all ports, and access control.
+    pub secure: bool,
+    /// Takes [backups](super::backups) during the faults.
+    pub backups: bool,
     /// What the schedule is made from.
     pub wishes: ScheduleOptions,
     /// For how long.
@@ -120,79 +129,18 @@ impl fmt::Display for RunOptions {
             "--alone"
         };
         let (seed, names) = (self.wishes.seed, names.join(","));
-        if self.original {
-            f.write_str("--original ")?;
-        }
-        if self.small_disks {
-            f.write_str("--small-disks ")?;
+        for (is_set, flag) in [
+            (self.original, "--original "),
+            (self.small_disks, "--small-disks "),
+            (self.secure, "--secure "),
+            (self.backups, "--backups "),
+        ] {
+            if is_set {
+                f.write_str(flag)?;
+            }
         }
         write!(f, "--seed {seed} {} {mixed} --faults {names}", self.length)
     }
-}
-
-/// What rounds with a kind of fault cost.
-#[derive(Debug, Clone, Default)]
-struct Cost {
-    /// Longest time without an acknowledged send.
-    silent: Series,
-    /// From the end of the faults until every member takes part.
-    members: Series,
-    /// From the end of the faults until every producer had a send acknowledged.
-    producers: Series,
-}
-
-/// What came of a run.
-#[derive(Debug, Default)]
-pub struct Report {
-    rounds: usize,
-    acked: usize,
-    unknown: usize,
-    refused: usize,
-    /// The longest time without an acknowledged send.
-    silent: Duration,
-    costs: BTreeMap<Kind, Cost>,
-    /// What is wrong.
-    pub findings: Vec<String>,
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "{} rounds; sends: {} acknowledged, {} unknown, {} refused; {} without an acknowledged send at most",
-            self.rounds,
-            self.acked,
-            self.unknown,
-            self.refused,
-            ms(self.silent)
-        )?;
-        writeln!(
-            f,
-            "p50 / p99 / max in ms\n| fault | rounds | no acknowledged send | all members back | all producers on |\n|---|---|---|---|---|"
-        )?;
-        for (kind, cost) in &self.costs {
-            let count = cost.silent.len();
-            let [silent, members, producers] =
-                [&cost.silent, &cost.members, &cost.producers].map(cell);
-            writeln!(
-                f,
-                "| {kind} | {count} | {silent} | {members} | {producers} |"
-            )?;
-        }
-        for finding in &self.findings {
-            writeln!(f, "FINDING {finding}")?;
-        }
-        Ok(())
-    }
-}
-
-fn cell(series: &Series) -> String {
-    let of = |percent| {
-        series
-            .percentile(percent)
-            .map_or(0, |time| time.as_millis())
-    };
-    format!("{} / {} / {}", of(50), of(99), of(100))
 }
 
 /// Runs it all. An error when it could not be judged; what is wrong otherwise is in the report.
@@ -211,6 +159,9 @@ pub fn run(wanted: &RunOptions) -> Result<Report> {
         if let Err(error) = run.round(&round, begin) {
             let running = run.ground.subject.require_running();
             run.findings.note("members", running);
+            if let Some(health) = run.health.take() {
+                health.finish(begin, &mut run.findings);
+            }
             say(&run.report); // what is known so far
             return Err(error);
         }
@@ -240,6 +191,11 @@ struct Run {
     pop: Option<Pop>,
     /// `None` unless the disks are small.
     liveness: Option<Liveness>,
+    /// `None` with RocketMQ.
+    health: Option<Health>,
+    backups: Option<Backups>,
+    /// `None` without access control.
+    intruder: Option<Intruder>,
     clocks: ClockHistory,
     registers: Registers,
     leadership: Leadership,
@@ -257,6 +213,10 @@ impl Run {
         let options = Options {
             disk_bytes,
             faulty: true,
+            secure: wanted.secure,
+            nameservers: 1 + usize::from(
+                !wanted.original && kinds.contains(&Kind::SilentNameserver),
+            ),
             log_bytes_max: 64 << 20,
             ..network.options()
         };
@@ -275,7 +235,7 @@ impl Run {
         // not asked.
         let own_reads = (!wanted.original).to_string();
         let options = later::options(options.with("slaveReadEnable", &own_reads));
-        let mut subject = start(wanted.original, options)?;
+        let mut subject = start(wanted.original, health::options(options))?;
         say(subject.name());
         subject.create_topic(TOPIC, QUEUES)?;
         subject.create_topic(ORDERED, ORDERED_QUEUES)?;
@@ -323,6 +283,10 @@ impl Run {
         let pop = (!wanted.original)
             .then(|| Pop::start(ground.subject.as_mut(), wanted.length.pop_pace()))
             .transpose()?;
+        let health = (!wanted.original).then(|| Health::start(ground.subject.as_mut()));
+        let intruder = wanted
+            .secure
+            .then(|| Intruder::start(ground.subject.as_mut()));
         let tails = [
             Tail::start_through(&members, TOPIC, &[0; QUEUES as usize]),
             Tail::start_through(&members, ORDERED, &[0; ORDERED_QUEUES as usize]),
@@ -336,6 +300,9 @@ impl Run {
             workload: Workload::start(&plan, &history)?,
             tails,
             liveness,
+            health: health.transpose()?,
+            backups: wanted.backups.then(|| Backups::new(&history, trims)),
+            intruder: intruder.transpose()?,
             clocks: ClockHistory::default(),
             ordered: Ordered::start(&addresses, ORDERED, ORDERED_QUEUES, PACE),
             group: GroupProgress::start(&members, TOPIC, QUEUES, trims),
@@ -373,6 +340,17 @@ impl Run {
                 healed.elapsed()
             }
         };
+        let repaired = self.ground.wait_repaired();
+        if self
+            .findings
+            .note(&format!("round {number}"), repaired)
+            .is_none()
+        {
+            self.ground.wipe_victim()?;
+        }
+        // The repair may have made the member recover, or exit.
+        self.wait_members(number)?;
+        self.ground.recovered();
         let waited = self
             .workload
             .wait_acked(healed, crate::workload::Acks::Any, GIVEN_UP_AFTER);
@@ -422,7 +400,7 @@ impl Run {
             events.push((planned.after + planned.lasting, true, index));
         }
         events.sort_unstable();
-        let begin = Nanos::now();
+        let mut begin = Nanos::now();
         let mut lasting: BTreeMap<usize, Lasting> = BTreeMap::new();
         for (due, ends, index) in events {
             let left = due.saturating_sub(begin.elapsed());
@@ -433,8 +411,14 @@ impl Run {
                 let begun = self.ground.begin(planned.fault);
                 let begun = begun.with_context(|| format!("begin {:?}", planned.fault))?;
                 lasting.insert(index, begun);
+                if planned.fault.kind() == Kind::OldCopy {
+                    begin = Nanos::now(); // it takes seconds, and the other faults follow it
+                }
+                if let Some(backups) = &mut self.backups {
+                    backups.begin_if_due(self.ground.subject.cluster()?, &mut self.findings);
+                }
             } else if let Some(over) = lasting.remove(&index) {
-                let ended = self.ground.end(&over);
+                let ended = self.ground.end(over);
                 ended.with_context(|| format!("end {:?}", planned.fault))?;
             }
         }
@@ -464,7 +448,6 @@ impl Run {
                 self.ground.subject.require_taking_part(member)
             })?;
         }
-        self.ground.recovered();
         let took = healed.elapsed();
         if took > RECOVERED_WITHIN {
             let late = anyhow::anyhow!("took part {} after the faults", ms(took));
@@ -492,6 +475,16 @@ impl Run {
             "{:7.1} s  the faults are over, judging",
             begin.elapsed().as_secs_f64()
         ));
+        if let Some(health) = self.health.take() {
+            health.finish(begin, &mut self.findings);
+        }
+        if let Some(backups) = self.backups.take() {
+            backups.finish(self.ground.subject.cluster()?, &mut self.findings);
+        }
+        if let Some(intruder) = self.intruder.take() {
+            let denied = intruder.finish(&self.ground.subject.addresses()[0]);
+            self.findings.note("access control", denied);
+        }
         if let Some(pop) = self.pop.take() {
             pop.finish(&self.clocks, &mut self.findings);
         }

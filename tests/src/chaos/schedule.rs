@@ -3,151 +3,13 @@
 //! A schedule says what is to happen to "the leader" and for how long; which member that is depends on when the fault
 //! begins. So a seed repeats the faults, but not how the group reacts to them.
 
-use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-
 use super::clocks::YEAR_MS;
+use super::corruption::{Corruption, Harm, Place};
+use super::kind::Kind;
+use super::random::Random;
 use crate::subject::Replacement;
-
-/// Kinds of faults, as the command line names them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
-    /// `kill -9` of one member.
-    Kill,
-    /// `kill -9` of two members at once: nothing can be acknowledged meanwhile.
-    KillTwo,
-    /// `kill -9` of all members at once.
-    KillAll,
-    /// SIGSTOP, then SIGCONT.
-    Pause,
-    /// One member is cut off from the others; clients still reach it.
-    Partition,
-    /// One member cannot hear the others, or they cannot hear it.
-    OneWay,
-    /// Two members do not see each other, and the third sees both: each member sees a majority, no two the same.
-    Ring,
-    /// What a member and the others send each other arrives late.
-    Slow,
-    /// The connections between a member and the others are reset again and again.
-    Reset,
-    /// The connections between a member and the others stand and carry nothing.
-    HalfOpen,
-    /// A member's wall clock jumps, and later back.
-    Clock,
-    /// One member's disk, or every member's, has no room.
-    DiskFull,
-    /// One member's flushes, or every member's, take long.
-    SlowFlush,
-    /// A member leaves the group and another one comes in.
-    Members,
-    /// Leadership is handed over in order.
-    Transfer,
-    /// A member is killed and restarts with an empty disk.
-    Wipe,
-    /// A member is killed and restarts without its vote file.
-    LostVote,
-    /// SIGSTOP for longer than request timeouts, then SIGCONT.
-    LongPause,
-    /// The leader is paused and deposed. It resumes while its successor is down and the third
-    /// member has lost its state.
-    StaleLeader,
-    /// The wall clocks of two members, or of all, jump together, and later back.
-    MajorityClock,
-}
-
-impl Kind {
-    /// All of them.
-    pub const ALL: [Kind; 20] = [
-        Kind::Kill,
-        Kind::KillTwo,
-        Kind::KillAll,
-        Kind::Pause,
-        Kind::Partition,
-        Kind::OneWay,
-        Kind::Ring,
-        Kind::Slow,
-        Kind::Reset,
-        Kind::HalfOpen,
-        Kind::Clock,
-        Kind::DiskFull,
-        Kind::SlowFlush,
-        Kind::Members,
-        Kind::Transfer,
-        Kind::Wipe,
-        Kind::LostVote,
-        Kind::LongPause,
-        Kind::StaleLeader,
-        Kind::MajorityClock,
-    ];
-
-    /// As the command line names it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Kill => "kill",
-            Kind::KillTwo => "kill-two",
-            Kind::KillAll => "kill-all",
-            Kind::Pause => "pause",
-            Kind::Partition => "partition",
-            Kind::OneWay => "one-way",
-            Kind::Ring => "ring",
-            Kind::Slow => "slow",
-            Kind::Reset => "reset",
-            Kind::HalfOpen => "half-open",
-            Kind::Clock => "clock",
-            Kind::DiskFull => "disk-full",
-            Kind::SlowFlush => "slow-flush",
-            Kind::Members => "members",
-            Kind::Transfer => "transfer",
-            Kind::Wipe => "wipe",
-            Kind::LostVote => "lost-vote",
-            Kind::LongPause => "long-pause",
-            Kind::StaleLeader => "stale-leader",
-            Kind::MajorityClock => "majority-clock",
-        }
-    }
-
-    /// Whether it can be injected into Apache RocketMQ, too.
-    pub fn applies_to_original(self) -> bool {
-        !matches!(
-            self,
-            Kind::Members
-                | Kind::Transfer
-                | Kind::SlowFlush
-                | Kind::Wipe
-                | Kind::LostVote
-                | Kind::StaleLeader
-        )
-    }
-
-    /// Whether it needs the proxy on the links between members.
-    pub fn needs_links(self) -> bool {
-        matches!(self, Kind::Slow | Kind::Reset | Kind::HalfOpen)
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for Kind {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> Result<Kind> {
-        let found = Kind::ALL.into_iter().find(|kind| kind.name() == text);
-        let Some(kind) = found else {
-            bail!(
-                "'{text}' is no fault; allowed are {}",
-                Kind::ALL.map(Kind::name).join(",")
-            );
-        };
-        Ok(kind)
-    }
-}
 
 /// Whom a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,6 +29,17 @@ pub enum Loss {
     Disk,
     /// Its vote file.
     Vote,
+}
+
+/// The packets of a member that a fault concerns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// Those from the other members.
+    In,
+    /// Those to the other members.
+    Out,
+    /// All of them.
+    Both,
 }
 
 /// A fault with its choices made.
@@ -245,6 +118,29 @@ pub enum Fault {
         /// Milliseconds; below zero they jump back.
         ahead_ms: i64,
     },
+    /// See [`Kind::BitFlip`] and [`Kind::Truncate`].
+    Corrupt(Who, Corruption),
+    /// See [`Kind::TruncateLive`].
+    TruncateLive(Who, Corruption),
+    /// See [`Kind::CorruptTail`].
+    CorruptTail(Corruption),
+    /// See [`Kind::OldCopy`].
+    OldCopy {
+        /// The first or second member after the leader.
+        follower: usize,
+        /// Whether there is an election after the copy is made.
+        new_term: bool,
+    },
+    /// See [`Kind::HungFlush`].
+    HungFlush(Who),
+    /// See [`Kind::FrozenDisk`].
+    FrozenDisk(Who),
+    /// See [`Kind::LargePackets`].
+    LargePackets(Who, Direction),
+    /// See [`Kind::OnePort`].
+    OnePort(Who, Direction),
+    /// See [`Kind::SilentNameserver`].
+    SilentNameserver,
 }
 
 impl Fault {
@@ -271,6 +167,18 @@ impl Fault {
             Fault::LongPause(_) => Kind::LongPause,
             Fault::StaleLeader(_) => Kind::StaleLeader,
             Fault::MajorityClock { .. } => Kind::MajorityClock,
+            Fault::Corrupt(_, corruption) => match corruption.harm {
+                Harm::Flip => Kind::BitFlip,
+                Harm::Truncate => Kind::Truncate,
+            },
+            Fault::TruncateLive(..) => Kind::TruncateLive,
+            Fault::CorruptTail(_) => Kind::CorruptTail,
+            Fault::OldCopy { .. } => Kind::OldCopy,
+            Fault::HungFlush(_) => Kind::HungFlush,
+            Fault::FrozenDisk(_) => Kind::FrozenDisk,
+            Fault::LargePackets(..) => Kind::LargePackets,
+            Fault::OnePort(..) => Kind::OnePort,
+            Fault::SilentNameserver => Kind::SilentNameserver,
         }
     }
 }
@@ -333,7 +241,7 @@ pub struct Schedule {
 impl Schedule {
     /// The schedule that follows from the wishes, of which at least one kind is expected.
     pub fn new(wishes: ScheduleOptions) -> Schedule {
-        let random = Random(wishes.seed);
+        let random = Random::new(wishes.seed);
         Schedule {
             wishes,
             random,
@@ -351,7 +259,7 @@ impl Schedule {
         let mut faults: Vec<Planned> = (0..count)
             .map(|_| {
                 let kind = self.next_kind();
-                let after = if self.wishes.mixed {
+                let after = if self.wishes.mixed && kind != Kind::OldCopy {
                     self.random.ms(0, 2_000)
                 } else {
                     Duration::ZERO
@@ -364,7 +272,8 @@ impl Schedule {
                 }
             })
             .collect();
-        faults.sort_by_key(|planned| planned.after);
+        // An old copy comes first: only a leader that keeps running can detect it.
+        faults.sort_by_key(|planned| (planned.after, planned.fault.kind() != Kind::OldCopy));
         Round { quiet, faults }
     }
 
@@ -401,7 +310,7 @@ impl Schedule {
             }
             Kind::HalfOpen => (Fault::HalfOpen(who), random.ms(500, 4_000)),
             Kind::Clock => {
-                let ahead_ms = random.jump_ms();
+                let ahead_ms = jump_ms(random);
                 (Fault::Clock { who, ahead_ms }, random.ms(500, 3_000))
             }
             Kind::DiskFull => {
@@ -434,10 +343,46 @@ impl Schedule {
                 (Fault::StaleLeader(loss), random.ms(5_000, 8_000))
             }
             Kind::MajorityClock => {
-                let (except, ahead_ms) = (random.pick(&[Some(who), None]), random.jump_ms());
+                let (except, ahead_ms) = (random.pick(&[Some(who), None]), jump_ms(random));
                 let fault = Fault::MajorityClock { except, ahead_ms };
                 (fault, random.ms(2_000, 4_000))
             }
+            Kind::BitFlip => {
+                let corruption = corruption(random, &ANYWHERE, &[Harm::Flip]);
+                (Fault::Corrupt(who, corruption), random.ms(0, 2_000))
+            }
+            Kind::Truncate => {
+                let corruption = corruption(random, &ANYWHERE, &[Harm::Truncate]);
+                (Fault::Corrupt(who, corruption), random.ms(0, 2_000))
+            }
+            Kind::TruncateLive => {
+                let places = [Place::Tail, Place::Segment];
+                let corruption = corruption(random, &places, &[Harm::Truncate]);
+                (Fault::TruncateLive(who, corruption), Duration::ZERO)
+            }
+            Kind::CorruptTail => {
+                let corruption = corruption(random, &[Place::Tail], &[Harm::Flip, Harm::Truncate]);
+                (Fault::CorruptTail(corruption), random.ms(3_000, 6_000))
+            }
+            Kind::OldCopy => {
+                let follower = 1 + random.below(self.wishes.members - 1);
+                let new_term = random.below(2) == 0;
+                (Fault::OldCopy { follower, new_term }, Duration::ZERO)
+            }
+            Kind::HungFlush => (Fault::HungFlush(who), random.ms(3_000, 12_000)),
+            Kind::FrozenDisk => (Fault::FrozenDisk(who), random.ms(3_000, 12_000)),
+            Kind::LargePackets => {
+                let direction = random.pick(&DIRECTIONS);
+                (
+                    Fault::LargePackets(who, direction),
+                    random.ms(3_000, 12_000),
+                )
+            }
+            Kind::OnePort => {
+                let direction = random.pick(&[Direction::In, Direction::Out]);
+                (Fault::OnePort(who, direction), random.ms(3_000, 7_000))
+            }
+            Kind::SilentNameserver => (Fault::SilentNameserver, random.ms(3_000, 7_000)),
         }
     }
 
@@ -452,42 +397,35 @@ impl Schedule {
     }
 }
 
+const DIRECTIONS: [Direction; 3] = [Direction::In, Direction::Out, Direction::Both];
+
+/// The tail and the small files count twice.
+const ANYWHERE: [Place; 6] = [
+    Place::Tail,
+    Place::Tail,
+    Place::Segment,
+    Place::State,
+    Place::Other,
+    Place::Other,
+];
+
+fn corruption(random: &mut Random, places: &[Place], harms: &[Harm]) -> Corruption {
+    Corruption {
+        place: random.pick(places),
+        harm: random.pick(harms),
+        seed: random.next() % 1_000_000,
+    }
+}
+
+fn jump_ms(random: &mut Random) -> i64 {
+    random.pick(&[1, -1]) * random.pick(&[300, 5_000, 90_000, 36_000_000, YEAR_MS, YEAR_MS])
+}
+
 impl Iterator for Schedule {
     type Item = Round;
 
     fn next(&mut self) -> Option<Round> {
         Some(self.round())
-    }
-}
-
-/// SplitMix64: every seed is a good one, also 0 and its neighbours.
-#[derive(Debug, Clone)]
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, end: usize) -> usize {
-        let drawn = self.next() % end as u64;
-        usize::try_from(drawn).expect("below a usize")
-    }
-
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())]
-    }
-
-    fn jump_ms(&mut self) -> i64 {
-        self.pick(&[1, -1]) * self.pick(&[300, 5_000, 90_000, 36_000_000, YEAR_MS, YEAR_MS])
-    }
-
-    fn ms(&mut self, from: usize, to: usize) -> Duration {
-        Duration::from_millis((from + self.below(to - from)) as u64)
     }
 }
 
@@ -539,21 +477,17 @@ mod tests {
             *counts.entry(round.faults.len()).or_insert(0) += 1;
             let begins: Vec<_> = round.faults.iter().map(|planned| planned.after).collect();
             assert!(begins.is_sorted(), "{round:?}");
-            let limit = if round.has(Kind::LongPause) { 44 } else { 12 };
+            let limit = if round.has(Kind::LongPause) { 44 } else { 16 };
             assert!(round.length() < Duration::from_secs(limit), "{round:?}");
         }
         assert_eq!(counts.keys().copied().collect::<Vec<_>>(), [2, 3]);
     }
 
     #[test]
-    fn kinds_are_found_by_their_names() {
-        for kind in Kind::ALL {
-            assert_eq!(kind.name().parse::<Kind>().expect("its own name"), kind);
+    fn an_old_copy_is_the_first_fault_of_its_round() {
+        for round in first(&wishes(1, true), 500) {
+            let is_first = round.faults[0].fault.kind() == Kind::OldCopy;
+            assert_eq!(is_first, round.has(Kind::OldCopy), "{round:?}");
         }
-        let error = "flood".parse::<Kind>().expect_err("no fault").to_string();
-        assert!(
-            error.contains("'flood' is no fault; allowed are kill,"),
-            "{error}"
-        );
     }
 }

@@ -1,17 +1,20 @@
 //! Has faults happen to a group, and takes them back.
 
 mod loss;
+mod store;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::schedule::{Fault, Who};
+use super::schedule::{Direction, Fault, Who};
+use crate::clock::Nanos;
 use crate::cluster::leader_of;
 use crate::disk;
-use crate::fault::Flush;
+use crate::fault::{Flush, Hang};
 use crate::figures::say;
+use crate::filter::{Filter, Rule};
 use crate::link::{Links, Quality};
 use crate::network::Network;
 use crate::routes::RouteWatch;
@@ -43,6 +46,10 @@ pub struct FaultInjector {
     unfinished: Option<(usize, Replacement)>,
     /// Whether a member has lost its state, or was replaced, in this round.
     state_lost: bool,
+    /// The member whose store was corrupted or rolled back in this round.
+    victim: Option<store::Victim>,
+    /// The first may be silent, so the last is the one to ask.
+    nameservers: Vec<String>,
 }
 
 /// A fault that has begun, and what is needed to end it.
@@ -66,6 +73,12 @@ pub enum Lasting {
     Full(Vec<usize>),
     /// Their flushes are slow.
     Flush(Vec<usize>),
+    /// This one's disk hangs.
+    Hung(usize),
+    /// Some packets between members are dropped.
+    Filtered(Filter),
+    /// The first nameserver has been unreachable since then.
+    Silent(Filter, Nanos),
 }
 
 impl FaultInjector {
@@ -88,6 +101,8 @@ impl FaultInjector {
             full: BTreeSet::new(),
             unfinished: None,
             state_lost: false,
+            victim: None,
+            nameservers,
         };
         ground.take_over_links()?;
         Ok(ground)
@@ -108,7 +123,8 @@ impl FaultInjector {
 
     /// The member that a nameserver names as the leader; a send would take longer to find out while faults last.
     fn routed_leader(&self) -> Option<usize> {
-        let registered = self.subject.registered(0).unwrap_or_default();
+        let registered = self.subject.registered(self.nameservers.len() - 1);
+        let registered = registered.unwrap_or_default();
         let addresses = self.subject.addresses();
         leader_of(&registered)
             .and_then(|leader| addresses.iter().position(|address| address == leader))
@@ -203,14 +219,58 @@ impl FaultInjector {
             }
             Fault::Members { who, how } => self.replace(who, how),
             Fault::Transfer(after) => {
-                let to = (self.leader() + after) % self.subject.members();
-                // It may be refused, or be in vain, while other faults last.
-                if let Err(error) = self.subject.transfer_leader(to) {
-                    say(format!("    not handed over to {to}: {error:#}"));
-                }
+                self.transfer((self.leader() + after) % self.subject.members());
                 Ok(Lasting::Over)
             }
+            Fault::Corrupt(who, corruption) => self.corrupt(self.resolve(who), corruption),
+            Fault::TruncateLive(who, corruption) => {
+                self.corrupt_as_is(self.resolve(who), corruption)?;
+                Ok(Lasting::Over)
+            }
+            Fault::CorruptTail(corruption) => self.corrupt_tail(corruption),
+            Fault::OldCopy { follower, new_term } => self.old_copy(follower, new_term),
+            Fault::HungFlush(who) => self.hang(who, Hang::Flushes),
+            Fault::FrozenDisk(who) => self.hang(who, Hang::Writes),
+            Fault::LargePackets(who, direction) => self.filter(who, direction, Rule::Large),
+            Fault::OnePort(who, direction) => self.filter(who, direction, |from, to| {
+                Rule::FromMember(from, self.subject.peer_port(to))
+            }),
+            Fault::SilentNameserver => {
+                let (port, now) = (self.subject.cluster()?.nameservers[0].port, Nanos::now());
+                let filter = Filter::add(&self.network, [Rule::Port(port)])?;
+                Ok(Lasting::Silent(filter, now))
+            }
         }
+    }
+
+    fn transfer(&mut self, to: usize) {
+        // It may be refused, or be in vain, while other faults last.
+        if let Err(error) = self.subject.transfer_leader(to) {
+            say(format!("    not handed over to {to}: {error:#}"));
+        }
+    }
+
+    fn hang(&self, who: Who, hang: Hang) -> Result<Lasting> {
+        let member = self.resolve(who);
+        say(format!("    n{member}"));
+        self.subject.library()?.set_hang(member, hang)?;
+        Ok(Lasting::Hung(member))
+    }
+
+    /// `rule` takes the sender and the receiver.
+    fn filter(
+        &self,
+        who: Who,
+        direction: Direction,
+        rule: impl Fn(usize, usize) -> Rule,
+    ) -> Result<Lasting> {
+        let (member, mut rules) = (self.resolve(who), Vec::new());
+        say(format!("    n{member}"));
+        for other in self.others(member) {
+            rules.extend((direction != Direction::In).then(|| rule(member, other)));
+            rules.extend((direction != Direction::Out).then(|| rule(other, member)));
+        }
+        Filter::add(&self.network, rules).map(Lasting::Filtered)
     }
 
     fn kill(&mut self, mut members: Vec<usize>) -> Result<Lasting> {
@@ -313,9 +373,12 @@ impl FaultInjector {
     }
 
     /// Takes a fault back.
-    pub fn end(&mut self, lasting: &Lasting) -> Result<()> {
-        match lasting {
-            Lasting::Over | Lasting::Resets(..) => {}
+    pub fn end(&mut self, lasting: Lasting) -> Result<()> {
+        match &lasting {
+            // A filter ends when it is dropped.
+            Lasting::Over | Lasting::Resets(..) | Lasting::Filtered(_) => {}
+            Lasting::Silent(_, from) => self.routes.was_silent(&self.nameservers[0], *from),
+            Lasting::Hung(member) => self.subject.library()?.set_hang(*member, Hang::Nothing)?,
             Lasting::Killed(members) => {
                 for member in members {
                     self.start(*member)?;
@@ -379,6 +442,9 @@ impl FaultInjector {
     /// disk was full: a member that cannot save its state may end, and its supervisor starts it again.
     pub fn start_again(&mut self, member: usize) -> Result<()> {
         let ended = self.subject.require_running();
+        if self.wipe_if_identity_is_rejected(member)? {
+            return self.start(member);
+        }
         let excused = self.full.contains(&member);
         self.start(member)?;
         match ended {
@@ -403,6 +469,7 @@ impl FaultInjector {
     /// exit, and another member may lose its state.
     pub fn recovered(&mut self) {
         self.state_lost = false;
+        self.victim = None;
         self.full.clear();
     }
 

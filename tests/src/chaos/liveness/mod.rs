@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::clocks::{self, ClockHistory, DAY_MS, GroupTime, YEAR_MS};
-use super::schedule::{Kind, Round};
+use super::kind::Kind;
+use super::schedule::Round;
 use crate::calls;
 use crate::clock::Nanos;
 use crate::cluster::Options;
