@@ -8,6 +8,7 @@ pub mod command;
 pub mod completion;
 pub mod example;
 pub mod explain;
+pub mod known_groups;
 pub mod moment;
 pub mod nearest;
 pub mod options;

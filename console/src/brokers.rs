@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use raftmq_client::{Admin, Error};
-use raftmq_proto::body::from_json;
+use raftmq_proto::body::{ClusterInfo, from_json};
 use raftmq_proto::code::response::SERVICE_NOT_AVAILABLE;
 use raftmq_proto::frame::RemotingCommand;
 use serde::de::DeserializeOwned;
@@ -19,22 +19,27 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::http::{Failure, Result};
+use crate::remembered::{Poller, Remembered};
 
+/// The failure of every request to a group without addresses.
+pub(crate) const NO_MEMBER: &str = "no member is registered";
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a member has before the next one is asked too.
 const HEDGE_AFTER: Duration = Duration::from_secs(1);
 const NAMESERVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The nameservers forget a group whose members are all down. It is reported as unreachable for
-/// this long, rather than silently left out of lists and sums.
+/// RocketMQ's and older nameservers forget a group whose members are all down. It is reported as
+/// unreachable for this long, rather than silently left out of lists and sums.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Debug)]
 pub(crate) struct BrokerGroup {
     pub(crate) name: String,
     pub(crate) cluster: String,
-    /// The leader comes first.
+    /// The leader comes first. Empty if the group has been absent since the console started.
     pub(crate) addresses: Vec<String>,
     seen: Instant,
+    /// Whether a nameserver has remembered it. If none does later, an operator has retired it.
+    was_remembered: bool,
 }
 
 /// What each broker group responded, and which did not.
@@ -47,32 +52,29 @@ pub(crate) struct Responses<T> {
 pub(crate) struct Brokers {
     pub(crate) admin: Admin,
     known: Mutex<BTreeMap<String, BrokerGroup>>,
+    remembered: Poller,
 }
 
 impl Brokers {
     pub(crate) fn new(admin: Admin) -> Brokers {
-        let known = Mutex::default();
-        Brokers { admin, known }
+        Brokers {
+            remembered: Poller::new(&admin),
+            known: Mutex::default(),
+            admin,
+        }
     }
 
     pub(crate) async fn refresh(&self) -> Result<()> {
         let name_servers = self.admin.instance().name_servers();
-        let info = name_servers.cluster_info(NAMESERVER_TIMEOUT).await;
+        let (info, remembered) = tokio::join!(
+            name_servers.cluster_info(NAMESERVER_TIMEOUT),
+            self.remembered.poll(&self.admin)
+        );
         let info = info.map_err(|error| {
             let list = name_servers.addresses().join(";");
             Failure::upstream(format!("no nameserver of {list} responds: {error}"))
         })?;
-        let (seen, mut known) = (Instant::now(), self.known.lock());
-        known.retain(|_, group| group.seen.elapsed() < REMEMBERED_FOR);
-        for (name, data) in info.broker_addr_table {
-            let group = BrokerGroup {
-                name: name.clone(),
-                cluster: data.cluster,
-                addresses: data.broker_addrs.into_values().collect(),
-                seen,
-            };
-            known.insert(name, group);
-        }
+        merge(&mut self.known.lock(), info, remembered, Instant::now());
         Ok(())
     }
 
@@ -106,7 +108,7 @@ impl Brokers {
         group: &'g BrokerGroup,
         request: &RemotingCommand,
     ) -> Result<(&'g str, RemotingCommand)> {
-        let mut failure = Failure::upstream("no member is registered");
+        let mut failure = Failure::upstream(NO_MEMBER);
         let (mut others, mut calls) = (group.addresses.iter(), FuturesUnordered::new());
         loop {
             calls.extend(others.next().map(|address| async move {
@@ -162,6 +164,37 @@ impl Brokers {
     }
 }
 
+/// Updates the groups with what the nameservers have said.
+fn merge(
+    known: &mut BTreeMap<String, BrokerGroup>,
+    info: ClusterInfo,
+    remembered: Remembered,
+    now: Instant,
+) {
+    known.retain(|name, group| {
+        let is_retired = group.was_remembered && remembered.is_complete;
+        remembered.groups.contains_key(name) || !is_retired && now - group.seen < REMEMBERED_FOR
+    });
+    let remembered = remembered.groups.into_iter();
+    let remembered = remembered.map(|(name, cluster)| (name, cluster, None));
+    let registered = info.broker_addr_table.into_iter();
+    let registered = registered.map(|(name, it)| (name, it.cluster, Some(it.broker_addrs)));
+    for (name, cluster, addresses) in remembered.chain(registered) {
+        let group = known.entry(name.clone()).or_insert_with(|| BrokerGroup {
+            name,
+            cluster: String::new(),
+            addresses: Vec::new(),
+            seen: now,
+            was_remembered: false,
+        });
+        (group.cluster, group.seen) = (cluster, now);
+        match addresses {
+            Some(addresses) => group.addresses = addresses.into_values().collect(),
+            None => group.was_remembered = true,
+        }
+    }
+}
+
 /// Whether another member may do better.
 fn is_local_failure(error: &Error) -> bool {
     matches!(error, Error::Connection { .. }) || error.code() == Some(SERVICE_NOT_AVAILABLE)
@@ -208,4 +241,47 @@ pub(crate) fn noted<T>(failures: &mut Vec<Value>, source: &str, got: Result<T>) 
 
 fn failure(source: &str, error: &Failure) -> Value {
     json!({"source": source, "error": error.text})
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_proto::body::BrokerData;
+
+    use super::*;
+
+    /// The address count of group `g` after each step, if it is shown. A step says whether `g` is
+    /// registered (`R`) or remembered (`M`), a nameserver is silent (`S`), or an hour passes (`H`).
+    fn shown(steps: &[&str]) -> Vec<Option<usize>> {
+        let (mut known, mut now) = (BTreeMap::new(), Instant::now());
+        let step = |step: &&str| {
+            now += REMEMBERED_FOR * u32::from(step.contains('H'));
+            let data = BrokerData {
+                broker_addrs: [(0, "h:1".to_owned())].into(),
+                ..BrokerData::default()
+            };
+            let mut info = ClusterInfo::default();
+            let registered = step.contains('R').then(|| ("g".to_owned(), data));
+            info.broker_addr_table.extend(registered);
+            let groups = step.contains('M').then(|| ("g".to_owned(), "c".to_owned()));
+            let remembered = Remembered {
+                groups: groups.into_iter().collect(),
+                is_complete: !step.contains('S'),
+            };
+            merge(&mut known, info, remembered, now);
+            known.get("g").map(|it| it.addresses.len())
+        };
+        steps.iter().map(step).collect()
+    }
+
+    #[test]
+    fn an_absent_group_is_shown_until_it_is_forgotten() {
+        assert_eq!(shown(&["M", "MH", ""]), [Some(0), Some(0), None]);
+        assert_eq!(shown(&["RM", "MH", ""]), [Some(1), Some(1), None]);
+    }
+
+    #[test]
+    fn a_silent_or_older_nameserver_does_not_retire_a_group() {
+        assert_eq!(shown(&["M", "S", "SH"]), [Some(0), Some(0), None]);
+        assert_eq!(shown(&["R", "", "H"]), [Some(1), Some(1), None]);
+    }
 }

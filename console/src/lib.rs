@@ -14,6 +14,7 @@ mod http;
 mod monitor;
 mod origin;
 pub mod process;
+mod remembered;
 mod server;
 mod sessions;
 

@@ -45,6 +45,21 @@ tests:
           - {labels: '{member="1",cause="blocked"}', value: 1}
           - {labels: '{member="2",cause="replication"}', value: 1}
 
+  - interval: 1m
+    input_series:
+      - {series: 'raftmq_namesrv_broker_group_registered{broker_name="dead",instance="a"}', values: 1 0x9}
+      - {series: 'raftmq_namesrv_broker_group_registered{broker_name="dead",instance="b"}', values: 1 0x9}
+      - {series: 'raftmq_namesrv_broker_group_registered{broker_name="dead",namespace="other"}', values: 1x10}
+      - {series: 'raftmq_namesrv_broker_group_registered{broker_name="at-one",instance="a"}', values: 1x10}
+      - {series: 'raftmq_namesrv_broker_group_registered{broker_name="at-one",instance="b"}', values: 0x10}
+      - {series: 'raftmq_namesrv_broker_group_registered{broker_name="forgotten"}', values: 0x7 stale}
+      - {series: 'raftmq_namesrv_broker_group_registered{broker_name="restarting"}', values: 1x9 0}
+    promql_expr_test:
+      - expr: sum by (broker_name) (ALERTS{alertname="RaftMQGroupAbsent",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{broker_name="dead"}', value: 1}
+
   # The tests' clock starts at 0, and 14 days are 1209600 s.
   - interval: 1m
     input_series:

@@ -15,6 +15,18 @@ groups:
           summary: "{{ $labels.group }} has no leader: sends fail"
           action: "Start the members that are down; a majority has to run and reach each other. /readyz of a member that runs names the voters that it can reach."
 
+      - alert: RaftMQGroupAbsent
+        # One nameserver that has a member shows that the group runs.
+        expr: >-
+          max by (cluster, namespace, job, release, broker_name)
+          (raftmq_namesrv_broker_group_registered) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No member of {{ $labels.broker_name }} is registered: its messages are unreachable"
+          action: "Start its members. If the group was retired or renamed, run mqadmin forgetBrokerGroup -g {{ $labels.broker_name }}."
+
       - alert: RaftMQDown
         expr: up{job="raftmq"} == 0
         for: 2m

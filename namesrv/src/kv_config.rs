@@ -124,6 +124,17 @@ impl KvConfig {
         })
     }
 
+    /// Sets several values in one write. Blocks on the disk.
+    ///
+    /// # Errors
+    /// As [`KvConfig::put_if_absent`].
+    pub fn extend(&self, namespace: &str, values: BTreeMap<String, String>) -> Result<(), KvError> {
+        self.change(true, |table| {
+            let held = table.entry(namespace.to_owned()).or_default();
+            held.extend(values);
+        })
+    }
+
     /// Removes a value, if it is there. Otherwise like [`KvConfig::put`]. The namespace stays when its last value goes: by an empty table
     /// RocketMQ's 4.x brokers learn that no topic is ordered any more.
     ///

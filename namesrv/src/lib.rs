@@ -8,10 +8,12 @@
 //!                                                          ├─▶ KvConfig     a file, written whole
 //!                                                          └─▶ Config       keys of the conf file
 //!  scan task  ─▶ RouteTable::expire
+//!  KnownGroups: saves the name of each group that registers in the KvConfig
 //!  Security: checks each request first, and follows the ACL file
 //! ```
 
 pub mod config;
+mod known_groups;
 pub mod kv_config;
 mod metrics;
 pub mod process;

@@ -83,9 +83,12 @@ impl Source for RequestMetrics {
         let help = "Connections of brokers, clients and tools.";
         let connections = self.processor.connection_count();
         page.gauge("raftmq_namesrv_connections", help, &[], connections);
+        // Read first, so that a group that registers for the first time is not counted as absent.
+        let mut absent = self.processor.known_groups.all();
         let (groups, topics) = self
             .processor
             .read_routes(|table| (table.cluster_info().broker_addr_table, table.topic_list()));
+        absent.retain(|name, _| !groups.contains_key(name));
         let addresses = groups.values().map(|group| &group.broker_addrs);
         let led = addresses.clone().filter(|ids| ids.contains_key(&MASTER_ID));
         for (name, help, value) in [
@@ -96,8 +99,13 @@ impl Source for RequestMetrics {
             ),
             (
                 "raftmq_namesrv_broker_groups_without_leader",
-                "Broker groups of which followers are registered and no leader.",
-                groups.len() - led.count(),
+                "Broker groups without a registered leader, absent ones included.",
+                groups.len() - led.count() + absent.len(),
+            ),
+            (
+                "raftmq_namesrv_broker_groups_absent",
+                "Broker groups that are remembered, and of which no member is registered.",
+                absent.len(),
             ),
             (
                 "raftmq_namesrv_brokers",
@@ -111,6 +119,15 @@ impl Source for RequestMetrics {
             ),
         ] {
             page.gauge(name, help, &[], value);
+        }
+        let present = groups.keys().map(|name| (name, 1_u32));
+        for (name, value) in present.chain(absent.keys().map(|name| (name, 0))) {
+            page.gauge(
+                "raftmq_namesrv_broker_group_registered",
+                "1 if a member of the broker group is registered, 0 if the group is absent.",
+                &[("broker_name", name.as_str())],
+                value,
+            );
         }
         self.write_security(page);
         for (code, count) in &*self.requests.lock() {

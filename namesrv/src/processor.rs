@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use tracing::{debug, info};
 
 use crate::config::{Config, Settings};
+use crate::known_groups::KnownGroups;
 use crate::kv_config::KvConfig;
 use crate::route_table::{Expired, Limits, RouteTable};
 use crate::security::{Security, Verdict};
@@ -30,7 +31,8 @@ const WRITES_MAX: usize = 128;
 /// The route table, the configurations and the connections, on which all requests work.
 pub(crate) struct Processor {
     pub(crate) security: Arc<Security>,
-    table: RwLock<RouteTable>,
+    pub(crate) known_groups: Arc<KnownGroups>,
+    table: Arc<RwLock<RouteTable>>,
     admin: Arc<Admin>,
     /// Open connections by number, so that those of expired brokers can be closed.
     connections: Mutex<HashMap<u64, Connection>>,
@@ -75,9 +77,11 @@ impl From<JsonError> for Failure {
 
 impl Processor {
     pub(crate) fn new(config: Config, kv: KvConfig, security: Arc<Security>) -> Self {
+        let kv = Arc::new(kv);
         Self {
             security,
-            table: RwLock::new(RouteTable::new(Limits::default())),
+            known_groups: Arc::new(KnownGroups::new(Arc::clone(&kv))),
+            table: Arc::new(RwLock::new(RouteTable::new(Limits::default()))),
             admin: Arc::new(Admin::new(config, kv)),
             connections: Mutex::default(),
             writes: Arc::new(Semaphore::new(WRITES_MAX)),
@@ -161,6 +165,10 @@ impl Handler for Processor {
             let denied = Failure::new(response::NO_PERMISSION, remark);
             return reply(responder, user.as_deref(), &request, Err(denied));
         }
+        let forgotten = match self.group_to_forget(&request) {
+            Ok(name) => name,
+            Err(failure) => return reply(responder, user.as_deref(), &request, Err(failure)),
+        };
         // These requests wait for the disk. The task that reads from the connection must not.
         let change: Option<fn(&Admin, &RemotingCommand) -> Answer> = match request.code {
             code::PUT_KV_CONFIG => Some(Admin::put_kv),
@@ -176,8 +184,15 @@ impl Handler for Processor {
                     return reply(responder, user.as_deref(), &request, Err(busy));
                 };
                 let admin = Arc::clone(&self.admin);
+                let (table, known) = (Arc::clone(&self.table), Arc::clone(&self.known_groups));
                 tokio::task::spawn_blocking(move || {
                     let answer = change(&admin, &request);
+                    // A member may have registered while its group was being forgotten.
+                    if let Some(name) = forgotten
+                        && let Some(cluster) = table.read().cluster_of(&name)
+                    {
+                        known.note(&name, cluster);
+                    }
                     drop(permit);
                     reply(responder, user.as_deref(), &request, answer);
                 });

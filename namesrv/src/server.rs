@@ -87,6 +87,8 @@ impl NameServer {
             }
         })?;
         let stop = CancellationToken::new();
+        let saving = Arc::clone(&processor.known_groups).keep_saved();
+        tokio::spawn(stop.clone().run_until_cancelled_owned(saving));
         tokio::spawn(stop.clone().run_until_cancelled_owned(scan(processor)));
         tokio::spawn(stop.clone().run_until_cancelled_owned(security.follow()));
         Ok(Self {

@@ -148,3 +148,53 @@ fn one_program_from_nothing_to_a_failover() {
     let left = Command::new("pgrep").arg("-f").arg(folder.path()).output();
     assert!(left.unwrap().stdout.is_empty(), "a member runs on");
 }
+
+/// Starts a server. Returns it, and the last word of its first line, which is its address.
+fn serve(arguments: &[&str]) -> std::io::Result<(Try, String)> {
+    let mut command = Command::new(PROGRAM);
+    let mut process = command.args(arguments).stdout(Stdio::piped()).spawn()?;
+    let mut line = String::new();
+    if let Some(output) = &mut process.stdout {
+        BufReader::new(output).read_line(&mut line)?;
+    }
+    let address = line.split_whitespace().last().unwrap_or_default();
+    let lines = channel().1;
+    Ok((Try { process, lines }, address.to_owned()))
+}
+
+#[test]
+fn a_new_console_shows_an_absent_group_until_it_is_forgotten() {
+    let folder = tempfile::tempdir().unwrap();
+    let (kv, config) = (folder.path().join("kv"), folder.path().join("config"));
+    let known = r#"{"configTable":{"KNOWN_BROKER_GROUPS":{"Lost":"RaftCluster"}}}"#;
+    std::fs::write(&kv, known).unwrap();
+    let keys = "bindAddress=127.0.0.1\nlistenPort=0\nmetricsPromExporterPort=0\nkvConfigPath";
+    std::fs::write(&config, format!("{keys}={}", kv.display())).unwrap();
+    let (_server, address) = serve(&["nameserver", "-c", config.to_str().unwrap()]).unwrap();
+    // It accepts connections, and never responds.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let both = format!("{};{address}", silent.local_addr().unwrap());
+    let console = |list| serve(&["console", "-p", "0", "-n", list]).unwrap();
+    let wait_for = |url: &str, words: &str| {
+        let host = url.trim_start_matches("http://").trim_end_matches('/');
+        let deadline = Instant::now() + PATIENCE;
+        let mut response = String::new();
+        while !response.contains(words) {
+            assert!(Instant::now() < deadline, "{words} in {response}");
+            std::thread::park_timeout(Duration::from_millis(50));
+            let mut stream = TcpStream::connect(host).unwrap();
+            write!(stream, "GET /api/cluster HTTP/1.0\r\nHost: {host}\r\n\r\n").unwrap();
+            response.clear();
+            stream.read_to_string(&mut response).unwrap();
+        }
+    };
+    let consoles = [console(&address), console(&both)];
+    for (_, url) in &consoles {
+        wait_for(url, r#""name":"Lost""#);
+        wait_for(url, "no member is registered");
+    }
+    let forget = ["admin", "forgetBrokerGroup", "-g", "Lost", "-n", &address];
+    let forgotten = Command::new(PROGRAM).args(forget).status().unwrap();
+    assert!(forgotten.success());
+    wait_for(&consoles[0].1, r#""groups":[]"#);
+}

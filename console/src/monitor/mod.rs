@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::brokers::Brokers;
+use crate::brokers::{Brokers, NO_MEMBER};
 use crate::http::{Failure, Result};
 use state::{GroupState, Runtime};
 
@@ -54,7 +54,9 @@ struct View {
 impl View {
     /// The rejection, if the user may see no group at all.
     fn denial(&self) -> Option<Failure> {
-        let mut denials = self.groups.values().map(|it| it.failure.as_ref());
+        let failures = self.groups.values().map(|it| it.failure.as_ref());
+        // An absent group says nothing about the user's permissions.
+        let mut denials = failures.filter(|it| it.is_none_or(|it| it.text != NO_MEMBER));
         let first = denials.next().flatten().filter(|it| it.is_denied())?;
         let all = denials.all(|it| it.is_some_and(Failure::is_denied));
         all.then(|| first.clone())
@@ -188,7 +190,7 @@ impl Shared {
             }));
         }
         if calls.is_empty() {
-            return Err(Failure::upstream("no member is registered"));
+            return Err(Failure::upstream(NO_MEMBER));
         }
         match timeout(STATUS_TIMEOUT, select_ok(calls)).await {
             Ok(outcome) => Ok(outcome?.0.members),

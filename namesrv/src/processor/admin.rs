@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use raftmq_metrics::replace_file;
@@ -31,7 +32,7 @@ const SETTINGS_BYTES_MAX: usize = 64 * 1024;
 /// The two configurations, which tools read and change.
 pub(super) struct Admin {
     config: RwLock<Config>,
-    kv: KvConfig,
+    kv: Arc<KvConfig>,
     /// Configuration changes are written one after the other.
     updating: Mutex<()>,
 }
@@ -43,7 +44,7 @@ impl From<KvError> for Failure {
 }
 
 impl Admin {
-    pub(super) fn new(config: Config, kv: KvConfig) -> Self {
+    pub(super) fn new(config: Config, kv: Arc<KvConfig>) -> Self {
         Self {
             config: RwLock::new(config),
             kv,

@@ -4,10 +4,11 @@ use raftmq_proto::body::{
     DataVersion, GetBrokerMemberGroupResponseBody, RegisterBrokerBody, TopicConfigSerializeWrapper,
     TopicRouteData,
 };
+use raftmq_proto::code::request::DELETE_KV_CONFIG;
 use raftmq_proto::frame::{ExtFields, RemotingCommand};
 use raftmq_proto::header::{
     AddWritePermOfBrokerRequestHeader, AddWritePermOfBrokerResponseHeader,
-    BrokerHeartbeatRequestHeader, DeleteTopicFromNamesrvRequestHeader,
+    BrokerHeartbeatRequestHeader, DeleteKVConfigRequestHeader, DeleteTopicFromNamesrvRequestHeader,
     GetBrokerMemberGroupRequestHeader, Header, HeaderError, QueryDataVersionRequestHeader,
     QueryDataVersionResponseHeader, RegisterBrokerRequestHeader, RegisterBrokerResponseHeader,
     RegisterTopicRequestHeader, UnRegisterBrokerRequestHeader, WipeWritePermOfBrokerRequestHeader,
@@ -18,6 +19,7 @@ use raftmq_remoting::{Connection, log_limited};
 use tracing::info;
 
 use super::{Answer, Failure, Processor};
+use crate::known_groups;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::route_table::{BrokerKey, RegisterOutcome, Registration, Unregistered, Unregistration};
 
@@ -78,6 +80,10 @@ impl Processor {
         let mut table = self.table.write();
         let known = table.data_version(&key).is_some();
         let outcome = table.register(registration, forget_missing, connection.id(), self.now_ms());
+        // Not by the outcome: a full table rejects a group's new topics, and still lists the group.
+        if let Some(cluster) = table.cluster_of(&name) {
+            self.known_groups.note(&name, cluster);
+        }
         drop(table);
 
         let peer = connection.peer();
@@ -150,6 +156,26 @@ impl Processor {
             }
         }
         Ok(RemotingCommand::success())
+    }
+
+    /// The broker group that a request removes from the known ones, if it does. Fails if a member
+    /// of that group is registered.
+    pub(super) fn group_to_forget(
+        &self,
+        request: &RemotingCommand,
+    ) -> Result<Option<String>, Failure> {
+        if request.code != DELETE_KV_CONFIG {
+            return Ok(None);
+        }
+        let header = DeleteKVConfigRequestHeader::decode(&request.ext_fields)?;
+        let name = Some(header.key).filter(|_| header.namespace == known_groups::NAMESPACE);
+        match name {
+            Some(name) if self.table.read().cluster_of(&name).is_some() => {
+                let text = format!("broker group {name} is registered: stop all its members first");
+                Err(Failure::system_error(text))
+            }
+            name => Ok(name),
+        }
     }
 
     pub(super) fn heartbeat(&self, request: &RemotingCommand, connection: &Connection) -> Answer {

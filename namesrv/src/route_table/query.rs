@@ -88,6 +88,11 @@ impl RouteTable {
         }
     }
 
+    /// The cluster of a group, if one of its members is registered.
+    pub fn cluster_of(&self, broker_name: &str) -> Option<&str> {
+        Some(&self.groups.get(broker_name)?.data.cluster)
+    }
+
     /// Members of a group (901); none if it is unknown.
     pub fn member_group(&self, cluster: &str, broker_name: &str) -> BrokerMemberGroup {
         let members = self

@@ -14,9 +14,10 @@ use serde_json::json;
 
 use super::exposure::{self, Server};
 use super::lag::Sample;
-use super::{Call, Command, Running, trouble};
+use super::{Call, Command, Running, absent_groups, trouble};
 use crate::command::message_text::visible;
 use crate::command::one_line;
+use crate::known_groups::Survey;
 use crate::security;
 
 /// Prefix of the keys in a leader's configuration that name a setting in which its members differ.
@@ -75,7 +76,9 @@ pub(super) fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Fin
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let info = call.admin.cluster_info().await?;
     let (servers, locked_out) = security_status(call.admin, &info).await;
-    let mut findings = nameservers(call.admin, &locked_out).await;
+    let (mut findings, survey) =
+        tokio::join!(nameservers(call.admin, &locked_out), Survey::of(call.admin));
+    findings.extend(absent_groups::findings(&survey));
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
             "the nameserver knows no broker",

@@ -1,5 +1,6 @@
 //! Commands that watch a cluster: its statistics, live views of them, and what is wrong.
 
+mod absent_groups;
 mod doctor;
 mod exposure;
 mod lag;

@@ -4,6 +4,7 @@ mod export;
 mod export_configs;
 mod export_metadata;
 mod export_metrics;
+mod forget_broker_group;
 mod kv_config;
 pub(super) mod name_server_settings;
 mod not_here;
@@ -11,7 +12,7 @@ mod write_perm;
 
 use super::{Call, Command, Running, clusters, message_text, one_line};
 
-/// In RocketMQ's order.
+/// RocketMQ's first, in its order.
 const OWN: &[Command] = &[
     kv_config::UPDATE,
     kv_config::DELETE,
@@ -22,6 +23,7 @@ const OWN: &[Command] = &[
     export_metadata::COMMAND,
     export_configs::COMMAND,
     export_metrics::COMMAND,
+    forget_broker_group::COMMAND,
 ];
 
 /// The commands that RaftMQ supports, then those that only say what there is instead.

@@ -1,0 +1,95 @@
+//! `forgetBrokerGroup`: stops the nameservers from reporting a retired broker group as absent.
+
+use futures::future::join_all;
+use raftmq_client::{Admin, Error};
+use serde_json::json;
+
+use super::message_text::visible;
+use super::{Call, Command, Running, name_server_settings, one_line};
+use crate::known_groups::{self, Survey, View};
+use crate::options::{Need, Opt};
+
+pub(super) const COMMAND: Command = Command {
+    name: "forgetBrokerGroup",
+    class: "ForgetBrokerGroupCommand",
+    description: "Have all name servers forget a broker group that was retired.",
+    own_options: &[Opt::value(
+        "g",
+        "brokerName",
+        Need::Required,
+        "the broker group, none of whose members may run",
+    )],
+    run: |call| -> Running<'_> { Box::pin(run(call)) },
+};
+
+/// A nameserver that fails does not hold up the others. If the group runs after all, and only that
+/// nameserver knew, the others remember it again at its next registration.
+async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, name) = (call.admin, call.given.required("g"));
+    let addresses = name_server_settings::addresses(admin)?;
+    let survey = Survey::of(admin).await;
+    check(&survey, name)?;
+    let mut requests = Vec::new();
+    for (address, view) in survey.0 {
+        requests.push(forget(admin, address, view, name));
+    }
+    let (mut results, mut failure) = (Vec::new(), None);
+    for (address, outcome) in addresses.iter().zip(join_all(requests).await) {
+        match outcome {
+            Ok(result) => results.push((address, result, None)),
+            Err(error) => {
+                let error = anyhow::Error::from(error);
+                results.push((address, "failed", Some(one_line(&error))));
+                failure.get_or_insert(error);
+            }
+        }
+    }
+    let as_json = || {
+        let rows = results.iter().map(|(address, result, error)| {
+            json!({"nameServer": address, "result": result, "error": error})
+        });
+        rows.collect()
+    };
+    if !call.json(as_json)? {
+        for (address, result, error) in &results {
+            let cause = error.as_ref().map(|it| format!(": {}", visible(it)));
+            writeln!(
+                call.out,
+                "broker group {} at name server {address}: {result}{}",
+                visible(name),
+                cause.unwrap_or_default()
+            )?;
+        }
+    }
+    let context = "not every name server has forgotten the group, so repeat the command";
+    failure.map_or(Ok(()), |error| Err(error.context(context)))
+}
+
+/// Rejects a group that runs, and a name that all nameservers say they do not know.
+fn check(survey: &Survey<'_>, name: &str) -> anyhow::Result<()> {
+    if let Some(address) = survey.registered_at(name) {
+        anyhow::bail!(
+            "broker group {name:?} is registered at name server {address}, so nothing was \
+             changed: stop all its members first"
+        );
+    }
+    let absent = survey.absent();
+    if !absent.contains_key(name) && survey.views().count() == survey.0.len() {
+        let names: Vec<_> = absent.keys().collect();
+        anyhow::bail!("no name server remembers a broker group {name:?}; absent are {names:?}");
+    }
+    Ok(())
+}
+
+async fn forget(
+    admin: &Admin,
+    address: &str,
+    view: Result<View, Error>,
+    name: &str,
+) -> Result<&'static str, Error> {
+    if !view?.remembered.contains_key(name) {
+        return Ok("unknown");
+    }
+    known_groups::forget(admin, address, name).await?;
+    Ok("forgotten")
+}
