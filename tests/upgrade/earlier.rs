@@ -1,8 +1,8 @@
 //! What earlier versions left behind: their programs, and a store.
 
 use std::fs::{File, OpenOptions};
-use std::io::BufReader;
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{BufReader, ErrorKind};
+use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,10 +13,12 @@ use raftmq_tests::suite::leave_out;
 use ruzstd::decoding::StreamingDecoder;
 
 const PROGRAMS: [&str; 4] = ["mqbroker", "mqnamesrv", "mqadmin", "quickstart"];
+/// A release may come as this one binary, which runs as the one that a link to it is named after.
+const COMBINED: &str = "raftmq";
 
 /// The store formats of earlier releases. A format is also the highest feature level of its
 /// release.
-pub(crate) const FORMATS: [u64; 2] = [1, 2];
+pub(crate) const FORMATS: [u64; 3] = [1, 2, 5];
 
 /// The programs of the version that wrote stores of `format`; `None`, said loudly, where they are
 /// missing. They are unpacked once for all checkouts.
@@ -24,25 +26,37 @@ pub(crate) fn programs(format: u64) -> Result<Option<Binaries>> {
     let folder = cache()?.join(format!("releases/format-{format}"));
     std::fs::create_dir_all(&folder)
         .with_context(|| format!("create the folder {}", folder.display()))?;
+    let archives = crate_dir().join(format!("../../shared/releases/format-{format}"));
     for name in PROGRAMS {
-        let program = folder.join(name);
-        if program.is_file() {
+        if provide(&archives, &folder, name)? {
             continue;
         }
-        let packed = crate_dir().join(format!("../../shared/releases/format-{format}/{name}.zst"));
-        if !packed.is_file() {
+        if !provide(&archives, &folder, COMBINED)? {
             leave_out(format!(
                 "no binaries of format {format} (tests/upgrade/build-releases.sh builds them)"
             ))?;
             return Ok(None);
         }
+        match symlink(COMBINED, folder.join(name)) {
+            // A parallel test was faster.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            linked => linked.with_context(|| format!("link {name} to {COMBINED}"))?,
+        }
+    }
+    Binaries::in_folder(&folder).map(Some)
+}
+
+/// Unpacks a binary into `folder` unless it is there. False if it has no archive either.
+fn provide(archives: &Path, folder: &Path, name: &str) -> Result<bool> {
+    let (program, packed) = (folder.join(name), archives.join(format!("{name}.zst")));
+    if !program.is_file() && packed.is_file() {
         // Renamed when it is whole: others may look for it meanwhile, and this may be interrupted.
         let part = folder.join(format!("{name}.{}.part", std::process::id()));
         unpack(&packed, &part)?;
         std::fs::rename(&part, &program)
             .with_context(|| format!("rename {} to {name}", part.display()))?;
     }
-    Binaries::in_folder(&folder).map(Some)
+    Ok(program.is_file())
 }
 
 /// The archive of a store of `format` that a group of three left.

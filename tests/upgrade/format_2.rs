@@ -123,10 +123,11 @@ fn lock(connection: &mut Connection, client: &str) -> Result<bool> {
     Ok(!granted.is_empty())
 }
 
-fn require_messages(cluster: &Cluster) -> Result<()> {
+/// `Orders` has `count` messages in each queue, and its key index finds the last one.
+pub(crate) fn require_orders_and_bulk(cluster: &Cluster, count: i64) -> Result<()> {
     for address in cluster.addresses() {
         for queue in 0..3 {
-            require_queue(&address, "Orders", queue, 300, &|record| {
+            require_queue(&address, "Orders", queue, count, &|record| {
                 let number = record.queue_offset * 3 + i64::from(queue);
                 record.body == format!("order {number}").as_bytes()
                     && record.property("TAGS") == Some("TagA")
@@ -137,11 +138,17 @@ fn require_messages(cluster: &Cluster) -> Result<()> {
             u8::try_from(record.queue_offset).is_ok_and(|byte| record.body == vec![byte; 60_000])
         })?;
     }
-    let found = cluster.admin(&["queryMsgByKey", "-t", "Orders", "-k", "key899"])?;
+    let (key, offset) = (format!("key{}", count * 3 - 1), (count - 1).to_string());
+    let found = cluster.admin(&["queryMsgByKey", "-t", "Orders", "-k", &key])?;
     ensure!(
-        found.split_whitespace().any(|word| word == "299"),
-        "key899: {found}"
+        found.split_whitespace().any(|word| word == offset),
+        "{key}: {found}"
     );
+    Ok(())
+}
+
+fn require_messages(cluster: &Cluster) -> Result<()> {
+    require_orders_and_bulk(cluster, 300)?;
     wait_bodies(cluster, "Soon", &["delivered"])?;
     wait_bodies(cluster, "Far", &[])?;
     wait_bodies(cluster, "Tx", &["committed"])?;
@@ -150,7 +157,7 @@ fn require_messages(cluster: &Cluster) -> Result<()> {
 }
 
 /// Waits until queue 0 of a topic holds exactly these messages on every member.
-fn wait_bodies(cluster: &Cluster, topic: &str, bodies: &[&str]) -> Result<()> {
+pub(crate) fn wait_bodies(cluster: &Cluster, topic: &str, bodies: &[&str]) -> Result<()> {
     let count = i64::try_from(bodies.len())?;
     cluster.addresses().iter().try_for_each(|address| {
         wait_ok(&format!("{bodies:?} in {topic}"), WITHIN, STEP, || {

@@ -4,6 +4,8 @@
 mod consumers;
 mod earlier;
 mod format_2;
+mod format_5;
+mod nameservers;
 mod pending;
 mod pop;
 mod rolling;

@@ -1,4 +1,4 @@
-//! POP while a group is upgraded from a version without it.
+//! POP while a group is upgraded, from a version with or without it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,6 +13,9 @@ use raftmq_tests::wire::Connection;
 
 const WITHIN: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(50);
+
+/// The feature level that POP needs.
+pub(crate) const LEVEL: u64 = 4;
 
 fn pop(member: &Member, group: &str) -> Result<Vec<Popped>> {
     let subscription = Subscription {
@@ -70,4 +73,39 @@ pub(crate) fn require_continued(
     })?;
     ensure!(too_low.is_empty(), "consumed before: {too_low:?}");
     Ok(())
+}
+
+/// A consumer group that holds receipt handles while members change their version.
+#[derive(Default)]
+pub(crate) struct Popper {
+    held: Vec<Popped>,
+    seen: BTreeSet<(i32, i64)>,
+}
+
+impl Popper {
+    const SUBSCRIPTION: Subscription<'_> = Subscription {
+        group: "Upgrade_Popper",
+        topic: TOPIC,
+    };
+
+    /// Through each member, acknowledges what is held and pops more. No message may come twice.
+    pub(crate) fn advance(&mut self, cluster: &Cluster) -> Result<()> {
+        for member in &cluster.members {
+            let mut connection = Connection::open(&member.address())?;
+            for Popped { handle, .. } in self.held.drain(..) {
+                calls::call(&mut connection, &Self::SUBSCRIPTION.ack(&handle))
+                    .with_context(|| format!("acknowledge {handle:?} at {}", member.name()))?;
+            }
+            self.held = wait_ok("messages to pop", WITHIN, STEP, || {
+                let popped = pop(member, Self::SUBSCRIPTION.group)?;
+                ensure!(!popped.is_empty(), "none at {}", member.name());
+                Ok(popped)
+            })?;
+            for Popped { handle, .. } in &self.held {
+                let is_new = self.seen.insert((handle.queue, handle.offset));
+                ensure!(is_new, "delivered again: {handle:?}");
+            }
+        }
+        Ok(())
+    }
 }

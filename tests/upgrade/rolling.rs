@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::consumers::Consumers;
 use crate::earlier;
 use crate::pending::PendingLoad;
-use crate::pop;
+use crate::pop::{self, Popper};
 
 /// How long a step of an upgrade may take, also on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -40,6 +40,11 @@ fn groups_of_format_1_change_their_version_under_load() -> Result<()> {
 #[test]
 fn groups_of_format_2_change_their_version_with_pending_messages() -> Result<()> {
     change_version(2)
+}
+
+#[test]
+fn groups_of_format_5_change_their_version_led_by_either() -> Result<()> {
+    change_version(5)
 }
 
 /// Two groups at once: most of the time a member that stops waits for its clients to go.
@@ -82,7 +87,9 @@ fn taken_back(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()>
     let mut upgrade = Upgrade::begin(format, options)?;
     upgrade.restart_members(current)?;
     wait_level(&upgrade.trial.cluster, format)?;
-    pop::require_rejected(&upgrade.trial.cluster, ABSENT)?;
+    if upgrade.popper.is_none() {
+        pop::require_rejected(&upgrade.trial.cluster, ABSENT)?;
+    }
     upgrade.restart_members(earlier)?;
     if upgrade.pending.is_some() {
         // The earlier version has to resolve what is pending; `upgraded` covers the way forward.
@@ -101,7 +108,7 @@ fn taken_back(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()>
 /// version.
 #[test]
 fn a_member_that_goes_back_too_late_keeps_its_store() -> Result<()> {
-    for format in earlier::FORMATS {
+    for format in earlier::FORMATS.into_iter().filter(|it| *it < NEWEST_LEVEL) {
         downgrade_too_late(format).with_context(|| format!("back to format {format}"))?;
     }
     Ok(())
@@ -147,6 +154,8 @@ struct Upgrade {
     consumers: Consumers,
     /// `None` from format 1, which has no delays or transactions.
     pending: Option<PendingLoad>,
+    /// `None` from the formats without POP.
+    popper: Option<Popper>,
 }
 
 impl Upgrade {
@@ -180,15 +189,20 @@ impl Upgrade {
             }
             Ok(())
         })?;
+        let mut popper = (format >= pop::LEVEL).then(Popper::default);
+        if let Some(popper) = &mut popper {
+            popper.advance(&trial.cluster)?;
+        }
         Ok(Upgrade {
             trial,
             consumers,
             pending,
+            popper,
         })
     }
 
     /// Restarts one member after the other with these programs, as `docs/membership.md` says; the
-    /// leader is the last.
+    /// leader is the last. From format 5 on, each mixed group is led by both versions in turn.
     fn restart_members(&mut self, programs: &Binaries) -> Result<()> {
         let mut left: Vec<usize> = (0..self.trial.cluster.members.len()).collect();
         while !left.is_empty() {
@@ -205,11 +219,23 @@ impl Upgrade {
             let damaged = cluster.said(member, "state database is damaged");
             ensure!(damaged == 0, "n{member} took its state for damaged");
             require_absent_offsets(cluster)?;
-            let mut members = cluster.members.iter();
-            if members.any(|member| member.programs.broker != programs.broker) {
-                pop::require_rejected(cluster, ABSENT)?;
-            }
             // Members of two versions carry the load together.
+            match (&mut self.popper, left.first()) {
+                (Some(popper), Some(&unchanged)) => {
+                    for leader in [member, unchanged] {
+                        self.trial.transfer_leader(leader)?;
+                        self.trial.wait_everybody()?;
+                        popper.advance(&self.trial.cluster)?;
+                    }
+                }
+                (Some(popper), None) => popper.advance(cluster)?,
+                (None, _) => {
+                    let mut members = cluster.members.iter();
+                    if members.any(|member| member.programs.broker != programs.broker) {
+                        pop::require_rejected(cluster, ABSENT)?;
+                    }
+                }
+            }
             self.trial.wait_everybody()?;
         }
         Ok(())
@@ -235,6 +261,7 @@ impl Upgrade {
             trial,
             consumers,
             pending,
+            ..
         } = self;
         if let Some(pending) = pending {
             pending.finish(&trial.cluster)?;
