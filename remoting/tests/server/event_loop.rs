@@ -153,7 +153,9 @@ async fn moves_lose_no_request_of_concurrent_callers() {
         let (fixture, client) = (Fixture::start(), client(tls));
         let connection = fixture.connect(&client).await;
         let mut callers = JoinSet::new();
-        for caller in 0..4_u8 {
+        // Each caller, this task included, may count twice: a response is in flight until its
+        // writer runs again. Above `IN_FLIGHT_MAX` the connection would stay at home.
+        for caller in 0..3_u8 {
             let connection = connection.clone();
             callers.spawn(async move {
                 for nth in 0_usize.. {
