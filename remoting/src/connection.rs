@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -494,6 +494,23 @@ impl Connection {
         quiet.min(next_look).min(deadline)
     }
 
+    /// Begins to close a connection that looks quiet. False if a request has arrived after all.
+    ///
+    /// A request that arrives from here on gets no response, so the peer has to see the end at
+    /// once. Leaving that to the writer takes several task switches, and on a busy host a steady
+    /// sender's pause is over by then.
+    fn close_if_quiet(&self, socket: &Reader) -> bool {
+        let owes_nothing = self.shared.held.lock().requests.is_empty()
+            && self.shared.in_flight.requests.load(SeqCst) == 0;
+        if socket.has_unread() {
+            return false;
+        }
+        if owes_nothing && self.shared.queue.finish_if_empty() {
+            socket.end_output();
+        }
+        true
+    }
+
     /// Runs the connection until it is closed. `buffer` holds bytes that were read already.
     ///
     /// After a notice from `stop`, the connection is served until the peer is silent, at most for the time in the notice. Then nothing
@@ -585,9 +602,13 @@ impl Connection {
         let mut leave_by: Option<(Instant, Duration)> = None;
         let limits = &self.shared.limits;
         let mut input = Input::new(buffer, limits.budget, limits.read_stall);
+        let socket = read.clone();
         loop {
+            // False while a request is partly read, or waits to be handled.
+            let is_between_frames = AtomicBool::new(false);
             let progress = async {
                 let missing = self.take_frames(&mut input, &*handler, &placement).await?;
+                is_between_frames.store(input.is_empty(), Relaxed);
                 if missing > placement::REQUEST_MAX {
                     placement.go_home(Task::Reader).await;
                 }
@@ -618,13 +639,20 @@ impl Connection {
                     // The timer is not moved at every read: when it fires, it may find that it
                     // fired too early.
                     () = &mut idle => {
-                        let (at, end) = match leave_by {
+                        let (mut at, end) = match leave_by {
                             None => (self.idle_at(), End::Idle),
                             Some((deadline, within)) => {
                                 (self.quiet_at(deadline, within), End::Stopped)
                             }
                         };
-                        if at <= Instant::now() {
+                        let now = Instant::now();
+                        if let Some((deadline, _)) = leave_by
+                            && at <= now
+                            && !(is_between_frames.load(Relaxed) && self.close_if_quiet(&socket))
+                        {
+                            at = deadline.min(now + JUST_SERVED.start);
+                        }
+                        if at <= now {
                             return end;
                         }
                         idle.as_mut().reset(at);

@@ -63,6 +63,11 @@ impl Input {
         Ok((next, self.reserved.take()))
     }
 
+    /// Whether no part of a frame is buffered.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.buffer.is_empty()
+    }
+
     /// Whether the incomplete frame needs its own buffer. A length word alone reserves nothing.
     pub(crate) fn needs_reservation(&self, missing: usize) -> bool {
         self.buffer.len() >= READ_MIN && missing > self.spare()

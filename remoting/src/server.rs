@@ -314,7 +314,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             () = shared.stopped(), if shared.options.shared => return,
             // Connections in the queue are accepted even if the server is to stop: for their clients they are open already.
             accepted = listener.accept() => accepted,
-            () = shared.stopped() => return,
+            () = shared.stopped() => accept_now(&listener),
         };
         let (stream, peer) = match accepted {
             Ok((stream, peer)) => (stream, canonical(peer)),
@@ -340,6 +340,15 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             .tasks
             .spawn(serve(stream, peer, place).in_current_span());
     }
+}
+
+/// Asks the kernel for a queued connection, of which the runtime may not know yet. Closing the
+/// listener would reset it, with the request that its client has sent already.
+fn accept_now(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (socket, peer) = socket2::SockRef::from(listener).accept()?;
+    socket.set_nonblocking(true)?;
+    let peer = peer.as_socket().ok_or(io::ErrorKind::InvalidData)?;
+    Ok((TcpStream::from_std(socket.into())?, peer))
 }
 
 /// One of the connections that may be open at a time.

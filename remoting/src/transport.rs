@@ -1,10 +1,12 @@
 //! The halves of a connection, for its reader and its writer task.
 
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::net::Shutdown;
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -56,6 +58,32 @@ impl Reader {
         match self {
             Self::Plain(read) => read.lock().as_ref().poll_read_ready(context),
             Self::Tls(_) => Poll::Ready(Ok(())),
+        }
+    }
+
+    /// Whether the kernel has received bytes. The runtime learns that later, on a busy host much
+    /// later.
+    pub(crate) fn has_unread(&self) -> bool {
+        let peek =
+            |socket: &TcpStream| socket2::SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]);
+        let peeked = match self {
+            Self::Plain(read) => peek(read.lock().as_ref()),
+            Self::Tls(stream) => peek(stream.lock().socket()),
+        };
+        peeked.is_ok_and(|bytes| bytes > 0)
+    }
+
+    /// Ends the stream to the peer without waiting for the writer, which must have nothing left to
+    /// write. If this fails, the writer's own shutdown does it.
+    pub(crate) fn end_output(&self) {
+        match self {
+            Self::Plain(read) => {
+                drop(socket2::SockRef::from(read.lock().as_ref()).shutdown(Shutdown::Write));
+            }
+            Self::Tls(stream) => {
+                let context = &mut Context::from_waker(Waker::noop());
+                drop(Pin::new(&mut *stream.lock()).poll_shutdown(context));
+            }
         }
     }
 

@@ -207,6 +207,17 @@ impl WriteQueue {
         self.ready.notify_one();
     }
 
+    /// As [`finish`](Self::finish), only if everything has been written. After true, nothing more
+    /// is. Does not wake the writer.
+    pub(crate) fn finish_if_empty(&self) -> bool {
+        let mut state = self.state.lock();
+        let finishes = state.bytes == 0 && state.phase == Phase::Open;
+        if finishes {
+            state.phase = Phase::Finishing;
+        }
+        finishes
+    }
+
     /// Throws away what is queued and refuses everything from now on.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();

@@ -6,6 +6,8 @@ mod budget;
 mod common;
 #[path = "server/event_loop.rs"]
 mod event_loop;
+#[path = "server/stop.rs"]
+mod stop;
 #[path = "server/tls.rs"]
 mod tls;
 

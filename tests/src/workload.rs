@@ -32,6 +32,10 @@ pub const PRELOAD_FIRST: u32 = 3_000;
 /// Number of the Go producer.
 pub const GO_FIRST: u32 = 4_000;
 
+/// How long a plain producer keeps to one member, as a client does that polls its route this often.
+/// A count of messages alone takes longer under load than a stopping member waits for its clients.
+const STAY_MAX: Duration = Duration::from_millis(500);
+
 /// The kind of a producer, by its number.
 pub fn kind_of(producer: u32) -> &'static str {
     match producer {
@@ -310,7 +314,11 @@ fn send_plainly(plan: &Plan, number: u32, history: &History, stop: &AtomicBool) 
     let mut connection: Option<Connection> = None;
     let mut turn = number as usize;
     let mut seq = 0_u32;
+    let mut connected = Nanos::now();
     while !stop.load(Ordering::Relaxed) {
+        if connection.is_none() {
+            connected = Nanos::now();
+        }
         let address = &plan.addresses[turn % plan.addresses.len()];
         let Some(open) = connection.take().or_else(|| Connection::open(address).ok()) else {
             turn += 1;
@@ -325,7 +333,7 @@ fn send_plainly(plan: &Plan, number: u32, history: &History, stop: &AtomicBool) 
         let (send, left) = send_once(plan, queue, key, open);
         // After 64 messages the producer changes to another member, although this one works, so that followers forward
         // sends, too.
-        connection = left.filter(|_| !seq.is_multiple_of(64));
+        connection = left.filter(|_| !seq.is_multiple_of(64) && connected.elapsed() < STAY_MAX);
         if connection.is_none() {
             turn += 1;
         }
