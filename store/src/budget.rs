@@ -59,6 +59,8 @@ pub struct Budget {
     pub pending_changes: u64,
     /// End of the longest requested trim that pending records prevented; 0 if there is none.
     pub deferred_trim: u64,
+    /// Disk usage is close to `diskSpaceWarningLevelRatio`.
+    pub near_warning: bool,
 }
 
 impl Budget {
@@ -75,6 +77,7 @@ impl Budget {
             pending_max: u64::MAX,
             pending_changes: 0,
             deferred_trim: 0,
+            near_warning: false,
         }
     }
 
@@ -105,6 +108,12 @@ impl Budget {
     /// As [`fits`](Self::fits), for this member's disk only.
     pub fn fits_locally(&self, class: WriteClass, end: u64) -> bool {
         end + self.reserve(class) <= self.limit
+    }
+
+    /// Whether sends to a log that ends at `end` will soon be rejected unless trimmed segments are
+    /// deleted. From then on they are not kept for any other member.
+    pub fn is_tight(&self, end: u64) -> bool {
+        self.near_warning || !self.fits_locally(WriteClass::Send, end + CLEANING_LEAD * 3 / 4)
     }
 
     /// The quota for pending records in a log whose files begin at `log_start`: a third of what
@@ -197,6 +206,8 @@ mod tests {
             let used = share(budget.disk_bytes, options.forcibly_above);
             let end = used.saturating_sub(crate::reserve_file::BYTES);
             assert!(budget.fits(Send, end + MIB), "{budget:?}");
+            let last_send = budget.limit - budget.reserve(Send);
+            assert!(!budget.is_tight(end) && budget.is_tight(last_send - 2 * FLOOR));
         }
     }
 

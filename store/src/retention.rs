@@ -173,6 +173,12 @@ pub fn wants_room(disks: &Disks, options: &RetentionOptions) -> bool {
     wants_room(disks.log) || wants_room(disks.state)
 }
 
+/// Whether a disk has used up half of the way from forced cleaning to the rejection of sends.
+pub fn is_near_warning(disks: &Disks, options: &RetentionOptions) -> bool {
+    let limit = forced_limit(options).midpoint(options.warning);
+    is_above(disks.log, limit) || is_above(disks.state, limit)
+}
+
 /// Why expired segments are removed in this round; `None` if they stay.
 fn cause(round: &Round, disks: &Disks, options: &RetentionOptions) -> Option<Cause> {
     if wants_room(disks, options) {

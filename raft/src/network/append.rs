@@ -15,7 +15,7 @@ use futures::stream::{self, Fuse};
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Interval, interval, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Status, Streaming};
@@ -150,6 +150,21 @@ where
         match self {
             Replies::Framed(framed) => framed.next().await.transpose(),
             Replies::Called(called) => called.next().await,
+        }
+    }
+
+    /// As [`next`](Self::next), but fails if `interrupt` is notified first. A follower whose disk
+    /// hangs keeps the connection alive, and never responds.
+    pub(super) async fn next_unless(
+        &mut self,
+        interrupt: &Notify,
+    ) -> Option<Result<pb::AppendReply, Status>> {
+        tokio::select! {
+            biased;
+            reply = self.next() => reply,
+            () = interrupt.notified() => {
+                Some(Err(Status::aborted("the entries that it is being sent are trimmed")))
+            }
         }
     }
 

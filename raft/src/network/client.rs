@@ -331,7 +331,7 @@ impl NetStreamAppend<Types> for Peer {
                 .map_err(|status| failed(&peer.identity, &peer.link, &address, &status))?;
             let replies = stream::unfold(Some((replies, address)), move |open| async move {
                 let (mut replies, address) = open?;
-                let result = match replies.next().await {
+                let result = match replies.next_unless(&peer.link.interrupt).await {
                     Some(Ok(reply)) => peer.result(reply),
                     Some(Err(status)) => Err(status),
                     None => {

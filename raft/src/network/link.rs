@@ -11,6 +11,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
 use raftmq_tls::MemberTls;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
@@ -185,6 +186,8 @@ pub(crate) struct Link {
     failures: Mutex<Option<(usize, Instant)>>,
     /// The last heartbeat failed.
     down: AtomicBool,
+    /// Fails the stream of entries, if one waits for a response.
+    pub(crate) interrupt: Notify,
     tls: MemberTls,
 }
 
@@ -199,6 +202,7 @@ impl Link {
             channel: RwLock::new(None),
             failures: Mutex::new(None),
             down: AtomicBool::new(false),
+            interrupt: Notify::new(),
             tls,
         };
         link.open();

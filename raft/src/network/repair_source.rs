@@ -203,7 +203,8 @@ impl RepairSource {
             if range.contains(&wanted.index) {
                 let found = log.read(wanted.index, wanted.index + 1, None)?;
                 if found.first().is_some_and(|entry| entry.id == wanted) {
-                    return Ok(true);
+                    // The leader takes the response for an acknowledgement.
+                    return log.flush().map(|()| true);
                 }
             }
             let why = format!(

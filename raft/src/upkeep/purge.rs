@@ -2,39 +2,47 @@
 //!
 //! An applied `TrimLog` moves the state's `log_start`. Once the durable state has everything before
 //! that position, openraft is told of a snapshot up to there (a name for the state as it is:
-//! nothing is copied) and asked to purge. Once openraft does not need the entries any more, this
+//! nothing is copied) and asked to purge. Once openraft has done so or taken too long, this
 //! task removes the segments: the Raft core must not wait for that.
+//!
+//! Invariant: no other member keeps this disk from being freed. One that copies or is being sent
+//! the trimmed entries delays the purge only while there is space, and is seeded afterwards.
 
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use raftmq_store::budget::WriteClass;
-use raftmq_store::{Error, LogId};
+use raftmq_store::{CommitLog, Error, LogId};
 use tokio::time::Instant;
 
 use super::Upkeep;
+use crate::network::Lane;
 
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The same while sends have less than [`LOW_BYTES`] left, and may soon wait for the space.
 const LOOK_WHEN_LOW: Duration = Duration::from_millis(200);
 const LOW_BYTES: u64 = 128 * 1024 * 1024;
-/// How long openraft may take to note a snapshot, and to purge.
+/// How long openraft may take to note a snapshot.
 const DONE_WITHIN: Duration = Duration::from_secs(10);
+/// How long a follower that is being sent the trimmed entries may delay their purge.
+const FOLLOWER_GRACE: Duration = Duration::from_secs(5);
+/// The same while space is low. It is enough for a healthy follower to respond.
+const FOLLOWER_GRACE_WHEN_LOW: Duration = Duration::from_millis(300);
 /// Time between two checks whether openraft has done so.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Runs as long as the Raft core.
 pub(super) async fn run(upkeep: &Upkeep) {
     loop {
-        let log = &upkeep.store.log;
-        let is_low = log.full().is_some()
-            || !log
-                .budget()
-                .fits_locally(WriteClass::Send, log.end_position() + LOW_BYTES);
+        let is_low = is_low(&upkeep.store.log);
         tokio::time::sleep(if is_low { LOOK_WHEN_LOW } else { LOOK_EVERY }).await;
         if upkeep.stopped() {
             return;
+        }
+        // Repeated, because a stream that was still connecting has missed the interruption.
+        if let Some(deleted) = upkeep.store.log.purged() {
+            interrupt_followers_behind(upkeep, deleted);
         }
         match due(upkeep).await {
             Ok(Some(upto)) => purge(upkeep, upto).await,
@@ -47,12 +55,21 @@ pub(super) async fn run(upkeep: &Upkeep) {
     }
 }
 
+fn is_tight(log: &CommitLog) -> bool {
+    log.full().is_some() || log.budget().is_tight(log.end_position())
+}
+
+fn is_low(log: &CommitLog) -> bool {
+    let end = log.end_position() + LOW_BYTES;
+    is_tight(log) || !log.budget().fits_locally(WriteClass::Send, end)
+}
+
 /// The entry to purge up to; `None` if there is nothing to purge, or if the entries have to stay
-/// because the state is not durable that far or a member is fetching the log. With a full disk that
-/// member has to begin again: until there is room, clients' sends are refused.
+/// because the state is not durable that far or a member is fetching the log. If space is tight,
+/// that member has to begin again, unless it has these entries already.
 async fn due(upkeep: &Upkeep) -> Result<Option<LogId>, Error> {
     let store = upkeep.store.clone();
-    let held = upkeep.repair_source.holds_log() && store.log.full().is_none();
+    let held = upkeep.repair_source.holds_log() && !is_tight(&store.log);
     if store.state.log_start() <= store.log.min_position() || held {
         return Ok(None);
     }
@@ -83,14 +100,21 @@ async fn purge(upkeep: &Upkeep, upto: LogId) {
         tracing::warn!(%upto, "no snapshot was noted: the log's beginning stays");
         return;
     }
-    // openraft does not purge while a follower is being sent these entries.
-    let purged = || {
-        let metrics = metrics.borrow_watched();
-        metrics.purged.is_some_and(|id| id.index >= upto.index)
-    };
-    if raft.trigger().purge_log(upto.index).await.is_err() || !until(purged).await {
+    if raft.trigger().purge_log(upto.index).await.is_err() {
         return;
     }
+    // openraft postpones the purge while a follower is being sent these entries, but begins no
+    // other transfer of them. The log's reader copes if they disappear under the current one.
+    let began = Instant::now();
+    let is_over = || {
+        let grace = match is_low(&upkeep.store.log) {
+            true => FOLLOWER_GRACE_WHEN_LOW,
+            false => FOLLOWER_GRACE,
+        };
+        has_purged(upkeep, upto) || began.elapsed() >= grace
+    };
+    until(is_over).await;
+    interrupt_followers_behind(upkeep, upto);
     let log = upkeep.store.log.clone();
     match crate::blocking::spawn_blocking(move || log.purge(upto.index)).await {
         Ok(Ok(bytes)) => {
@@ -101,6 +125,28 @@ async fn purge(upkeep: &Upkeep, upto: LogId) {
         // which ends this member.
         Ok(Err(error)) => tracing::warn!(%error, "the log's beginning is not removed yet"),
         Err(error) => tracing::error!(%error, "a task failed"),
+    }
+}
+
+fn has_purged(upkeep: &Upkeep, upto: LogId) -> bool {
+    let purged = upkeep.raft.data_metrics().borrow_watched().purged;
+    purged.is_some_and(|id| id.index >= upto.index)
+}
+
+/// Fails the streams that keep openraft from purging up to `upto`. Only after a failure does it
+/// notice that such a follower has to be seeded.
+fn interrupt_followers_behind(upkeep: &Upkeep, upto: LogId) {
+    if has_purged(upkeep, upto) {
+        return;
+    }
+    let metrics = upkeep.raft.data_metrics();
+    let replication = metrics.borrow_watched().replication.clone();
+    let links = &upkeep.transfer.network.links;
+    for (member, matched) in replication.into_iter().flatten() {
+        let is_behind = matched.is_none_or(|id| id.index < upto.index);
+        if is_behind && member != upkeep.transfer.options.self_id {
+            links.link(member, Lane::Append).interrupt.notify_waiters();
+        }
     }
 }
 

@@ -169,6 +169,10 @@ impl Retention {
         };
         let options = self.options();
         let wants_room = retention::wants_room(&disks, &options);
+        let near_warning = retention::is_near_warning(&disks, &options);
+        store
+            .log
+            .update_budget(|budget| budget.near_warning = near_warning);
         let mut trim = retention::plan(&segments, &round, &disks, &options);
         let keep_from = store.state.oldest_needed()?.unwrap_or(u64::MAX);
         let is_pinned = trim
