@@ -43,7 +43,7 @@ pub use log::{
     ScrubStep, SegmentInfo,
 };
 pub use poison::Poison;
-pub use seed::{OwnLog, SeedFolder};
+pub use seed::SeedFolder;
 pub use state::{
     Applied, ApplyObserver, Arrival, Boundary, QueryResult, QueueBounds, Row, State,
     StateCheckpoint, StateDigest, StateOptions, Unit,

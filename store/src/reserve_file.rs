@@ -61,7 +61,7 @@ impl Store {
     }
 }
 
-fn device(dir: &Path) -> Option<u64> {
+pub(crate) fn device(dir: &Path) -> Option<u64> {
     Some(std::os::unix::fs::MetadataExt::dev(&dir.metadata().ok()?))
 }
 

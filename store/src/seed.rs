@@ -7,12 +7,14 @@
 //! |---|---|
 //! | `seed-wanted` | why; written before anything is copied |
 //! | `seed/state/` | the copy of the state database |
-//! | `<commit log>/seed/` | the copy of the log |
+//! | `<commit log>/seed/` | the copy of the log, unless the own log is extended |
 //! | `seed-phase` | exists when the copies are complete; how far the exchange has come |
 //!
-//! The store's own files stay until the copies are complete, however long that takes; only a log
-//! that is of no use may be removed before, see [`SeedFolder::drop_own_log`]. The exchange renames
-//! files. If the process stops in the middle of it, the next start completes it.
+//! The disk need not hold anything twice. An own log that agrees with the source's is extended in
+//! place, any other is removed before the copy begins, and so is the old state if space is short.
+//! Invariant: `seed-wanted` is durable before any of that, and the caller has recorded that this
+//! member does not vote. The exchange renames files. If the process stops in the middle of it, the
+//! next start completes it.
 
 use std::fs;
 use std::io;
@@ -20,9 +22,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::{Disk, RealDisk};
-use crate::entry::{Header, LogId};
 use crate::error::{Error, Result};
-use crate::log::{self, CommitLog, LogBase, LogOptions, Refill};
+use crate::log::{self, CommitLog, LogBase, Refill};
+use crate::reserve_file;
 use crate::small_file;
 use crate::store::{self, LockedFolders, StoreOptions};
 
@@ -100,7 +102,7 @@ impl Places {
         let first = known.ok_or_else(|| Error::Corrupt {
             path: path.clone(),
             offset: 0,
-            what: format!("{found:?} is no phase of an exchange"),
+            what: format!("{found:?} is no phase of an exchange; to have this member seeded again, remove the store"),
         })?;
         for (nth, phase) in Phase::ALL.into_iter().enumerate().skip(first) {
             if nth > first {
@@ -144,18 +146,6 @@ impl Places {
         remove_dir(&self.root.join(FOLDER))?;
         remove_dir(&self.fetched_log())
     }
-}
-
-/// How a store's own log relates to the one that it is seeded with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OwnLog {
-    /// The own log has the last entry that the copied state has applied. It stays, and only the
-    /// state is copied.
-    Has,
-    /// The own log ends before the other one begins.
-    EndsBefore,
-    /// Anything else: the own log is replaced when the copy is complete.
-    Other,
 }
 
 /// A store that is being seeded from another member. It is locked for as long as this value exists.
@@ -241,40 +231,96 @@ impl SeedFolder {
         Refill::open(self.disk.clone(), &dir, self.segment_bytes, base)
     }
 
-    /// Compares the store's own log with one that begins with index `first` and has `entry` with
-    /// this CRC.
-    pub fn own_log(&self, entry: LogId, crc: u32, first: u64) -> OwnLog {
-        let options = LogOptions {
-            segment_bytes: self.segment_bytes,
-            prepare_ahead: 0,
-            ..LogOptions::new(&self.places.log)
-        };
-        let look = || {
-            let log = CommitLog::open(self.disk.clone(), options)?;
-            if log.next_index() <= first {
-                return Ok(OwnLog::EndsBefore);
-            }
-            let found = log.read(entry.index, entry.index + 1, None)?;
-            let has = found.first().is_some_and(|stored| {
-                let header = Header::decode(&stored.raw);
-                stored.id == entry && header.is_ok_and(|header| header.crc == crc)
-            });
-            Ok::<_, Error>(if has { OwnLog::Has } else { OwnLog::Other })
-        };
-        look().unwrap_or_else(|error| {
-            tracing::info!(%error, "the log here is of no use for what is fetched");
-            OwnLog::Other
-        })
+    /// Opens the store's own log, if it has one. A partial copy next to it is removed: only earlier
+    /// versions kept both, and it may have filled the disk.
+    ///
+    /// # Errors
+    /// As [`CommitLog::open`].
+    pub fn own_log(&self) -> Result<Option<CommitLog>> {
+        if !log::has_segments(&*self.disk, &self.places.log)? {
+            return Ok(None);
+        }
+        self.discard_log()?;
+        let options = Refill::options(&self.places.log, self.segment_bytes);
+        CommitLog::open(self.disk.clone(), options).map(Some)
     }
 
-    /// Removes the store's own log, to have its room for the copy. Only for a log that ends before
-    /// the copied one begins, and only after the caller has made sure that this member does not
-    /// vote.
+    /// Deletes the segments of the own log before the entry `first`, which the source has trimmed.
+    /// The own log must have the entry `committed`, which is not before `first`.
+    ///
+    /// # Errors
+    /// As [`CommitLog::purge`].
+    pub fn trim_own_log(&self, log: &CommitLog, first: u64, committed: u64) -> Result<()> {
+        // A purge saves the checkpoint, which would declare such a hole flushed.
+        if first > log.first_index() && log.holes().iter().all(|hole| hole.flushed) {
+            self.keep_closed()?;
+            log.set_committed(committed);
+            log.purge(first - 1)?;
+        }
+        Ok(())
+    }
+
+    /// Truncates the own log after the entry `last`, to continue it with the source's entries.
+    ///
+    /// # Errors
+    /// As [`CommitLog::truncate_after`].
+    pub fn extend_own_log(&self, log: CommitLog, last: u64) -> Result<Refill> {
+        self.keep_closed()?;
+        log.truncate_after(Some(last))?;
+        Ok(Refill::in_place(log))
+    }
+
+    /// Removes the store's own log, to have its space for the copy.
     ///
     /// # Errors
     /// [`Error::Io`].
     pub fn drop_own_log(&self) -> Result<()> {
+        self.keep_closed()?;
         drop_log(&self.places.log)
+    }
+
+    /// Frees space until so many more bytes of log and state fit, and the member can start with
+    /// them. Returns what is lacking if they do not fit.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub fn make_room(&self, log_bytes: u64, state_bytes: u64) -> Result<Option<String>> {
+        let Places { root, log } = &self.places;
+        let needs = match reserve_file::device(root) == reserve_file::device(log) {
+            true => vec![(root, log_bytes.saturating_add(state_bytes))],
+            false => vec![(root, state_bytes), (log, log_bytes)],
+        };
+        for (dir, bytes) in needs {
+            let needed = bytes.saturating_add(store::ROOM_AT_START);
+            let available = || available(dir);
+            if dir == root && available()? < needed {
+                remove_dir(&aside(&self.places.state()))?;
+                if available()? < needed && self.places.state().exists() {
+                    self.keep_closed()?;
+                    remove_dir(&self.places.state())?;
+                }
+                sync_dir(root)?;
+            }
+            if available()? < needed {
+                reserve_file::release(&*self.disk, dir);
+            }
+            if available()? < needed {
+                return Ok(Some(format!(
+                    "the disk of {} needs {needed} free bytes for the copy; free space there, \
+                     enlarge the disk, or shorten the group's log",
+                    dir.display()
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Keeps the store from opening until the exchange. A lost state alone sets no marker.
+    fn keep_closed(&self) -> Result<()> {
+        match self.wanted()? {
+            Some(_) => Ok(()),
+            None => self.places.want(&*self.disk, "seeding was interrupted"),
+        }
     }
 
     /// Puts the copies in the place of the store's own files: the state, and the log unless
@@ -304,16 +350,34 @@ impl SeedFolder {
 }
 
 /// Renames a damaged folder to `<name>.damaged`, for an operator to look at. An earlier folder of
-/// that name is removed.
+/// that name is removed. So is this one if space is short: its replacement needs as much, and
+/// retention would delete messages to make up for it.
 ///
 /// # Errors
 /// [`Error::Io`].
 pub fn set_aside(dir: &Path) -> Result<()> {
+    let aside = aside(dir);
+    remove_dir(&aside)?;
+    fs::rename(dir, &aside).map_err(Error::io("move", dir))?;
+    let files = names(&aside)?.into_iter();
+    let sizes = files.filter_map(|name| Some(aside.join(name).metadata().ok()?.len()));
+    if sizes.sum::<u64>() > available(&aside)? / 16 {
+        remove_dir(&aside)?;
+    }
+    Ok(())
+}
+
+fn aside(dir: &Path) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(".damaged");
-    let aside = dir.with_file_name(name);
-    remove_dir(&aside)?;
-    fs::rename(dir, &aside).map_err(Error::io("move", dir))
+    dir.with_file_name(name)
+}
+
+fn available(dir: &Path) -> Result<u64> {
+    let space = RealDisk.space(dir);
+    Ok(space
+        .map_err(Error::io("ask for the room of", dir))?
+        .available)
 }
 
 /// Removes the files of a commit log, the newest first: so the rest is a valid log if this is

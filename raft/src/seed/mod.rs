@@ -8,8 +8,8 @@
 //!   full_snapshot (leader) ──Reseed──▶ marks its store, is taken down and started again
 //!                                          │
 //!   any member up to date  ◀──SeedBegin──  │   a copy of the state, as hard links, kept for a while
-//!                          ◀──SeedFile───  │   its files, from where an earlier attempt stopped
-//!                          ◀──SeedLog────  ▼   the log's bytes: each entry's chain is checked
+//!                          ◀──SeedLog────  │   the entries that the own log lacks, chain checked
+//!                          ◀──SeedFile───  ▼   the state's files, from where an attempt stopped
 //!                                       exchange of files, Raft core starts, the log goes on
 //! ```
 //!
@@ -29,6 +29,7 @@ pub(crate) mod hints;
 mod pace;
 mod plan;
 mod receive;
+mod reuse;
 mod source;
 
 pub use client::{SeedClient, SeedCopy, SeedStream};

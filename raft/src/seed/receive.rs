@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftmq_store::disk::RealDisk;
-use raftmq_store::{Error, OwnLog, Poison, SeedFolder, Store, StoreOptions, VoteFile};
+use raftmq_store::entry::Header;
+use raftmq_store::{Error, LogId, Poison, Refill, SeedFolder, Store, StoreOptions, VoteFile};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -17,7 +18,9 @@ use tonic::Status;
 
 use super::Pace;
 use super::hints;
-use super::plan::{Goal, next};
+use super::plan::{Goal, SILENCE, next};
+use super::reuse::{self, Reuse};
+use super::source::RELEASE;
 use crate::log_repair::{needs, trimmed_elsewhere};
 use crate::network::{Identity, Links, Network, reserve};
 use crate::options::{GroupOptions, StartError};
@@ -30,6 +33,8 @@ const AGAIN: Duration = Duration::from_secs(1);
 const TELL_EVERY: Duration = Duration::from_secs(5);
 /// How long a source may take to copy its state. One whose disk hangs would never answer.
 pub(super) const BEGIN_WITHIN: Duration = Duration::from_secs(60);
+/// How long a source may take to delete its copy. Otherwise it does so a minute later.
+const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 /// Entries by which a follower may be behind the leader and still be preferred as the source.
 const CLOSE: u64 = 10_000;
 
@@ -80,17 +85,18 @@ async fn needs_seed(options: &GroupOptions, store: &Store) -> Option<String> {
     }
 }
 
-/// Why damage in the log cannot be repaired: entries that this member needs are missing in it, and the others have trimmed
-/// them.
+/// Why damage in the log cannot be repaired: the others have trimmed the start of a hole, and this
+/// member has to apply the hole or to keep its end.
 async fn beyond_repair(options: &GroupOptions, store: &Store) -> Option<String> {
     let _port = reserve(options.bind).await.ok()?;
     let answers = network(options).survey_others().await;
     let complete = answers.iter().filter(|(_, reply)| is_complete(reply));
-    let trimmed_to = complete.map(|(_, reply)| reply.first_index).min()?;
+    let firsts = complete.map(|(_, reply)| reply.first_index);
+    let (trimmed_to, kept_from) = (firsts.clone().min()?, firsts.max()?);
     let holes = store.log.holes();
-    let hole = holes
-        .iter()
-        .find(|hole| hole.first_index < trimmed_to && needs(store, hole))?;
+    let hole = holes.iter().find(|hole| {
+        hole.first_index < trimmed_to && (needs(store, hole) || hole.next_index > kept_from)
+    })?;
     Some(trimmed_elsewhere(hole) + ". Nobody has to do anything")
 }
 
@@ -181,7 +187,11 @@ enum Stop {
 
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
-        Stop::Here(error)
+        // An exit would free no space, and the next start would fail in the same way.
+        match error.is_no_space() {
+            true => Stop::Again(error.to_string()),
+            false => Stop::Here(error),
+        }
     }
 }
 
@@ -252,32 +262,154 @@ impl Receiver {
         };
         let plan = plan?.into_inner();
         let goal = self.check(&plan)?;
+        // The small files below need some space. What is lacking beyond that is reported later.
+        self.folder.make_room(0, 0)?;
+        let (reuse, refill) = self
+            .prepare_log(source, &plan, &goal, may_replace_log)
+            .await?;
         if begun != Some(plan.seed) {
             self.folder.begin(plan.seed)?;
         }
-        let own = self
-            .folder
-            .own_log(goal.applied, plan.applied_crc, goal.base.next_index);
-        if own == OwnLog::Other && !may_replace_log {
+        let allocated = refill.as_ref().map_or(goal.end, Refill::allocated);
+        let log_bytes = goal.end.saturating_sub(allocated);
+        if let Some(lack) = self.folder.make_room(log_bytes, self.state_bytes(&plan))? {
+            // The next attempt takes a new copy: the group's log may be shorter by then.
+            self.release(source, plan.seed).await;
+            tokio::time::sleep(TELL_EVERY).await;
+            return Err(Stop::Again(lack));
+        }
+        let keeps_own_log = reuse != Reuse::Nothing;
+        tracing::info!(group = %self.options.group, member = self.options.self_id, source,
+            applied = %goal.applied, log_bytes, keeps_own_log, "fetching");
+        // The log comes first: a source that is short of space deletes its oldest segments.
+        let refill = match refill {
+            Some(refill) => Some(self.fetch_log(source, &plan, &goal, refill).await?),
+            None => None,
+        };
+        for file in &plan.files {
+            self.fetch_file(source, &plan, file).await?;
+        }
+        refill.map(Refill::finish).transpose()?;
+        self.folder.exchange(keeps_own_log)?;
+        self.release(source, plan.seed).await;
+        Ok(())
+    }
+
+    /// Removes from the own log whatever is of no use, and returns the log to fill, if entries are
+    /// missing.
+    async fn prepare_log(
+        &self,
+        source: u64,
+        plan: &pb::SeedPlan,
+        goal: &Goal,
+        may_replace_log: bool,
+    ) -> Result<(Reuse, Option<Refill>), Stop> {
+        let first = goal.base.next_index;
+        let (own, is_corrupt) = match self.folder.own_log() {
+            Ok(own) => (own, false),
+            Err(error) if reuse::is_unusable(&error) => {
+                tracing::info!(%error, "the log here is of no use for what is fetched");
+                (None, true)
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let (reuse, loses_entries) = match &own {
+            Some(log)
+                if log.first_index() > goal.applied.index + 1
+                    && !self.options.vote_despite_loss =>
+            {
+                self.release(source, plan.seed).await;
+                return Err(Stop::Again(format!(
+                    "n{source} has not yet applied entries that this member has trimmed"
+                )));
+            }
+            Some(log) => {
+                let theirs = async |index| self.entry_of(source, index).await;
+                let applied = (goal.applied, plan.applied_crc);
+                let reuse = reuse::decide(log, first, applied, theirs).await?;
+                (reuse, reuse.loses_entries(log, first))
+            }
+            None => (Reuse::Nothing, is_corrupt),
+        };
+        if loses_entries && !may_replace_log {
             return Err(Stop::Again(format!(
                 "n{source} is recovering and may have fewer entries than this member: start the \
                  other members, or set raftVoteDespiteLoss=true to replace this member's log"
             )));
         }
-        if own == OwnLog::EndsBefore {
-            self.folder.drop_own_log()?;
+        let refill = match (reuse, own) {
+            (Reuse::All, Some(log)) => {
+                self.folder.trim_own_log(&log, first, goal.applied.index)?;
+                None
+            }
+            (Reuse::UpTo(last), Some(log)) => {
+                self.folder.trim_own_log(&log, first, last)?;
+                Some(self.folder.extend_own_log(log, last)?)
+            }
+            (_, own) => {
+                drop(own);
+                self.folder.drop_own_log()?;
+                Some(self.separate_log(goal)?)
+            }
+        };
+        Ok((reuse, refill))
+    }
+
+    /// The copy of the log in a directory of its own, as far as earlier attempts have filled it.
+    fn separate_log(&self, goal: &Goal) -> Result<Refill, Error> {
+        let refill = self.folder.refill(goal.base)?;
+        if refill.position() <= goal.end {
+            return Ok(refill);
         }
-        tracing::info!(group = %self.options.group, member = self.options.self_id, source,
-            applied = %goal.applied, log_bytes = plan.applied_end - plan.log_start,
-            keeps_own_log = own == OwnLog::Has, "fetching");
-        for file in &plan.files {
-            self.fetch_file(source, &plan, file).await?;
-        }
-        if own != OwnLog::Has {
-            self.fetch_log(source, &plan, &goal).await?;
-        }
-        self.folder.exchange(own == OwnLog::Has)?;
-        Ok(())
+        // This part of the log was fetched from a source that was further ahead.
+        drop(refill);
+        self.folder.discard_log()?;
+        self.folder.refill(goal.base)
+    }
+
+    /// Bytes of the state's files that are not here yet.
+    fn state_bytes(&self, plan: &pb::SeedPlan) -> u64 {
+        let missing = |file: &pb::SeedFileInfo| {
+            let here = self.folder.state_dir().join(&file.name).metadata();
+            file.size.saturating_sub(here.map_or(0, |here| here.len()))
+        };
+        plan.files.iter().map(missing).fold(0, u64::saturating_add)
+    }
+
+    /// ID and CRC of an entry in the source's log; `None` if it has none with this index.
+    async fn entry_of(&self, source: u64, index: u64) -> Result<Option<(LogId, u32)>, Status> {
+        let request = pb::FetchRequest {
+            hello: Some(self.network.identity.hello(source)),
+            first: index,
+            next: index + 1,
+        };
+        let mut client = self.network.bulk(source).client()?;
+        let fetch = async {
+            let mut replies = client.fetch_entries(request).await?.into_inner();
+            while let Some(reply) = replies.message().await? {
+                if let Some(raw) = reply.entries.first() {
+                    let header = Header::decode(raw).map_err(Status::data_loss)?;
+                    return Ok(Some((header.id, header.crc)));
+                }
+            }
+            Ok(None)
+        };
+        let fetched = timeout(SILENCE, fetch).await;
+        fetched.unwrap_or_else(|_elapsed| Err(Status::unavailable("the source does not respond")))
+    }
+
+    /// Lets the source delete its copy of the state, and the segments that it has kept for it.
+    async fn release(&self, source: u64, seed: u64) {
+        let request = pb::SeedLogRequest {
+            hello: Some(self.network.identity.hello(source)),
+            seed,
+            position: RELEASE,
+        };
+        let release = async {
+            let mut client = self.network.bulk(source).client()?;
+            client.seed_log(request).await?.into_inner().message().await
+        };
+        drop(timeout(RELEASE_WITHIN, release).await);
     }
 
     /// The member to fetch from: one that is up to date and has a sound disk, if possible a
@@ -332,7 +464,7 @@ impl Receiver {
         info: &pb::SeedFileInfo,
     ) -> Result<(), Stop> {
         let path = self.folder.state_dir().join(&info.name);
-        let here = |action, error| Stop::Here(Error::file(action, &path, error));
+        let here = |action, error| Stop::from(Error::file(action, &path, error));
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -376,14 +508,8 @@ impl Receiver {
         source: u64,
         plan: &pb::SeedPlan,
         goal: &Goal,
-    ) -> Result<(), Stop> {
-        let mut refill = self.folder.refill(goal.base)?;
-        if refill.position() > goal.end {
-            // This part of the log was fetched from a source that was further ahead.
-            drop(refill);
-            self.folder.discard_log()?;
-            refill = self.folder.refill(goal.base)?;
-        }
+        mut refill: Refill,
+    ) -> Result<Refill, Stop> {
         if refill.position() < goal.end {
             let request = pb::SeedLogRequest {
                 hello: Some(self.network.identity.hello(source)),
@@ -420,8 +546,7 @@ impl Receiver {
                 goal.applied
             )));
         }
-        refill.finish()?;
-        Ok(())
+        Ok(refill)
     }
 
     fn tell(&mut self, what: &str, at: u64, end: u64) {

@@ -2,15 +2,16 @@
 //! damaged bytes. Each is seeded from the others.
 
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use parking_lot::Mutex;
 use raftmq_raft::Group;
-use raftmq_store::Store;
+use raftmq_store::{EntryKind, LogId, NewEntry, Store};
 
 use crate::support::bad_disk::BadDisk;
 use crate::support::logs::said;
@@ -167,6 +168,45 @@ async fn a_lost_state_is_fetched_or_built_again() {
     fs::remove_dir_all(cluster.folder(member).join("state")).unwrap();
     cluster.start(member).await;
     caught_up(&mut cluster).await;
+}
+
+/// The member's log is behind, begins earlier than the others', and ends with an entry that was
+/// never committed.
+#[tokio::test(flavor = "multi_thread")]
+async fn seeding_reuses_the_segments_that_are_intact() {
+    let mut cluster = trimmed("reuse").await;
+    cluster.trim(3).await;
+    let member = follower(&cluster).await;
+    cluster.stop(member).await;
+    let store = open_store(&cluster.options(member), cluster.folder(member)).await;
+    let last = store.log.last().unwrap();
+    let stray = NewEntry::Fresh {
+        id: LogId::new(last.term, last.index + 1),
+        kind: EntryKind::Blank,
+        command_len: 0,
+        body: BytesMut::new(),
+    };
+    store.log.append([stray], Box::new(drop)).unwrap();
+    drop(store);
+    cluster.fill(SEGMENT).await;
+    cluster.settled().await;
+    cluster.trim(3).await;
+    fs::remove_dir_all(cluster.folder(member).join("state")).unwrap();
+    let path = cluster
+        .folder(member)
+        .join(format!("commitlog/{:020}", 2 * SEGMENT));
+    // While it is open, no other file can get its inode.
+    let kept = fs::File::open(&path).unwrap();
+    cluster.start(member).await;
+    assert_eq!(
+        cluster.group(member).store().log.min_position(),
+        2 * SEGMENT
+    );
+    caught_up(&mut cluster).await;
+    assert_eq!(
+        path.metadata().unwrap().ino(),
+        kept.metadata().unwrap().ino()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

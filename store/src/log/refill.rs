@@ -31,8 +31,8 @@ const FLUSH_EVERY: Duration = Duration::from_millis(500);
 /// See the module's description. Used before the log is opened; the caller holds the store's lock.
 pub struct Refill {
     log: CommitLog,
-    disk: Arc<dyn Disk>,
-    path: PathBuf,
+    /// Path of the file `refill`; `None` if a store's own log is extended.
+    marker: Option<PathBuf>,
 }
 
 impl Refill {
@@ -60,21 +60,36 @@ impl Refill {
             BaseFile::open(&*disk, dir, segment_bytes)?.0.save(&base)?;
             say(FILLING)?;
         }
-        let options = LogOptions {
-            dir: dir.to_path_buf(),
+        let options = Self::options(dir, segment_bytes);
+        let log = CommitLog::open_any(disk, options, Poison::default(), None)?;
+        // If a power cut left a hole, the log is truncated before it, and the rest is copied again.
+        if let Some(hole) = log.holes().first() {
+            log.truncate_hole(hole)?;
+        }
+        let marker = Some(path);
+        Ok(Refill { log, marker })
+    }
+
+    /// Continues an open log. The caller keeps it from being used until it is complete.
+    pub(crate) fn in_place(log: CommitLog) -> Refill {
+        Refill { log, marker: None }
+    }
+
+    /// How a log is opened to be filled.
+    pub(crate) fn options(dir: &Path, segment_bytes: u64) -> LogOptions {
+        LogOptions {
             segment_bytes,
             flush: FlushMode::Async {
                 interval: FLUSH_EVERY,
             },
             prepare_ahead: 0,
-            background: true,
-        };
-        let log = CommitLog::open_any(disk.clone(), options, Poison::default(), None)?;
-        // If a power cut left a hole, the log is truncated before it, and the rest is copied again.
-        if let Some(hole) = log.holes().first() {
-            log.truncate_hole(hole)?;
+            ..LogOptions::new(dir)
         }
-        Ok(Refill { log, disk, path })
+    }
+
+    /// Position up to which the log has its space on the disk.
+    pub fn allocated(&self) -> u64 {
+        self.position() + self.log.stats().prepared_bytes
     }
 
     /// Position after the last entry: where to go on reading from the peer.
@@ -116,9 +131,13 @@ impl Refill {
     /// # Errors
     /// [`Error::Io`]; the refill can be opened again.
     pub fn finish(self) -> Result<()> {
-        let Refill { log, disk, path } = self;
+        let Refill { log, marker } = self;
         log.sync()?;
+        let disk = log.shared().disk.clone();
         drop(log);
+        let Some(path) = marker else {
+            return Ok(());
+        };
         disk.remove(&path).map_err(Error::io("remove", &path))?;
         let dir = path.parent().unwrap_or_else(|| Path::new("."));
         disk.sync_dir(dir).map_err(Error::io("flush", dir))
