@@ -29,7 +29,7 @@ pub enum Error {
         lock: PathBuf,
     },
     /// The store belongs to another group or member, or has another segment size.
-    #[error("{} says {key}={stored}, but the configuration says {key}={wanted}: this store belongs to another member or was created with other settings. If it is the right store, set {key}={stored}", path.display())]
+    #[error("{} says {key}={stored}, but the configuration says {key}={wanted}: this store belongs to another member or was created with other settings. If it is the right store, set {key}={stored}. {}", path.display(), crate::identity::RESTORE)]
     Identity {
         /// The identity file.
         path: PathBuf,

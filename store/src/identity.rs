@@ -16,6 +16,10 @@ use crate::small_file;
 pub(crate) const NAME: &str = "identity";
 /// Newest format that this version opens. A store's format is the feature level of its state.
 pub const FORMAT_NEWEST: u32 = table::FEATURE_LEVEL_NEWEST;
+/// The remedy for a corrupt file. It is not rewritten automatically, as nothing else tells whose
+/// store this is.
+pub(crate) const RESTORE: &str = "If the file identity is corrupt or lost, copy it from another \
+    member of the group and set its dLegerSelfId to this member's";
 /// Format of a new store.
 const FORMAT_OLDEST: u32 = 1;
 
@@ -68,7 +72,7 @@ impl Identity {
         let missing = |key: &str| Error::Corrupt {
             path: path.clone(),
             offset: 0,
-            what: format!("it has no line {key}="),
+            what: format!("it has no line {key}=. {RESTORE}"),
         };
         let format = stored("format").ok_or_else(|| missing("format"))?;
         let known = format.parse().ok();
@@ -76,7 +80,7 @@ impl Identity {
         let Some(known) = known else {
             let what = format!(
                 "it says format={format}, and this version of RaftMQ opens formats {FORMAT_OLDEST} to {FORMAT_NEWEST}: start the \
-                 newer version that wrote the store"
+                 newer version that wrote the store. {RESTORE}"
             );
             return Err(Error::Inconsistent { path, what });
         };
@@ -197,6 +201,29 @@ mod tests {
                 assert!(error.contains(part), "{error}");
             }
             assert_eq!(error.lines().count(), 1);
+        }
+    }
+
+    #[test]
+    fn a_corrupt_file_is_harmless_or_names_the_remedy() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        let (dir, path) = (Path::new("/store"), Path::new("/store/identity"));
+        let identity = Identity {
+            group: "g".to_owned(),
+            self_id: 0,
+            segment_bytes: 4096,
+        };
+        identity.write(&*disk, dir, FORMAT_NEWEST).unwrap();
+        let intact = small_file::read(&disk, path, 4096).unwrap().unwrap();
+        for at in 0..intact.len() {
+            let mut flipped = intact.clone();
+            flipped[at] ^= 2;
+            for bytes in [&flipped, &intact[..at]] {
+                small_file::replace(&*disk, path, bytes).unwrap();
+                if let Err(error) = identity.check_or_create(&disk, dir) {
+                    assert!(error.to_string().contains(RESTORE), "{error}");
+                }
+            }
         }
     }
 

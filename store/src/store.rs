@@ -407,8 +407,9 @@ fn check_foreign(disk: &Arc<dyn Disk>, root: &Path, log_dir: &Path) -> Result<()
         path: path.to_path_buf(),
         what: format!(
             "it has {has}, but {} is missing: this is no store of RaftMQ. If it is one of RocketMQ, `storetool import` copies it \
-             into a new folder",
-            identity.display()
+             into a new folder. {}",
+            identity.display(),
+            crate::identity::RESTORE
         ),
     })
 }
