@@ -53,6 +53,13 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn DiskFile>>;
+    /// Size of the file that has this name now, to notice that something else has changed it.
+    ///
+    /// # Errors
+    /// `Unsupported` on a disk that nothing else can reach.
+    fn size_of(&self, _path: &Path) -> io::Result<u64> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Unlinks a file; open handles and maps of it stay usable.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Renames a file over another one of the same folder, atomically.

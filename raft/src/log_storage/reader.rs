@@ -99,6 +99,20 @@ async fn prefetch(log: &CommitLog, start: u64, end: u64) {
     }
 }
 
+/// [`read`] for the apply task, which stops the member on an error. A segment that is truncated
+/// under load takes the newest entries with it, so their repair gets a few seconds.
+async fn read_patiently(log: &CommitLog, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+    let mut tries = 0..100;
+    loop {
+        match read(log, start, end, Some(READ_BYTES_MAX)) {
+            Err(_) if log.was_shortened() && tries.next().is_some() => {
+                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
 fn entry(stored: StoredEntry) -> io::Result<Entry> {
     Entry::stored(stored).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
@@ -209,7 +223,7 @@ impl RaftLogReader<Types> for LogReader {
                     return Some((Ok(entry), (log, next, end, piece)));
                 }
                 prefetch(&log, next, end).await;
-                match read(&log, next, end, Some(READ_BYTES_MAX)) {
+                match read_patiently(&log, next, end).await {
                     Ok(entries) if entries.is_empty() => return None,
                     Ok(entries) => {
                         next += entries.len() as u64;

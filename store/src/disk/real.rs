@@ -1,7 +1,7 @@
 //! The operating system's files: `pwritev`, `fdatasync`, shared read-only maps.
 
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
@@ -42,6 +42,11 @@ impl Disk for RealDisk {
             .mode(0o644)
             .open(path)?;
         Ok(Arc::new(RealFile { file }))
+    }
+
+    fn size_of(&self, path: &Path) -> io::Result<u64> {
+        // After a `stat`, recent kernels give the next write a new timestamp, which dirties the inode.
+        File::open(path)?.seek(SeekFrom::End(0))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -218,8 +223,8 @@ impl DiskFile for RealFile {
     fn map(&self, size: u64) -> io::Result<Bytes> {
         let size = usize::try_from(size).map_err(io::Error::other)?;
         // SAFETY: the file is not shorter than the map (segments get their full size before they
-        // are mapped, and are never cut). Only this process writes it (store lock), and readers
-        // are handed only ranges whose bytes are final; see `DiskFile::map`.
+        // are mapped, and `log::shortened` watches it). Only this process writes it (store lock),
+        // and readers are handed only ranges whose bytes are final; see `DiskFile::map`.
         let map = unsafe { memmap2::MmapOptions::new().len(size).map(&self.file)? };
         Ok(Bytes::from_owner(map))
     }

@@ -178,6 +178,7 @@ impl CommitLog {
     fn write(&self, last: Option<EntryLocation>, planned: &[Planned]) -> Result<Vec<Arc<Segment>>> {
         let shared = self.shared();
         let mut touched: Vec<Arc<Segment>> = Vec::with_capacity(1);
+        shared.require_active_file()?;
         let mut active = shared.active().expect("a log has at least one segment");
         let mut end = last.map_or(0, |last| last.end);
         let mut rest = planned;

@@ -171,7 +171,10 @@ impl Flusher {
     ) -> Result<()> {
         let begun = Instant::now();
         *self.begun.lock() = Some(begun);
-        let synced = dirty.iter().try_for_each(|segment| segment.sync());
+        let entries = self.flushed()..mark.map_or(0, |mark| mark.end);
+        let synced = dirty
+            .iter()
+            .try_for_each(|segment| segment.sync_entries(entries.clone()));
         *self.begun.lock() = None;
         synced?;
         if !dirty.is_empty() {

@@ -287,6 +287,7 @@ impl Shared {
     /// the device cannot read is a signal (SIGBUS) that ends the process; for `pread` it is an
     /// error. So the entry is read with `pread` first, unless this process wrote it a moment ago.
     pub(super) fn readable(&self, segment: &Arc<Segment>, position: u64) -> Result<()> {
+        self.require_file(segment)?;
         if position >= self.trusted_from() {
             return Ok(());
         }

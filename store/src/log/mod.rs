@@ -33,6 +33,7 @@ mod refill;
 mod repair;
 mod scrub;
 pub(crate) mod segment;
+mod shortened;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -137,6 +138,10 @@ pub(crate) struct Shared {
     /// Entries from this position on are not verified when they are read: this process wrote
     /// them, a moment ago.
     trusted_from: AtomicU64,
+    /// Lower bound of that position: a file has lost bytes up to here.
+    distrusted_to: AtomicU64,
+    /// Locked while such files are restored; after `writer`, and before the flusher's turn.
+    restoring: Mutex<()>,
     holes: Holes,
     /// Counts uses of anchors, to tell which segment's anchors were used longest ago.
     tick: AtomicU64,
@@ -229,6 +234,8 @@ impl CommitLog {
             end: AtomicU64::new(end),
             committed_next: AtomicU64::new(0),
             trusted_from: AtomicU64::new(end),
+            distrusted_to: AtomicU64::new(0),
+            restoring: Mutex::new(()),
             holes: Holes::new(recovered.holes),
             tick: AtomicU64::new(0),
             flusher,
@@ -475,7 +482,8 @@ impl Shared {
     }
 
     pub(crate) fn trusted_from(&self) -> u64 {
-        self.trusted_from.load(Ordering::Relaxed)
+        let least = self.distrusted_to.load(Ordering::Acquire);
+        self.trusted_from.load(Ordering::Relaxed).max(least)
     }
 
     /// The segment that is written.

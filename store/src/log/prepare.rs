@@ -115,7 +115,7 @@ impl Preparer {
     pub(crate) fn roll(&self, shared: &Shared, start: u64, size: u64) -> Result<Arc<Segment>> {
         let mut next = self.next.lock();
         let segment = match next.take() {
-            Some(segment) if segment.start == start => segment,
+            Some(segment) if segment.start == start && segment.loss().is_none() => segment,
             _ => Arc::new(shared.create_segment(start, size)?),
         };
         // The lock of `next` is still held: otherwise the helper thread could create this segment
@@ -140,12 +140,15 @@ impl Preparer {
         loop {
             if verified.0.elapsed() >= VERIFIED_FOR {
                 shared.forget_verified(verified.1);
+                // An idle member has to notice a lost tail too. The poison has any failure.
+                drop(shared.require_active_file());
                 verified = (Instant::now(), shared.end());
                 // The disk may have room again, so the thread tries once more.
                 self.state.lock().wanted |= self.no_space();
             }
             if forgotten.elapsed() >= FORGET_EVERY {
                 shared.forget_old(self.window);
+                drop(shared.restore_files());
                 forgotten = Instant::now();
             }
             {
@@ -228,6 +231,11 @@ impl Preparer {
             let mut prepared_to = active.start + active.ready();
             if goal >= prepared_to + slack.max(1) && prepared_to < active.end() {
                 shared.check_room()?;
+                // Preparing would extend a truncated file, and so hide the loss.
+                if active.loss().is_some() {
+                    shared.restore_files()?;
+                    continue;
+                }
                 active.prepare(goal.min(active.end()) - active.start, step, ahead)?;
                 if ahead == Ahead::Zeros {
                     active.sync()?;

@@ -263,6 +263,7 @@ impl Shared {
             None => {
                 // Recovery began in the middle of the segment, or its anchors were dropped. An
                 // append needs their lock, so it is not held during the walk.
+                self.require_file(segment)?;
                 let limit = before.0.map_or(u64::MAX, |(_, offset)| offset);
                 let earlier = self.walk_anchors(segment, limit)?;
                 let found = earlier.find(nth).unwrap_or((0, 0));

@@ -47,6 +47,20 @@ impl CommitLog {
     pub fn scrub(&self, cursor: &mut ScrubCursor, bytes_max: u64) -> Result<ScrubStep> {
         let shared = self.shared();
         let known = self.holes();
+        if cursor.position == 0 {
+            shared.restore_files()?;
+        }
+        let mut step = match self.scrub_on(cursor, bytes_max) {
+            Err(_) if shared.restore_files()? => self.scrub_on(cursor, bytes_max)?,
+            step => step?,
+        };
+        step.holes.retain(|hole| !known.contains(hole));
+        Ok(step)
+    }
+
+    /// As [`scrub`](Self::scrub), but fails at a file that is short or missing, and returns all holes.
+    fn scrub_on(&self, cursor: &mut ScrubCursor, bytes_max: u64) -> Result<ScrubStep> {
+        let shared = self.shared();
         let generation = shared.holes.generation.load(Ordering::Acquire);
         let until = self.flushed_position();
         let (segments, base) = shared.segments_and_base();
@@ -81,7 +95,7 @@ impl CommitLog {
         {
             walk.reader().reuse(read);
         }
-        walk.know(known.clone());
+        walk.know(self.holes());
         let began = walk.position();
         let mut finished = false;
         let mut examined = None;
@@ -114,11 +128,9 @@ impl CommitLog {
             // not kept.
             cursor.read = Some(walk.reader().last_read(until));
         }
-        let mut holes = self.holes();
-        holes.retain(|hole| !known.contains(hole));
         Ok(ScrubStep {
             bytes,
-            holes,
+            holes: self.holes(),
             finished,
         })
     }

@@ -18,6 +18,7 @@ use crate::entry::{FILL, HEADER, Header, filler, u32_at};
 use crate::error::{Error, Result};
 
 use super::index::Anchors;
+use super::shortened::SizeWatch;
 
 /// Value of `first_index` while no entry begins in the segment.
 const NO_INDEX: u64 = u64::MAX;
@@ -44,7 +45,8 @@ pub(crate) struct Segment {
     pub(crate) size: u64,
     pub(crate) path: PathBuf,
     map: Bytes,
-    disk: Arc<dyn Disk>,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) watch: SizeWatch,
     /// Closed once the segment is full and flushed. [`file`](Self::file) opens it again.
     file: Mutex<File>,
     /// Error number of the first flush that failed. Locked while a flush runs.
@@ -164,7 +166,9 @@ impl Segment {
             return Err(Error::Corrupt {
                 path,
                 offset: size,
-                what: format!("file has {found} bytes, a segment has {size}"),
+                what: format!(
+                    "file has {found} bytes, a segment has {size}; truncate it to that size"
+                ),
             });
         }
         if found < size {
@@ -177,6 +181,7 @@ impl Segment {
             path,
             map,
             disk: disk.clone(),
+            watch: SizeWatch::new(),
             file: Mutex::new(File::Open(file)),
             sync_failed: Mutex::new(None),
             first_index: AtomicU64::new(NO_INDEX),
@@ -255,10 +260,19 @@ impl Segment {
     /// Removes the file. A reader that still holds the segment can go on reading the map, but can
     /// open neither the file nor a new one of the same name.
     pub(crate) fn remove(&self) -> Result<()> {
+        self.set_removed();
+        match self.disk.remove(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(Error::io("remove", &self.path)),
+        }
+    }
+
+    pub(super) fn set_removed(&self) {
         *self.file.lock() = File::Removed;
-        self.disk
-            .remove(&self.path)
-            .map_err(Error::io("remove", &self.path))
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        matches!(*self.file.lock(), File::Removed)
     }
 
     /// The only way entries reach the file. Waits while zeros are written ahead at the same place.
