@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::figures::say;
-use raftmq_tests::segments::{file, flip, flip_byte, starts};
+use raftmq_tests::segments::{file, flip, flip_byte, require_identical, starts};
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
 
+use crate::traffic::{self, FLOW, MIB, flow};
 use crate::trimmed::wait_segments;
 use crate::{SEGMENT, options};
 
@@ -79,6 +80,43 @@ pub(crate) fn in_the_log() -> Result<()> {
     }
     trial.wait_progress()?;
     trial.finish()
+}
+
+/// Segments of running members are truncated or deleted, the active one among them.
+pub(crate) fn truncated() -> Result<()> {
+    let (mut cluster, mut broker) = traffic::start(traffic::options())?;
+    let leader = cluster.wait_leader()?;
+    flow(&mut broker, 9)?;
+    let last = traffic::number(&mut broker, "raftLastIndex")?;
+    for member in [leader, (leader + 1) % 3] {
+        let mut connection = Connection::open(&cluster.members[member].address())?;
+        traffic::wait_number(&mut connection, "raftAppliedIndex", |index| index >= last)?;
+        let folder = cluster.members[member].commit_log();
+        std::fs::remove_file(file(&folder, SEGMENT))?;
+        for start in [0, 2 * SEGMENT] {
+            let segment = std::fs::File::options()
+                .write(true)
+                .open(file(&folder, start))?;
+            segment.set_len(MIB)?;
+        }
+    }
+    for offset in 0..18 {
+        wait_ok("a pull", WITHIN, STEP, || {
+            let pulled = calls::pull(&mut broker, "Readers", FLOW, 0, offset, Duration::ZERO)?;
+            let first = pulled
+                .records()?
+                .first()
+                .map(|it| it.body == traffic::LARGE);
+            ensure!(first == Some(true), "code {}", pulled.code);
+            Ok(())
+        })?;
+    }
+    flow(&mut broker, 1)?;
+    wait_ok("the repair", WITHIN, STEP, || {
+        require_identical(&mut cluster)
+    })?;
+    cluster.require_running()?;
+    cluster.passed()
 }
 
 /// Waits until a member has caught up with what it may have lost, so that it votes.

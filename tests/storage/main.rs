@@ -34,6 +34,7 @@ const ALL: &[(&str, Case, bool)] = &[
     ("seeded::a_new_member", seeded::a_new_member, false),
     ("damaged::in_the_log", damaged::in_the_log, false),
     ("damaged::while_stopped", damaged::while_stopped, false),
+    ("damaged::truncated", damaged::truncated, false),
     ("flush::hanging", flush::hanging, false),
     ("flush::failing", flush::failing, false),
     (
@@ -55,6 +56,8 @@ const ALL: &[(&str, Case, bool)] = &[
         true,
     ),
     ("small::followers", small::followers, true),
+    ("small::hung_follower", small::hung_follower, true),
+    ("small::seeded", small::seeded, true),
     (
         "small::full_to_the_last_byte",
         small::full_to_the_last_byte,

@@ -3,13 +3,16 @@
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
-use raftmq_tests::disk::{fill, resize};
+use raftmq_tests::disk::{fill, relieve, resize, wipe};
+use raftmq_tests::fault::Flush;
 use raftmq_tests::later::COMMIT;
+use raftmq_tests::segments::{file, require_identical};
+use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
 
 use crate::traffic::{
-    FLOW, LARGE, MIB, WITHIN, begin, configure, disks_of, end, flow, number, start, to_leader,
-    until_full, wait_delivered, wait_number,
+    FLOW, LARGE, MIB, STEP, WITHIN, begin, configure, disks_of, end, flow, number, start,
+    to_leader, until_full, wait_delivered, wait_number,
 };
 
 /// The rejected start leaves nothing behind that fixes the segment size.
@@ -51,6 +54,55 @@ pub(crate) fn followers() -> Result<()> {
     cluster.passed()
 }
 
+/// A follower whose flushes hang keeps its connection alive. The leader deletes the segments that
+/// it is sending to that follower, which rejoins afterwards.
+pub(crate) fn hung_follower() -> Result<()> {
+    let (mut cluster, mut broker) = start(Options {
+        faulty: true,
+        ..disks_of(160)
+    })?;
+    let leader = cluster.wait_leader()?;
+    let hung = (leader + 1) % 3;
+    cluster.set_flush(hung, Flush::Slow(10 * WITHIN))?;
+    // Beyond forced cleaning, but not so far that a full disk would depose the leader.
+    flow(&mut broker, 36)?;
+    let first = file(&cluster.members[leader].commit_log(), 0);
+    wait_for("the leader to delete a segment", WITHIN, STEP, || {
+        (!first.exists()).then_some(())
+    })?;
+    cluster.set_flush(hung, Flush::Well)?;
+    cluster.wait_said(hung, "votes again")?;
+    require_identical(&mut cluster)?;
+    cluster.passed()
+}
+
+/// Seeding needs no space for a second log, and waits for space instead of exiting.
+pub(crate) fn seeded() -> Result<()> {
+    let (mut cluster, mut broker) = start(disks_of(200).with("cleanFileForciblyEnable", "false"))?;
+    let leader = cluster.wait_leader()?;
+    let member = (leader + 1) % 3;
+    let store = cluster.members[member].store.clone();
+    flow(&mut broker, 48)?;
+    require_identical(&mut cluster)?;
+    cluster.kill(member)?;
+    flow(&mut broker, 1)?;
+    std::fs::write(store.join("seed-wanted"), "the test says so")?;
+    fill(&store, 0)?;
+    cluster.start_member(member)?;
+    cluster.wait_said(member, "log and state are fetched")?;
+
+    cluster.kill(member)?;
+    wipe(&store)?;
+    fill(&store, 32 * MIB)?;
+    std::fs::write(store.join("seed-wanted"), "the test says so")?;
+    cluster.start_member(member)?;
+    cluster.wait_said(member, "free bytes for the copy")?;
+    relieve(&store)?;
+    cluster.wait_member(member)?;
+    require_identical(&mut cluster)?;
+    cluster.passed()
+}
+
 /// The trimmed segments are newer than the durable state, and the disk lacks the margin that
 /// persisting normally requires.
 pub(crate) fn full_before_the_state_is_durable() -> Result<()> {
@@ -75,7 +127,7 @@ pub(crate) fn full_to_the_last_byte() -> Result<()> {
     let delivered = begin(&mut broker, &LARGE)?;
     until_full(&mut broker, &calls::send_request(FLOW, 0, "", &LARGE))?;
     // Unlike a send, a commit may use the reserve.
-    raftmq_tests::wait::wait_ok("a commit", WITHIN, WITHIN / 600, || {
+    wait_ok("a commit", WITHIN, WITHIN / 600, || {
         end(&mut broker, delivered, COMMIT)
     })?;
     cluster.kill_all();
