@@ -546,7 +546,9 @@ fn no_room_ahead_is_no_failure() {
     let now_full = full.clone();
     let told = Arc::new(AtomicBool::new(false));
     let refused = told.clone();
-    disk.set_rule(move |operation, _| match operation {
+    disk.set_rule(move |operation, path| match operation {
+        // Written in place, which takes no room.
+        _ if path.ends_with(checkpoint::NAME) => None,
         Operation::Write { size, .. } if size > 2000 && now_full.load(Ordering::SeqCst) => {
             refused.store(true, Ordering::SeqCst);
             Some(Fault::Errno(libc::ENOSPC))
