@@ -340,7 +340,11 @@ impl Run {
                 healed.elapsed()
             }
         };
-        let repaired = self.ground.wait_repaired();
+        let step = Duration::from_millis(200);
+        let repaired = wait_ok("the repair", RECOVERED_WITHIN, step, || {
+            self.start_ended(number);
+            self.ground.require_repaired()
+        });
         if self
             .findings
             .note(&format!("round {number}"), repaired)

@@ -22,6 +22,7 @@ use crate::wire::Connection;
 const AHEAD_FOR: Duration = Duration::from_millis(500);
 /// How long a leader gets to reach a member that has started from an old copy.
 const REACHED_WITHIN: Duration = Duration::from_secs(10);
+const APPLIED_WITHIN: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(50);
 const READER: &str = "ChaosRepairs";
 
@@ -31,6 +32,8 @@ pub(super) struct Victim {
     member: usize,
     /// `None` for an old copy.
     damage: Option<Damage>,
+    /// It was running when it was corrupted, and has not exited since.
+    may_exit: bool,
 }
 
 impl FaultInjector {
@@ -52,7 +55,11 @@ impl FaultInjector {
             Some(Damage { path, at, .. }) => say(format!("    byte {at} of {}", path.display())),
             None => say("    nothing is corrupted: the store has no such file"),
         }
-        self.victim = Some(Victim { member, damage });
+        self.victim = Some(Victim {
+            member,
+            damage,
+            may_exit: is_running,
+        });
         Ok(())
     }
 
@@ -102,6 +109,7 @@ impl FaultInjector {
         self.victim = Some(Victim {
             member,
             damage: None,
+            may_exit: false,
         });
         let reached = wait_ok("the leader to reach it", REACHED_WITHIN, POLL, || {
             let mut connection = Connection::open(&self.subject.addresses()[member])?;
@@ -114,21 +122,30 @@ impl FaultInjector {
         Ok(Lasting::Over)
     }
 
-    /// Waits until the member whose store was changed in this round is intact and up to date.
-    pub fn wait_repaired(&self) -> Result<()> {
-        let Some(Victim { member, damage }) = &self.victim else {
+    /// An error until the member whose store was changed in this round is intact and up to date.
+    pub fn require_repaired(&mut self) -> Result<()> {
+        let Some(victim) = &self.victim else {
             return Ok(());
         };
-        if let Some(damage) = damage {
-            wait_ok("the repair", RECOVERED_WITHIN, 4 * POLL, || {
-                // The pull only has to reach the corrupt entry: the scrub may take minutes.
-                let pulled = damage.message.as_ref().map(|at| self.pull(*member, at));
-                let failure = pulled.and_then(Result::err);
-                let repaired = damage.require_repaired();
-                repaired.with_context(|| format!("failure of the pull: {failure:?}"))
-            })?;
+        let member = victim.member;
+        if let Some(damage) = &victim.damage {
+            // The pull only has to reach the corrupt entry: the scrub may take minutes.
+            let pulled = damage.message.as_ref().map(|at| self.pull(member, at));
+            let failure = pulled.and_then(Result::err);
+            let repaired = damage.require_repaired();
+            repaired.with_context(|| format!("failure of the pull: {failure:?}"))?;
         }
-        self.wait_applied(*member)
+        let sent = self.subject.probe(member)?;
+        wait_ok("it to catch up", APPLIED_WITHIN, POLL, || {
+            self.require_applied(member, &sent)
+        })
+    }
+
+    /// Whether an exit of this member follows from the truncation of a segment under it. The manual
+    /// allows that, but the next start has to repair the log. So it is true only once.
+    pub(super) fn excuse_truncation(&mut self, member: usize) -> bool {
+        let victim = self.victim.as_mut().filter(|it| it.member == member);
+        victim.is_some_and(|it| std::mem::take(&mut it.may_exit))
     }
 
     /// Applies the manual's remedy to a member that rejects its corrupt identity file, which it
