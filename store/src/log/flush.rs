@@ -265,8 +265,9 @@ impl Flusher {
     /// Flushes everything and notes it in the checkpoint, durably.
     pub(crate) fn finish(&self) -> Result<()> {
         let mut turn = self.turn.lock();
-        self.run(&mut turn)?;
+        // Read first: an entry that is appended during the flush is not covered by it.
         let mark = self.queue.lock().mark;
+        self.run(&mut turn)?;
         turn.save_synced(mark).map_err(|e| self.poison.poison(e))
     }
 }
