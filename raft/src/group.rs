@@ -4,6 +4,7 @@
 //! code of an `async fn` is compiled in the crate that awaits it, so every program and test that
 //! uses this crate would compile that part of openraft and the transport again.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -607,6 +608,14 @@ impl Group {
         };
         let trouble = self.inner.health.lock().trouble(flush, Instant::now());
         trouble.or_else(|| self.recovering().then_some(Trouble::Recovering))
+    }
+
+    /// By member, `cause: description` of this member's [`trouble`](Self::trouble), and of that
+    /// which others report while their sends fail.
+    pub fn trouble_reports(&self) -> BTreeMap<u64, String> {
+        let mut reports = self.inner.health.lock().reports(Instant::now());
+        reports.extend(self.trouble().map(|own| (self.self_id(), own.report())));
+        reports
     }
 
     /// Whether another member responds, gets sends through, and has not recently been a leader that

@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::fault::Flush;
+use raftmq_tests::fault::{Flush, Hang};
+use raftmq_tests::filter::{Filter, Rule};
 use raftmq_tests::network::{Network, host};
 use raftmq_tests::suite::{Case, leave_out};
 use raftmq_tests::wait::{pause, wait_ok};
@@ -18,6 +19,7 @@ use raftmq_tests::wire::Connection;
 pub(crate) const ALL: &[(&str, Case)] = &[
     ("a_leader_without_large_packets_gives_way", stuck_leader),
     ("a_follower_without_large_packets_is_named", stuck_follower),
+    ("a_leader_with_a_frozen_disk_is_unavailable", frozen_leader),
     ("hung_disks_everywhere_depose_nobody", hung_disks),
 ];
 
@@ -27,32 +29,8 @@ const STEP: Duration = Duration::from_millis(100);
 /// Longer than a stuck leader or a failing health check needs to act.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// Drops the packets above 1,400 bytes from one member to others, for as long as it exists.
-struct BlackHole;
-
-impl BlackHole {
-    fn new(from: usize, to: &[usize]) -> Result<BlackHole> {
-        let to: Vec<_> = to.iter().map(|member| host(*member)).collect();
-        let (from, to) = (host(from), to.join(", "));
-        nft(&format!(
-            "add table ip hole; add chain ip hole routed {{ type filter hook forward priority 0; }}; \
-             add rule ip hole routed ip saddr {from} ip daddr {{ {to} }} meta length > 1400 drop"
-        ))?;
-        Ok(BlackHole)
-    }
-}
-
-impl Drop for BlackHole {
-    fn drop(&mut self) {
-        nft("delete table ip hole").ok(); // what follows fails if this does
-    }
-}
-
-fn nft(commands: &str) -> Result<()> {
-    let output = Command::new("nft").arg(commands).output()?;
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "nft: {complaint}");
-    Ok(())
+fn lacks_nft() -> bool {
+    Command::new("nft").arg("--version").output().is_err()
 }
 
 /// A group that n0 leads, and prefers to.
@@ -88,7 +66,7 @@ fn wait_status(member: usize, path: &str, status: u16) -> Result<String> {
     wait_ok(path, WITHIN, STEP, || page(member, path, status))
 }
 
-/// Waits until the member's metrics name the cause, and requires that `doctor` says `words`.
+/// Waits until the member's metrics name the cause, and `doctor` says `words`.
 fn wait_named(cluster: &Cluster, member: usize, cause: &str, words: &str) -> Result<()> {
     let labels = format!("group=\"{GROUP}\",member=\"{member}\",cause=\"{cause}\"");
     let line = format!("raftmq_member_trouble{{{labels}}} 1");
@@ -96,14 +74,16 @@ fn wait_named(cluster: &Cluster, member: usize, cause: &str, words: &str) -> Res
         ensure!(page(member, "/metrics", 200)?.contains(&line), "it is 0");
         Ok(())
     })?;
-    let report = String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?;
     let finding = format!("member n{member} of {GROUP}: {words}");
-    ensure!(report.contains(&finding), "{report}");
-    Ok(())
+    wait_ok(&finding, WITHIN, STEP, || {
+        let report = String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?;
+        ensure!(report.contains(&finding), "{report}");
+        Ok(())
+    })
 }
 
 fn stuck_leader() -> Result<()> {
-    if nft("list tables").is_err() {
+    if lacks_nft() {
         return leave_out("there is no nft");
     }
     let network = Network::new(3)?;
@@ -112,7 +92,7 @@ fn stuck_leader() -> Result<()> {
     page(0, &own_group, 200)?;
     ensure!(page(0, "/availz?group=other", 404)?.contains(GROUP));
 
-    let hole = BlackHole::new(0, &[1, 2])?;
+    let hole = Filter::add(&network, [Rule::Large(0, 1), Rule::Large(0, 2)])?;
     wait_ok("a send", WITHIN, STEP, || send_large(&cluster, 1))?;
     wait_status(0, &own_group, 503)?;
     wait_named(&cluster, 0, "sends", "sends through it fail")?;
@@ -135,12 +115,12 @@ fn stuck_leader() -> Result<()> {
 
 /// Forwarding works, so the follower stays available.
 fn stuck_follower() -> Result<()> {
-    if nft("list tables").is_err() {
+    if lacks_nft() {
         return leave_out("there is no nft");
     }
     let network = Network::new(3)?;
     let mut cluster = start(network.options())?;
-    let hole = BlackHole::new(0, &[1])?;
+    let hole = Filter::add(&network, [Rule::Large(0, 1)])?;
     send_large(&cluster, 1)?;
     ensure!(wait_status(1, "/readyz", 503)?.contains("replicated nothing"));
     page(1, "/availz", 200)?;
@@ -148,6 +128,24 @@ fn stuck_follower() -> Result<()> {
     drop(hole);
     wait_status(1, "/readyz", 200)?;
     ensure!(cluster.said(0, "gives way") == 0);
+    cluster.passed()
+}
+
+/// The deposed leader never learns of its successor, and is no longer in any route.
+fn frozen_leader() -> Result<()> {
+    let network = Network::new(3)?;
+    let mut cluster = start(Options {
+        faulty: true,
+        ..network.options()
+    })?;
+    cluster.library()?.set_hang(0, Hang::Writes)?;
+    wait_ok("a send", WITHIN, STEP, || send_large(&cluster, 1))?;
+    wait_status(0, "/availz", 503)?;
+    page(0, "/leaderz", 503)?;
+    page(1, "/availz", 200)?;
+    wait_named(&cluster, 0, "blocked", "its Raft thread has been blocked")?;
+    cluster.library()?.set_hang(0, Hang::Nothing)?;
+    wait_status(0, "/readyz", 200)?;
     cluster.passed()
 }
 

@@ -117,11 +117,12 @@ impl GroupState {
             number(it, "raftMemberId").zip(ratio)
         };
         self.disks = runtimes.iter().filter_map(disk).collect();
-        let trouble = |it: &Runtime| {
-            let text = it.get("raftTrouble").filter(|text| !text.is_empty());
-            number(it, "raftMemberId").zip(text.cloned())
+        let trouble = |(key, report): (&String, &String)| {
+            let id: u64 = key.strip_prefix("raftTrouble.n")?.parse().ok()?;
+            let (_cause, text) = report.split_once(": ")?;
+            Some((id, text.to_owned()))
         };
-        self.troubles = runtimes.iter().filter_map(trouble).collect();
+        self.troubles = runtimes.iter().flatten().filter_map(trouble).collect();
         // A leader with two addresses reports its counters at one, and zeros at the other.
         let leaders = runtimes.iter();
         let leaders = leaders.filter(|it| number(it, "brokerActive") == Some(true));
@@ -255,9 +256,12 @@ mod tests {
     fn a_member_has_its_trouble_while_it_reports_it() {
         let mut state = GroupState::default();
         state.set_members(members("Lxf", 1), 0);
-        for (text, shown) in [("blocked", json!("blocked")), ("", Value::Null)] {
-            let mut runtime = leader(1, 0);
-            runtime.insert("raftTrouble".to_owned(), text.to_owned());
+        for (text, shown) in [
+            (Some("blocked: frozen"), json!("frozen")),
+            (None, Value::Null),
+        ] {
+            let mut runtime = leader(0, 0);
+            runtime.extend(text.map(|it| ("raftTrouble.n1".to_owned(), it.to_owned())));
             state.set_runtimes(&[runtime], 0);
             let members = &state.to_json("g")["members"];
             assert!(members[0]["trouble"].is_null());

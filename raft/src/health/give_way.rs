@@ -124,7 +124,8 @@ impl GiveWay {
         let mut heard = progress(raft);
         heard.retain(|member| member.silent.is_some_and(|it| it < self.lease.length()));
         replies.retain(|(id, _)| heard.iter().any(|member| member.id == *id));
-        successor::choose(&configs(raft, network), term, &replies)
+        let flush = self.store.log.options().flush;
+        successor::choose(&configs(raft, network), term, flush, &replies)
     }
 
     /// Tells a follower to start an election with the log that it has.

@@ -60,6 +60,11 @@ impl Trouble {
         "recovering",
     ];
 
+    /// The cause and the description, as other members and tools get them.
+    pub(crate) fn report(&self) -> String {
+        format!("{}: {self}", self.cause())
+    }
+
     /// One word for metrics and tools.
     pub fn cause(&self) -> &'static str {
         match self {

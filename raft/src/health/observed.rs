@@ -3,6 +3,7 @@
 //! Invariant: a member becomes unavailable only after its own path for sends has failed for
 //! [`GRACE`], and only if the other members do not show that the whole group is affected.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -32,6 +33,10 @@ const LAG_REPORTED: Duration = Duration::from_secs(5);
 const HOLD_FIRST: Duration = Duration::from_secs(10);
 const HOLD_MAX: Duration = Duration::from_secs(300);
 const RELAPSE_WITHIN: Duration = Duration::from_secs(30);
+/// Limits of what other members report about themselves. They repeat it several times a second.
+const REPORT_LASTS: Duration = Duration::from_secs(2);
+const REPORTS_MAX: usize = 64;
+const REPORT_BYTES_MAX: usize = 1024;
 
 /// This member's state at one moment.
 #[derive(Debug, Clone, Copy, Default)]
@@ -74,6 +79,8 @@ pub(crate) struct Observed {
     unavailable: Option<Instant>,
     /// The end and the length of the latest hold.
     hold: Option<(Instant, Duration)>,
+    /// The trouble that other members have reported, and when.
+    reports: BTreeMap<u64, (String, Instant)>,
 }
 
 fn within(at: Option<Instant>, now: Instant, limit: Duration) -> bool {
@@ -94,6 +101,7 @@ impl Observed {
             failure: None,
             unavailable: None,
             hold: None,
+            reports: BTreeMap::new(),
         }
     }
 
@@ -200,6 +208,21 @@ impl Observed {
         reply.sends_work = Some(self.sends_work(now));
         reply.unavailable = self.is_unavailable();
         reply.gave_way = self.gave_way(now);
+    }
+
+    /// Another member reports its own trouble.
+    pub(crate) fn add_report(&mut self, member: u64, report: String, now: Instant) {
+        self.reports.retain(|_, (_, at)| now - *at < REPORT_LASTS);
+        if self.reports.len() < REPORTS_MAX && report.len() <= REPORT_BYTES_MAX {
+            self.reports.insert(member, (report, now));
+        }
+    }
+
+    /// The current reports of other members.
+    pub(crate) fn reports(&self, now: Instant) -> BTreeMap<u64, String> {
+        let reports = self.reports.iter();
+        let current = reports.filter(|(_, (_, at))| now - *at < REPORT_LASTS);
+        current.map(|(id, (text, _))| (*id, text.clone())).collect()
     }
 
     /// The trouble that is nearest to the root cause. `flush` is the duration of a stalled flush.

@@ -15,8 +15,8 @@ use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::Health;
 use super::observed::Others;
+use super::{Health, Trouble};
 use crate::network::{ForwardError, ForwardHandler, Lane, Origin};
 use crate::parts::Parts;
 use crate::pb;
@@ -199,8 +199,10 @@ impl Prober {
     async fn ask(&self, member: u64) -> Option<(u64, pb::SurveyReply)> {
         let network = &self.parts.transfer.network;
         let link = network.links.link(member, Lane::Health);
+        let trouble = self.parts.health.lock().trouble(None, Instant::now());
         let request = pb::SurveyRequest {
             hello: Some(network.identity.hello(member)),
+            trouble: trouble.as_ref().map(Trouble::report),
         };
         let address = link.address();
         let call = async { link.client()?.survey(request).await };

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use raftmq_store::FlushMode;
+
 use crate::pb::SurveyReply;
 use crate::read_index::is_quorum;
 
@@ -13,13 +15,14 @@ use crate::read_index::is_quorum;
 pub(super) fn choose(
     configs: &[BTreeSet<u64>],
     term: u64,
+    flush: FlushMode,
     replies: &[(u64, SurveyReply)],
 ) -> Option<u64> {
     let is_sound = |(id, reply): &&(u64, SurveyReply)| {
         let votes = configs.iter().any(|voters| voters.contains(id)) && !reply.recovering;
         // A follower that has yet to flush what it received is what the leader waits for.
-        let keeps_up = !reply.disk_trouble && reply.flushed >= reply.log_end;
-        votes && keeps_up && reply.term == term
+        let is_awaited = flush == FlushMode::Sync && reply.flushed < reply.log_end;
+        votes && !is_awaited && !reply.disk_trouble && reply.term == term
     };
     let sound = || replies.iter().filter(is_sound);
     let last = |reply: &SurveyReply| reply.last.map(|id| (id.term, id.index));
@@ -48,7 +51,7 @@ mod tests {
         let mut replies = vec![(1, reply(index))];
         replies.extend((2..5).map(|id| (id, reply(7))));
         change(&mut replies[0].1);
-        choose(&[(0..voters).collect()], 2, &replies)
+        choose(&[(0..voters).collect()], 2, FlushMode::Sync, &replies)
     }
 
     #[test]

@@ -92,6 +92,7 @@ impl Network {
     async fn ask(&self, link: &Link) -> Result<pb::SurveyReply, String> {
         let request = pb::SurveyRequest {
             hello: Some(self.identity.hello(link.member())),
+            trouble: None,
         };
         let address = link.address();
         let answer = async { link.client()?.survey(request).await };

@@ -485,7 +485,12 @@ impl pb::raft_server::Raft for Service {
         &self,
         request: Request<pb::SurveyRequest>,
     ) -> Result<Response<pb::SurveyReply>, Status> {
-        let from = self.admit(request)?.hello.map(|hello| hello.from);
+        let request = self.admit(request)?;
+        let from = request.hello.map(|hello| hello.from);
+        if let Some((from, trouble)) = from.zip(request.trouble) {
+            let health = &self.parts.repair_source.health;
+            health.lock().add_report(from, trouble, Instant::now());
+        }
         let witness = &self.parts.rollback.network.witness;
         let voter_state = *self.parts.voter_state.borrow();
         let raft = self.parts.raft.get();

@@ -208,7 +208,12 @@ impl SeedClient {
             let calls = members.iter().map(|member| {
                 let hello = self.hello(*member);
                 self.call(*member, RESPOND_WITHIN, async move |mut client| {
-                    client.survey(pb::SurveyRequest { hello }).await
+                    client
+                        .survey(pb::SurveyRequest {
+                            hello,
+                            trouble: None,
+                        })
+                        .await
                 })
             });
             let results = self.runtime.block_on(futures::future::join_all(calls));

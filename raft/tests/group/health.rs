@@ -50,6 +50,13 @@ async fn a_blocked_member_is_unavailable_only_if_its_sends_fail() {
     wait_unavailable(&cluster, &[leader]).await;
     wait_blocked(cluster.group(leader)).await;
     assert!(cluster.group(leader).serves(), "its role is outdated");
+    until("the others know the cause", || {
+        let mut reports = cluster.groups.values().map(Group::trouble_reports);
+        let names_it = |report: &String| report.starts_with("blocked: ");
+        let all = reports.all(|reports| reports.get(&leader).is_some_and(names_it));
+        all.then_some(())
+    })
+    .await;
     drop(blocked);
     wait_unavailable(&cluster, &[]).await;
 }

@@ -14,7 +14,8 @@ use serde_json::json;
 
 use super::exposure::{self, Server};
 use super::lag::Sample;
-use super::{Call, Command, Running, absent_groups, trouble};
+use super::trouble::Troubles;
+use super::{Call, Command, Running, absent_groups};
 use crate::command::message_text::visible;
 use crate::command::one_line;
 use crate::known_groups::Survey;
@@ -259,7 +260,7 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
         ));
         return findings;
     };
-    let mut troubles = BTreeMap::new();
+    let mut troubles = Troubles::default();
     let mut versions = BTreeMap::<String, BTreeSet<&str>>::new();
     let mut differing = BTreeMap::new();
     for address in addresses {
@@ -274,7 +275,7 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
         let Ok(runtime) = admin.broker_runtime(address).await else {
             continue;
         };
-        troubles.extend(trouble::of_member(name, &runtime.table));
+        troubles.add(&runtime.table);
         let text = |key: &str| {
             runtime
                 .table
@@ -304,7 +305,7 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
         let version = text("brokerVersionDesc").to_owned();
         versions.entry(version).or_default().insert(address);
     }
-    findings.splice(..0, of_members(name, &members, troubles));
+    findings.splice(..0, of_members(name, &members, &troubles));
     findings.extend(differing.into_iter().map(|(key, values)| {
         finding(
             format!("the members of {name} differ in {key}: {values}"),
@@ -323,12 +324,8 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
     findings
 }
 
-/// Findings from the status that the members report. `troubles` are their own diagnoses, by ID.
-fn of_members(
-    name: &str,
-    group: &GroupMembers,
-    mut troubles: BTreeMap<u64, Finding>,
-) -> Vec<Finding> {
+/// Findings from the status that the members report.
+fn of_members(name: &str, group: &GroupMembers, troubles: &Troubles) -> Vec<Finding> {
     let mut findings = Vec::new();
     let voters = group
         .members
@@ -368,7 +365,7 @@ fn of_members(
     }
     for member in &group.members {
         // A member whose Raft thread is blocked does not respond to the others, although it runs.
-        if let Some(trouble) = troubles.remove(&member.id) {
+        if let Some(trouble) = troubles.of(name, member, group.told_by) {
             findings.push(trouble);
         } else if !member.answers {
             findings.push(finding(
@@ -431,7 +428,7 @@ mod tests {
             members,
             ..GroupMembers::default()
         };
-        of_members("b", &group, BTreeMap::new())
+        of_members("b", &group, &Troubles::default())
             .into_iter()
             .map(|found| found.what)
             .collect()

@@ -34,6 +34,8 @@ impl Admin {
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value))
             .collect();
+        let troubles = self.group.trouble_reports().into_iter();
+        table.extend(troubles.map(|(id, report)| (format!("raftTrouble.n{id}"), report)));
         let log = self.group.store().log.options().dir.display();
         let ratio = table.get("commitLogDiskRatio").cloned();
         table.insert(
@@ -221,10 +223,6 @@ impl Admin {
             ),
             ("raftRecovering", self.group.recovering().to_string()),
         ]);
-        let trouble = self.group.trouble();
-        let described = trouble.map(|it| (it.to_string(), it.cause().to_owned()));
-        let (text, cause) = described.unwrap_or_default();
-        table.extend([("raftTrouble", text), ("raftTroubleCause", cause)]);
     }
 
     /// The last trim that this member brought about; empty if there was none.
