@@ -359,8 +359,8 @@ impl Group {
         Box::pin(all_responses(self.ask_each(request, timeout, true)))
     }
 
-    /// As [`ask_others`](Self::ask_others), for a request that one member is enough for. Returns the
-    /// first response that `is_enough`, and cancels the other requests.
+    /// As [`ask_others`](Self::ask_others), for a request that one member is enough for. Returns
+    /// the first response that `is_enough`, and cancels the other requests.
     pub fn ask_any<'a>(
         &'a self,
         request: &'a RemotingCommand,

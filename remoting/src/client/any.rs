@@ -21,8 +21,8 @@ type Outcome = (usize, Result<RemotingCommand, ClientError>);
 
 impl Client {
     /// Asks one server after the other until a response `is_final`, for `within` at most. The
-    /// request must be safe to repeat. Returns the outcomes in the order of arrival, so that a final
-    /// response is the last one.
+    /// request must be safe to repeat. Returns the outcomes in the order of arrival, so that a
+    /// final response is the last one.
     ///
     /// A silent server costs a fraction of a second until one of its requests has failed. From then
     /// on it is asked last.

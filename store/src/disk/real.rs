@@ -45,7 +45,8 @@ impl Disk for RealDisk {
     }
 
     fn size_of(&self, path: &Path) -> io::Result<u64> {
-        // After a `stat`, recent kernels give the next write a new timestamp, which dirties the inode.
+        // After a `stat`, recent kernels give the next write a new timestamp, which dirties the
+        // inode.
         File::open(path)?.seek(SeekFrom::End(0))
     }
 

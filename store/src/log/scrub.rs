@@ -58,7 +58,8 @@ impl CommitLog {
         Ok(step)
     }
 
-    /// As [`scrub`](Self::scrub), but fails at a file that is short or missing, and returns all holes.
+    /// As [`scrub`](Self::scrub), but fails at a file that is short or missing, and returns all
+    /// holes.
     fn scrub_on(&self, cursor: &mut ScrubCursor, bytes_max: u64) -> Result<ScrubStep> {
         let shared = self.shared();
         let generation = shared.holes.generation.load(Ordering::Acquire);

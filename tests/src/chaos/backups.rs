@@ -27,7 +27,8 @@ const RETRY_SECONDS: &str = "20";
 const ENDS_WITHIN: Duration = Duration::from_secs(300);
 /// `storetool`'s exit code for a failure that it has handled.
 const FAILED: i32 = 2;
-/// Each backup copies the whole log. Resting so many times as long keeps it from starving the group.
+/// Each backup copies the whole log. Resting so many times as long keeps it from starving the
+/// group.
 const REST: u32 = 2;
 
 /// The backups of a run, one at a time.

@@ -20,7 +20,8 @@ pub enum Kind {
     Partition,
     /// One member cannot hear the others, or they cannot hear it.
     OneWay,
-    /// Two members do not see each other, and the third sees both: each member sees a majority, no two the same.
+    /// Two members do not see each other, and the third sees both: each member sees a majority, no
+    /// two the same.
     Ring,
     /// What a member and the others send each other arrives late.
     Slow,

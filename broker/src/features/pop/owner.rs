@@ -5,8 +5,8 @@
 //! judges no receipt.
 //!
 //! An owner has no period. It sleeps until it gets a job, a held poll ends or can be served, or its
-//! mailbox is marked stale. Invariant: a refresh follows any such event within [`REFRESH_PAUSE`], and
-//! is repeated until nothing is left to retry.
+//! mailbox is marked stale. Invariant: a refresh follows any such event within [`REFRESH_PAUSE`],
+//! and is repeated until nothing is left to retry.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;

@@ -1,4 +1,5 @@
-//! The figures of the process over HTTP (`metricsPromExporterPort`): `/metrics` and the health checks.
+//! The figures of the process over HTTP (`metricsPromExporterPort`): `/metrics` and the health
+//! checks.
 //!
 //! One listener serves the figures of all members of the process. The label `group` tells them apart.
 

@@ -439,7 +439,8 @@ impl FaultInjector {
     }
 
     /// Starts a member again that ended although no fault ended it, and returns an error that says so. There is no error if its
-    /// disk was full or its log was truncated under it: such a member may end, and its supervisor starts it again.
+    /// disk was full or its log was truncated under it: such a member may end, and its supervisor
+    /// starts it again.
     pub fn start_again(&mut self, member: usize) -> Result<()> {
         let ended = self.subject.require_running();
         if self.wipe_if_identity_is_rejected(member)? {
