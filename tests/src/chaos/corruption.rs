@@ -222,7 +222,7 @@ mod tests {
 
     /// A store whose log has ten entries of 100 bytes, and a preallocated second segment.
     fn store() -> (tempfile::TempDir, Vec<u8>) {
-        let mut entry = vec![0; 100];
+        let mut entry = [0; 100];
         entry[7] = 100;
         let crc = crc32c::crc32c(&entry[..96]);
         entry[40..44].copy_from_slice(&crc.to_be_bytes());
