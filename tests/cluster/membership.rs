@@ -69,9 +69,7 @@ fn members_come_and_go_under_load() -> Result<()> {
     let new = trial.cluster.prepare_joining()?;
     trial.cluster.start_member(new)?;
     let place = trial.cluster.raft_address(new);
-    wait_for("n4 to listen", WITHIN, STEP, || {
-        std::net::TcpStream::connect(&place).ok()
-    })?;
+    trial.cluster.wait_said(new, "member started")?;
     let words = [
         "replaceMember",
         "-g",

@@ -1,6 +1,6 @@
 //! TLS and access control for a cluster, from the files that `mqadmin initSecurity` writes.
 //!
-//! The harness opens connections in many places, so the settings are global: while a [`Secured`]
+//! The harness opens connections in many places, so the settings are global: while a `Secured`
 //! exists, every [`Connection`](crate::wire::Connection) of this process uses TLS and signs as the
 //! super user, and the client crate signs as [`APPLICATION`]. Such a process runs one cluster at a
 //! time.
