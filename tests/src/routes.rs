@@ -129,11 +129,12 @@ impl Timeline {
             answers: self.told.len(),
             ..Report::default()
         };
+        let reigns = [self.reigns.clone(), self.unseen_reigns(late)].concat();
         // The wrong answers under way, by nameserver.
         let mut open: BTreeMap<&str, Complaint> = BTreeMap::new();
         for told in self.told.iter().filter(|told| !self.is_excused(told)) {
             let wrong = told.leader.as_deref().and_then(|leader| {
-                let (since, why) = self.wrong(told, leader)?;
+                let (since, why) = self.wrong(&reigns, told, leader)?;
                 Some(Complaint {
                     nameserver: told.nameserver.clone(),
                     leader: leader.to_owned(),
@@ -165,6 +166,33 @@ impl Timeline {
         report
     }
 
+    /// A leadership can be too short to be sampled. If a route changes to a member at most `late`
+    /// around the end of a term without a known leader, that member counts as its leader.
+    fn unseen_reigns(&self, late: Duration) -> Vec<TermLeader> {
+        let is_known = |term| self.reigns.iter().any(|reign| reign.term == term);
+        let mut named = BTreeMap::new();
+        let changes = self.told.iter().filter(|told| {
+            let before = named.insert(&told.nameserver, &told.leader);
+            before.is_some_and(|before| *before != told.leader)
+        });
+        let reign = |told: &RouteAnswer| {
+            let next = self.reigns.iter().find(|next| {
+                let distance = told
+                    .called
+                    .since(next.from)
+                    .max(next.from.since(told.called));
+                distance <= late && next.term > 1 && !is_known(next.term - 1)
+            })?;
+            let leader = told.leader.clone();
+            Some(TermLeader {
+                term: next.term - 1,
+                leader: leader.filter(|it| Some(it) != self.endpoint.as_ref())?,
+                from: told.called,
+            })
+        };
+        changes.filter_map(reign).collect()
+    }
+
     fn is_excused(&self, told: &RouteAnswer) -> bool {
         self.silences.iter().any(|(nameserver, from, to)| {
             *nameserver == told.nameserver
@@ -175,16 +203,20 @@ impl Timeline {
 
     /// Since when the answer has been wrong, and why. It is judged by what was true when the nameserver was asked, as it
     /// may be as old as the question.
-    fn wrong(&self, told: &RouteAnswer, leader: &str) -> Option<(Nanos, String)> {
+    fn wrong(
+        &self,
+        reigns: &[TermLeader],
+        told: &RouteAnswer,
+        leader: &str,
+    ) -> Option<(Nanos, String)> {
         // Leaderships that began before the question. A new leader may register before it was seen to serve.
-        let begun = self.reigns.iter().filter(|reign| reign.from <= told.called);
+        let begun = reigns.iter().filter(|reign| reign.from <= told.called);
         let current = begun.max_by_key(|reign| reign.term);
         if Some(leader) == self.endpoint.as_deref() {
             // The leader endpoint is the right address as long as there is a leader that can listen there.
             let current = current?;
             let died = self.died(&current.leader, told.called)?;
-            let next = self
-                .reigns
+            let next = reigns
                 .iter()
                 .any(|reign| reign.term > current.term && reign.from <= told.answered);
             let gone = died > current.from && !next;
@@ -200,20 +232,18 @@ impl Timeline {
             return Some((died, "it was gone".to_owned()));
         }
         let current = current?;
-        let leads_again = self
-            .reigns
+        let leads_again = reigns
             .iter()
             .any(|reign| reign.leader == leader && reign.term >= current.term);
         if leads_again {
             return None;
         }
         // The member was deposed by the first leadership after its own last one.
-        let own = self
-            .reigns
+        let own = reigns
             .iter()
             .filter(|reign| reign.leader == leader && reign.from <= told.called);
         let own = own.map(|reign| reign.term).max().unwrap_or(0);
-        let next = self.reigns.iter().filter(|reign| reign.term > own);
+        let next = reigns.iter().filter(|reign| reign.term > own);
         let next = next.min_by_key(|reign| reign.term)?;
         Some((
             next.from,
@@ -463,6 +493,19 @@ mod tests {
             &[REIGNS[0], REIGNS[1], (3, "a", 6_900)],
         );
         assert_eq!(judge(&again), [""; 0]);
+    }
+
+    #[test]
+    fn a_leadership_may_be_too_short_to_be_seen() {
+        let reigns = [REIGNS[0], REIGNS[1], (4, "b", 9_000)];
+        let until = |end| {
+            let answers = [(0, 5_000, "a"), (5_000, 8_700, "b"), (8_700, end, "a")];
+            judge(&timeline(&answers, &[], &reigns))
+        };
+        assert_eq!(until(9_200), [""; 0]);
+        let found =
+            "nameserver ns names a as the leader 1900 ms after b served in the higher term 4";
+        assert_eq!(until(11_000), [found]);
     }
 
     #[test]
