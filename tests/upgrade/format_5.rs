@@ -167,9 +167,12 @@ fn finish_jobs(cluster: &mut Cluster) -> Result<()> {
     require_pop(connection, &[(6, 0), (7, 0), (8, 0), (9, 0)])?;
     calls::call(connection, &ack).context("acknowledge with the stored handle")?;
     advance(cluster, 10 * MINUTE_MS)?;
-    // A leader measures invisible times on its monotonic clock; only the next one sees the jump.
-    let next = (cluster.wait_leader()? + 1) % cluster.members.len();
-    wait_ok("a transfer", WITHIN, STEP, || cluster.transfer_leader(next))?;
+    // A leader measures invisible times on its monotonic clock, so the jump takes effect in a new
+    // term. Only this leader is known to have seen the jump by now.
+    let leader = cluster.wait_leader()?;
+    for next in [(leader + 1) % cluster.members.len(), leader] {
+        wait_ok("a transfer", WITHIN, STEP, || cluster.transfer_leader(next))?;
+    }
     require_pop(connection, &[(1, 1), (3, 1)])
 }
 
