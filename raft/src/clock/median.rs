@@ -33,6 +33,16 @@ pub(super) fn estimate(
     })
 }
 
+/// The time to continue from once another member has reported its group time.
+///
+/// Only for a member that has never read all clocks, whose `previous_ms` is therefore a guess. So
+/// may the report be, if it comes from a member with an empty log: the later evidence counts.
+pub(super) fn adopt(previous_ms: Option<i64>, reported_ms: i64, stored_ms: i64) -> i64 {
+    let reported_ms = reported_ms.max(stored_ms);
+    let previous_ms = previous_ms.filter(|previous| !is_future(reported_ms, *previous));
+    previous_ms.unwrap_or(reported_ms)
+}
+
 /// The time of the first reading that forms a quorum with those before it.
 fn completes_quorum<'a>(
     configs: &[BTreeSet<u64>],
@@ -87,6 +97,14 @@ mod tests {
             assert_eq!(of(&[&[0, 1, 2]], &[to, to], Some(NOW)), Some(to));
             assert_eq!(of(&[&[0]], &[to], Some(NOW)), Some(to));
         }
+    }
+
+    #[test]
+    fn a_guess_that_follows_a_slow_clock_is_not_adopted_and_not_kept() {
+        assert_eq!(adopt(None, BEHIND, NOW), NOW, "the log disproves it");
+        assert_eq!(adopt(Some(BEHIND), NOW, 0), NOW, "the log is empty");
+        assert_eq!(adopt(Some(NOW), BEHIND, 0), NOW);
+        assert_eq!(adopt(Some(NOW), NOW + 20, 0), NOW, "jitter adds no drift");
     }
 
     #[test]

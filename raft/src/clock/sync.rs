@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use raftmq_store::CommitLog;
 use tokio::sync::watch;
 
-use super::median::{Reading, estimate};
+use super::median::{Reading, adopt, estimate};
 use super::{FUTURE_MS, GroupClock, last_store_time, now_ms};
 use crate::network::Network;
 use crate::read_index::configs;
@@ -33,9 +33,9 @@ pub(crate) struct ClockSync {
 impl ClockSync {
     pub(crate) async fn run(self) {
         let stored_ms = last_store_time(&self.log);
-        let mut was_wrong = false;
+        let (mut was_wrong, mut is_confirmed) = (false, false);
         loop {
-            self.round(stored_ms).await;
+            is_confirmed |= self.round(stored_ms, is_confirmed).await;
             let skew_ms = self.clock.skew_ms();
             let is_wrong = skew_ms.saturating_abs() > FUTURE_MS;
             match (was_wrong, is_wrong) {
@@ -53,7 +53,8 @@ impl ClockSync {
 
     /// Refines the estimate with every response, so that an unresponsive voter delays nothing.
     /// Readings are offsets from the monotonic clock, which makes them comparable.
-    async fn round(&self, stored_ms: i64) {
+    /// True if every voter responded, which confirms group time.
+    async fn round(&self, stored_ms: i64, is_confirmed: bool) -> bool {
         let configs = configs(&self.raft, &self.network);
         let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
         let mut responses: FuturesUnordered<_> = voters.iter().map(|id| self.read(*id)).collect();
@@ -64,14 +65,17 @@ impl ClockSync {
                 continue;
             };
             readings.push(reading);
-            previous = previous.or(agreed);
             let stored = stored_ms.saturating_sub(self.clock.monotonic_ms());
+            if let Some(reported) = agreed.filter(|_| !is_confirmed) {
+                previous = Some(adopt(previous, reported, stored));
+            }
             if let Some(offset) = estimate(&configs, &mut readings, previous, stored) {
                 self.clock.set_offset(offset);
                 self.synchronized
                     .send_if_modified(|done| !std::mem::replace(done, true));
             }
         }
+        !voters.is_empty() && readings.len() == voters.len()
     }
 
     /// A member's wall clock and, if it has one, its group time.
