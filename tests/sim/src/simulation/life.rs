@@ -187,6 +187,10 @@ impl Simulation {
                 None => return self.call_operator(id, &error),
             }
         }
+        // With a vote and no entry, a member cannot tell whether it has lost its log.
+        let member = &mut self.members[id];
+        let log = member.life.as_ref().map(|life| &life.store.log);
+        member.recovering |= log.is_some_and(|log| log.last().or(log.purged()).is_none());
         self.look_at(id)
     }
 
