@@ -148,6 +148,7 @@ pub(crate) async fn start(
         repair_source: repair_source.clone(),
         voter_state: voter_state_rx.clone(),
         heard: heard.clone(),
+        heartbeat: options.heartbeat,
         newest,
         stream_ended: stream_ended.clone(),
         streams_max,

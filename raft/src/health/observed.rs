@@ -16,6 +16,9 @@ pub(super) const SAMPLE_PERIOD: Duration = Duration::from_millis(250);
 /// How long sends may fail before the other members are asked. With their response time, this
 /// stays below the 2 s that the manual promises.
 const GRACE: Duration = Duration::from_millis(1200);
+/// The part of [`GRACE`] that is left at least when a new leader appears, to connect to it. A whole
+/// grace period would exceed the 2 s if leadership changes while only this member fails.
+const NEW_LEADER_GRACE: Duration = Duration::from_millis(500);
 /// A success counts as evidence for other members for this long. It is less than [`GRACE`], so a
 /// success from before a fault of the whole group is never held against them.
 const EVIDENCE_LASTS: Duration = Duration::from_millis(700);
@@ -67,8 +70,8 @@ pub(crate) struct Observed {
     /// Since when this member has been behind its leader without applying anything.
     behind: Option<Instant>,
     leader: Option<u64>,
-    /// The latest success of a probe, or change of the leader.
-    trusted: Instant,
+    /// When the grace period after the latest successful probe, or change of the leader, ends.
+    trusted_until: Instant,
     /// The latest success of a forwarded request.
     forwarded: Option<Instant>,
     /// The first and the latest of the consecutive successful probes.
@@ -95,7 +98,7 @@ impl Observed {
             stalled: Duration::ZERO,
             behind: None,
             leader: None,
-            trusted: now,
+            trusted_until: now + GRACE,
             forwarded: None,
             streak: None,
             failure: None,
@@ -147,14 +150,15 @@ impl Observed {
     /// The path to a new leader gets a grace period of its own.
     pub(super) fn follow(&mut self, leader: Option<u64>, now: Instant) {
         if leader.is_some() && leader != self.leader {
-            (self.leader, self.trusted, self.streak) = (leader, now, None);
+            (self.leader, self.streak) = (leader, None);
+            self.trusted_until = self.trusted_until.max(now + NEW_LEADER_GRACE);
         }
     }
 
     /// A probe has reached a leader that commits, and that has applied `applied` if it says so.
     pub(super) fn probe_succeeded(&mut self, applied: Option<u64>, now: Instant) {
         let first = self.streak.map_or(now, |(first, _)| first);
-        (self.trusted, self.streak) = (now, Some((first, now)));
+        (self.trusted_until, self.streak) = (now + GRACE, Some((first, now)));
         (self.failure, self.unavailable) = (None, None);
         let is_behind = applied.is_some_and(|applied| applied > self.sample.applied);
         self.behind = is_behind.then(|| self.behind.unwrap_or(now));
@@ -177,7 +181,7 @@ impl Observed {
     /// From when on the other members have to be asked, unless a probe succeeds first.
     pub(super) fn doubt_from(&self) -> Instant {
         let busy = self.forwarded.filter(|_| self.failure.is_none());
-        busy.map_or(self.trusted, |at| at.max(self.trusted)) + GRACE
+        busy.map_or(self.trusted_until, |at| self.trusted_until.max(at + GRACE))
     }
 
     /// Takes what the other members have said.
@@ -328,11 +332,11 @@ mod tests {
         observed.follow(Some(1), now + SECOND);
         observed.follow(None, now + SECOND * 2);
         observed.follow(Some(1), now + SECOND * 2);
-        assert_eq!(observed.doubt_from(), now + SECOND + GRACE);
+        assert_eq!(observed.doubt_from(), now + SECOND + NEW_LEADER_GRACE);
         observed.request_succeeded(now + SECOND * 3);
         assert_eq!(observed.doubt_from(), now + SECOND * 3 + GRACE);
         observed.probe_failed("outdated rules".to_owned());
-        assert_eq!(observed.doubt_from(), now + SECOND + GRACE);
+        assert_eq!(observed.doubt_from(), now + SECOND + NEW_LEADER_GRACE);
     }
 
     #[test]

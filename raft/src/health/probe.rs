@@ -179,17 +179,21 @@ impl Prober {
         let others = network.links.others().into_iter();
         let mut replies: FuturesUnordered<_> = others.map(|id| self.ask(id)).collect();
         let mut responding = BTreeSet::from([parts.options.self_id]);
+        let mut heard = BTreeSet::new();
         while let Some(reply) = replies.next().await {
             let Some((id, reply)) = reply else { continue };
             if reply.sends_work.unwrap_or(reply.leads) {
                 return Others::Work;
             }
             responding.insert(id);
+            heard.extend(reply.hears);
         }
         // A leader whose heartbeats arrive may serve its own clients, although nobody reaches it.
-        let leader = parts.role.borrow().leader;
-        let is_one_way = leader.is_some_and(|leader| !responding.contains(&leader))
-            && *parts.heard.lock() + parts.options.heartbeat * 2 > began;
+        // What the others hear counts too, as this member may be frozen or partitioned from it.
+        if *parts.heard.lock() + parts.options.heartbeat * 2 > began {
+            heard.extend(parts.role.borrow().leader);
+        }
+        let is_one_way = !heard.is_subset(&responding);
         match is_one_way || !is_quorum(&configs(&parts.raft, network), &responding) {
             true => Others::Work,
             false => Others::Fail,

@@ -79,6 +79,7 @@ pub(crate) struct ServerParts {
     pub(crate) request_waits: Arc<Notify>,
     /// When a leader was last heard.
     pub(crate) heard: Arc<Mutex<Instant>>,
+    pub(crate) heartbeat: Duration,
     /// The newest leader that was heard.
     pub(crate) newest: watch::Sender<Option<Vote>>,
     /// Told when the leader's stream of entries has ended.
@@ -495,7 +496,10 @@ impl pb::raft_server::Raft for Service {
         let voter_state = *self.parts.voter_state.borrow();
         let raft = self.parts.raft.get();
         let reply = self.parts.repair_source.survey(voter_state, raft);
+        let is_led = self.parts.heard.lock().elapsed() < self.parts.heartbeat * 2;
+        let leader = self.parts.newest.borrow().filter(|_| is_led);
         Ok(Response::new(pb::SurveyReply {
+            hears: leader.map(|vote| vote.leader_id.voted_for),
             witnessed: from.and_then(|from| witness.of(from)),
             saved_term: Some(self.parts.vote.term()),
             wall_ms: Some(now_ms()),
