@@ -24,6 +24,7 @@ use raftmq_proto::message::name;
 use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};
+use crate::hedge;
 use crate::instance::{Instance, InstanceOptions};
 use crate::nameservers::{check, expect_success, read_body, read_header};
 use crate::security::Security;
@@ -389,26 +390,26 @@ impl Admin {
     /// [`Error::Refused`] with code 206 when none is online; see [`Error`].
     pub async fn consumer_connection(&self, group: &str) -> Result<ConsumerConnection> {
         let route = self.topic_route(&name::retry_topic(group)).await?;
-        let mut failure = Error::Refused {
+        let offline = || Error::Refused {
             address: String::new(),
             code: response::CONSUMER_NOT_ONLINE,
             remark: "Not found the consumer group connection".to_owned(),
         };
         // Consumers connect only to the broker groups that have their topics, and each broker group
         // knows only the consumers that are connected to it.
-        for address in serving_addresses(&route) {
-            match self.consumer_connection_at(&address, group).await {
-                Ok(connection) if !connection.connection_set.is_empty() => return Ok(connection),
-                Ok(_) => {}
-                // A broker that cannot tell may be the one that knows the group. So its error counts
-                // more than those that say that the group is not online.
-                Err(error) if failure.code() == Some(response::CONSUMER_NOT_ONLINE) => {
-                    failure = error;
-                }
-                Err(_) => {}
-            }
-        }
-        Err(failure)
+        let ask = |address: String| async move {
+            let found = self.consumer_connection_at(&address, group).await?;
+            let is_online = !found.connection_set.is_empty();
+            is_online.then_some(found).ok_or_else(offline)
+        };
+        let attempts = serving_addresses(&route).into_iter().map(ask).collect();
+        hedge::first_ok(attempts).await.map_err(|errors| {
+            // A broker that cannot tell may be the one that knows the group. So its error counts
+            // more than those that say that the group is not online.
+            let is_offline = |error: &Error| error.code() == Some(response::CONSUMER_NOT_ONLINE);
+            let errors = errors.into_iter();
+            errors.min_by_key(is_offline).unwrap_or_else(offline)
+        })
     }
 
     /// The members of a broker group, and how far the log of each one is. Any member takes the request; while there is no leader, it

@@ -32,6 +32,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::allocate::averagely;
 use crate::call::{Plan, Target};
 use crate::error::{Error, Result};
+use crate::hedge;
 use crate::instance::{Consumer, Instance, InstanceOptions};
 use crate::message::MessageExt;
 use crate::nameservers::read_body;
@@ -440,14 +441,11 @@ impl Shared {
         if self.options.model == MessageModel::Broadcasting {
             return Ok(route.subscribe_queues.clone());
         }
-        let mut answer = Err(Error::NoRoute {
-            topic: topic.to_owned(),
-        });
         // Members register at every broker group, so any of them can tell.
-        for group in &route.groups {
-            answer = self.member_ids(topic, &group.broker_name).await;
+        let attempts = route.groups.iter().map(|group| async move {
+            let answer = self.member_ids(topic, &group.broker_name).await;
             match &answer {
-                Ok(_) => break,
+                Ok(_) => {}
                 // No heartbeat helps until an operator has created the group.
                 Err(error) if error.code() == Some(response::SUBSCRIPTION_GROUP_NOT_EXIST) => {
                     self.warn_of_missing_group(&group.broker_name, error);
@@ -458,8 +456,14 @@ impl Shared {
                 }
                 Err(_) => inner.heartbeat_soon(),
             }
-        }
-        let mut ids = answer?;
+            answer
+        });
+        let found = hedge::first_ok(attempts.collect()).await;
+        let mut ids = found.map_err(|mut errors| {
+            errors.pop().unwrap_or_else(|| Error::NoRoute {
+                topic: topic.to_owned(),
+            })
+        })?;
         ids.sort();
         if !ids.iter().any(|id| *id == inner.client_id) {
             inner.heartbeat_soon();
