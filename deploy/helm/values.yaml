@@ -22,6 +22,8 @@ broker:
   config:
     # Probes and Prometheus connect to the pod's address. Use "::" in an IPv6 cluster.
     metricsPromExporterHost: 0.0.0.0
+    # Adds RocketMQ's rocketmq_* metrics.
+    # metricsExporterType: PROM
   storage:
     size: 50Gi
     # Empty: the cluster's default class.
@@ -64,6 +66,9 @@ spread:
 external:
   # None, NodePort or LoadBalancer.
   type: None
+  # Cluster: brokers see a node's address instead of the client's, so rules by address do not work.
+  # Local: they see the client's, but a node passes connections only to its own pods.
+  trafficPolicy: Cluster
   # NodePort: the name or address at which clients reach the nodes, the nameservers' port, and the
   # port for 5.x SDKs.
   host: ""

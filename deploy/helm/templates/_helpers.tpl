@@ -54,6 +54,8 @@ ClusterIP Service); unready (whether it includes pods that are not ready).
 {{- $annotations := .internal | ternary dict (deepCopy $external.annotations) }}
 {{- if eq $type "LoadBalancer" }}
 {{- $host := printf "%s.%s" .name $external.domain }}
+{{- /* ExternalDNS reads the first prefix from v0.22 on, and the second before. */}}
+{{- $_ := set $annotations "external-dns.kubernetes.io/hostname" $host }}
 {{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" $host }}
 {{- end }}
 ---
@@ -70,6 +72,9 @@ spec:
   selector: {{ toJson .selector }}
   {{- if .unready }}
   publishNotReadyAddresses: true
+  {{- end }}
+  {{- if and (not .internal) $external.trafficPolicy }}
+  externalTrafficPolicy: {{ $external.trafficPolicy }}
   {{- end }}
   {{- if and (eq $type "LoadBalancer") $external.sourceRanges }}
   loadBalancerSourceRanges: {{ toJson $external.sourceRanges }}

@@ -4,10 +4,10 @@
 {{- define "raftmq.checkConfig" }}
 {{- $reserved := list "broker(Name|ClusterName|IP1?)" "raftJoin" "storePath.*" "kvConfigPath"
   "(enable)?dLed?ger(Group|Peers|SelfId|CommitLog)" "(listen|advertised|metricsPromExporter)Port"
-  "leaderEndpoint(GrpcPort)?" "grpcServerPort" "namesrvAddr" "metricsExporterType" }}
+  "leaderEndpoint(GrpcPort)?" "grpcServerPort" "namesrvAddr" }}
 {{- $secret := "initAuthenticationUser|innerClientAuthenticationCredentials|tls.*KeyPassword" }}
 {{- $managed := include "raftmq.security" (dict "root" .root "component" .component) | fromYaml }}
-{{- range $key, $_ := .config }}
+{{- range $key, $value := .config }}
 {{- if regexMatch (printf "(?i)^(%s)$" $secret) $key }}
 {{- fail (printf "%s.%s is not allowed: it would be stored in a ConfigMap. Use the Secrets of the security values" $.path $key) }}
 {{- end }}
@@ -18,6 +18,9 @@
 {{- end }}
 {{- if regexMatch (printf "(?i)^(%s)$" (join "|" $reserved)) $key }}
 {{- fail (printf "%s.%s is not allowed: the chart manages identity, ports and paths" $.path $key) }}
+{{- end }}
+{{- if and (eq (lower $key) "metricsexportertype") (ne (toString $value | upper) "PROM") }}
+{{- fail (printf "%s.%s=%v is not allowed: the probes need the metrics port, so it can only be PROM" $.path $key $value) }}
 {{- end }}
 {{- if and (eq (lower $key) "raftvotedespiteloss") (not $.member) }}
 {{- fail (printf "%s.%s can lose messages: set it only in groups[].memberConfig" $.path $key) }}

@@ -18,12 +18,13 @@ POD = {
     "tolerations": [{"key": "pool", "operator": "Exists"}],
     "priorityClassName": "123",
 }
+BROKER_CONFIG = {"regionId": TEXT, "seedRateMax": 1 << 30, "traceOn": True}
 CONFIGURED: Json = {
     "clusterName": "123",
     "imagePullSecrets": [{"name": "no"}],
     "spread": {"nodes": "preferred", "zones": "required"},
     "namesrv": POD,
-    "broker": {**POD, "config": {"regionId": TEXT, "seedRateMax": 1 << 30, "traceOn": True}},
+    "broker": {**POD, "config": {**BROKER_CONFIG, "metricsExporterType": "PROM"}},
     "groups": [
         {"name": "no", "config": {"traceOn": False}, "memberConfig": {"n1": {"seedRateMax": 1e7}}},
         {"name": "1e3"},
@@ -36,6 +37,7 @@ NODE_PORT: Json = {
 LOAD_BALANCER = {
     "type": "LoadBalancer",
     "domain": "mq.test",
+    "trafficPolicy": "Local",
     "sourceRanges": ["192.0.2.0/24"],
     "annotations": {"note": TEXT},
 }
@@ -62,6 +64,8 @@ REJECTED: list[tuple[str, Json]] = [
     ("two Services", {"groups": [{"name": "namesrv"}]}),
     ("two Services", {"groups": [{"name": "grpc"}]}),
     ("grpcServerPort is not allowed", {"broker": {"config": {"grpcServerPort": 0}}}),
+    ("can only be PROM", {"broker": {"config": {"metricsExporterType": "DISABLE"}}}),
+    ("trafficPolicy", {"external": {"trafficPolicy": "local"}}),
     ("30081 is in use", {**NODE_PORT, "groups": [{"name": "a", "nodePort": 30080}]}),
     ("stored in a ConfigMap", {"broker": {"config": {"initAuthenticationUser": "{}"}}}),
     ("needs credentialsSecret", {"security": {"access": {"aclSecret": "a"}}}),
@@ -86,6 +90,19 @@ def check_console(tools: Tools) -> None:
     check("ca.crt" in str(pod) and "tools.yml" not in str(pod), f"the console's pod: {pod}")
 
 
+def check_external(tools: Tools) -> None:
+    """Every version of ExternalDNS finds the names, and only external Services have the policy."""
+    rendered = must(*tools.helm, "template", "r", *tools.chart(VARIANTS[1]))
+    services = [it for it in yaml.safe_load_all(rendered) if it and it["kind"] == "Service"]
+    external = [it for it in services if it["spec"]["type"] == "LoadBalancer"]
+    with_policy = [it for it in services if it["spec"].get("externalTrafficPolicy") == "Local"]
+    check(external and external == with_policy, f"these keep the client's address: {with_policy}")
+    for metadata in (service["metadata"] for service in external):
+        host = metadata["name"].removesuffix("-external") + ".mq.test"
+        for prefix in ("external-dns.kubernetes.io", "external-dns.alpha.kubernetes.io"):
+            check(metadata["annotations"].get(f"{prefix}/hostname") == host, f"{metadata}")
+
+
 def check_chart(work: Path) -> None:
     tools = Tools(work, "mq")
     must(*tools.helm, "lint", "--strict", *tools.chart({}))
@@ -93,6 +110,7 @@ def check_chart(work: Path) -> None:
         rejected(text, *tools.helm, "template", "r", *tools.chart(values))
 
     check_console(tools)
+    check_external(tools)
     values = {**CONFIGURED, "metrics": {"podMonitor": True}}
     rendered = yaml.safe_load_all(must(*tools.helm, "template", "r", *tools.chart(values)))
     objects = {(item["kind"], item["metadata"]["name"]): item for item in rendered if item}
