@@ -7,7 +7,7 @@ import sys
 from .. import golang, python
 from ..java import Jars
 from ..matrix.rows import ROWS
-from ..paths import COMPAT, JAVA_VERSIONS
+from ..paths import COMPAT, JAVA_VERSIONS, PROJECT
 from ..process import check, run
 from ..registry import JAVA, Context, plain_case
 from ..v5.clients import fetch_python_sdk
@@ -36,6 +36,24 @@ def measure(row: str, faults: int, clients: list[str], ctx: Context) -> None:
 def haproxy(ctx: Context) -> None:
     """Go consumers keep their queues and their order, and do not wait for their lost pulls."""
     measure("haproxy-kill", 1, ["go"], ctx)
+
+
+# Runs in a network namespace that has nothing but its loopback interface.
+STANDBY = """
+ip link set lo up
+haproxy -D -f "$1"
+ip address add 10.0.0.100/32 dev lo
+for port in 10900 10898 8081; do : < /dev/tcp/10.0.0.100/$port; done
+"""
+
+
+@plain_case("deploy/standby", ("haproxy",), shared=False, only="ours")
+def standby(_ctx: Context) -> None:
+    """HAProxy starts without its address, and accepts connections once it has it."""
+    require_namespaces("nothing")
+    isolated = ["unshare", "--net", "--pid", "--fork", "--kill-child"]
+    done = run([*isolated, "bash", "-ec", STANDBY, "bash", PROJECT / "deploy/haproxy/haproxy.cfg"])
+    check(done.returncode == 0, done.stdout)
 
 
 for name in ROWS:
