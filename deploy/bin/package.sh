@@ -57,12 +57,20 @@ cp -r "$ROOT" "$DEB/opt/raftmq"
 cp "$PROJECT"/deploy/systemd/* "$DEB/lib/systemd/system"
 cp "$PROJECT/deploy/package/namesrv.conf" "$DEB/etc/raftmq"
 echo /etc/raftmq/namesrv.conf >"$DEB/DEBIAN/conffiles"
+# The binary needs the versions of the libraries that it was linked against.
+if command -v dpkg-shlibdeps >/dev/null; then
+    mkdir "$WORK/debian" && touch "$WORK/debian/control"
+    LIBRARIES="$(cd "$WORK" && dpkg-shlibdeps -O "$DEB/opt/raftmq/lib/raftmq" | sed 's/^shlibs:Depends=//')"
+else
+    GLIBC="$(objdump -p "$ROOT/lib/raftmq" | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -V | tail -1)"
+    LIBRARIES="libc6 (>= $GLIBC), libgcc-s1, libstdc++6"
+fi
 cat >"$DEB/DEBIAN/control" <<TEXT
 Package: raftmq
 Version: $VERSION
 Architecture: $(dpkg --print-architecture)
 Maintainer: RaftMQ
-Depends: libc6, libgcc-s1, libstdc++6, procps, adduser
+Depends: $LIBRARIES, procps, adduser
 Section: net
 Priority: optional
 Description: message broker for Apache RocketMQ applications, replicated by Raft

@@ -10,6 +10,9 @@ case "${1:-}" in
     *) die "usage: setup.sh [--tests]" ;;
 esac
 
+[ "$(uname -s) $(getconf LONG_BIT)" = "Linux 64" ] \
+    || die "RaftMQ needs 64-bit Linux, and this is $(uname -sm). Use a container or a virtual machine: docs/install.md#platforms"
+
 # Debian leaves sbin out of an ordinary user's PATH.
 has() { PATH="$PATH:/usr/sbin" command -v "$1" >/dev/null 2>&1; }
 

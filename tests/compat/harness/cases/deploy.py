@@ -333,6 +333,8 @@ def package(ctx: Context) -> None:
     for command in (["tar", "-xzf", archive, "-C", unpacked, "--strip-components=1"], ["dpkg-deb", "-x", debian, root]):
         done = run(command)
         check(done.returncode == 0, f"{command[0]} exited with {done.returncode}:\n{done.stdout}")
+    depends = run(["dpkg-deb", "--field", debian, "Depends"]).stdout
+    check(re.search(r"libc6 \(>= 2\.\d+", depends), f"the package installs with any libc: {depends}")
     for page in unpacked.rglob("*.md"):
         for target in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", page.read_text()):
             check((page.parent / target).exists(), f"{page.relative_to(unpacked)} links to {target}, which is not in the package")
