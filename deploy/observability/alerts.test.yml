@@ -32,6 +32,41 @@ tests:
         exp_samples:
           - {labels: '{namespace="production"}', value: 1}
 
+  # Two clusters with equally named groups and pods, of which only production is in trouble.
+  - interval: 1m
+    input_series:
+      - {series: 'raftmq_send_duration_seconds_count{group="a",release="staging",outcome="stored"}', values: 0+100000x30}
+      - {series: 'raftmq_send_duration_seconds_count{group="a",release="production",outcome="failed"}', values: 0+10x30}
+      - {series: 'raftmq_log_flush_duration_seconds_bucket{group="a",instance="a-0",release="staging",le="0.1"}', values: 0+100000x30}
+      - {series: 'raftmq_log_flush_duration_seconds_bucket{group="a",instance="a-0",release="staging",le="1"}', values: 0+100000x30}
+      - {series: 'raftmq_log_flush_duration_seconds_bucket{group="a",instance="a-0",release="staging",le="+Inf"}', values: 0+100000x30}
+      - {series: 'raftmq_log_flush_duration_seconds_bucket{group="a",instance="a-0",release="production",le="0.1"}', values: 0x30}
+      - {series: 'raftmq_log_flush_duration_seconds_bucket{group="a",instance="a-0",release="production",le="1"}', values: 0+10x30}
+      - {series: 'raftmq_log_flush_duration_seconds_bucket{group="a",instance="a-0",release="production",le="+Inf"}', values: 0+10x30}
+      - {series: 'raftmq_access_rejected_total{instance="a-0",release="staging"}', values: 0x30}
+      - {series: 'raftmq_access_rejected_total{instance="a-0",release="production"}', values: 0+10x30}
+    promql_expr_test:
+      - expr: count by (alertname, release) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RaftMQAccessRejected",release="production"}', value: 1}
+          - {labels: '{alertname="RaftMQSendsFail",release="production"}', value: 1}
+          - {labels: '{alertname="RaftMQSlowFlush",release="production"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'raftmq_dead_letter_age_seconds{consumer_group="first",instance="a"}', values: _x10 5}
+      - {series: 'raftmq_dead_letter_age_seconds{consumer_group="recent",instance="a"}', values: 0+60x5 stale}
+      - {series: 'raftmq_dead_letter_age_seconds{consumer_group="recent",instance="b"}', values: 0+60x10}
+      - {series: 'raftmq_dead_letter_age_seconds{consumer_group="recent",instance="c"}', values: 0+60x10}
+      - {series: 'raftmq_dead_letter_age_seconds{consumer_group="old",instance="a"}', values: 3300+60x10}
+    promql_expr_test:
+      - expr: count by (consumer_group) (ALERTS{alertname="RaftMQDeadLetters",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{consumer_group="first"}', value: 1}
+          - {labels: '{consumer_group="recent"}', value: 1}
+
   - interval: 15s
     input_series:
       - {series: 'raftmq_member_trouble{member="0",cause="sends"}', values: 0x38 1 1}

@@ -90,7 +90,7 @@ groups:
           action: "Find out what fills it. The broker gives up its oldest messages first, then it refuses new ones."
 
       - alert: RaftMQSlowFlush
-        expr: histogram_quantile(0.99, sum by (group, instance, le) (rate(raftmq_log_flush_duration_seconds_bucket[5m]))) > 0.2
+        expr: histogram_quantile(0.99, rate(raftmq_log_flush_duration_seconds_bucket[5m])) > 0.2
         for: 10m
         labels:
           severity: warning
@@ -127,6 +127,17 @@ groups:
           summary: "{{ $labels.consumer_group }} has left messages of {{ $labels.topic }} waiting for more than 15 minutes"
           action: "mqadmin consumerProgress -g {{ $labels.consumer_group }} shows the queues. Start more consumers, or look why they fail."
 
+      - alert: RaftMQDeadLetters
+        # All members report the same age, so a restart or a leader change does not end the alert.
+        expr: >-
+          min by (cluster, namespace, job, release, group, consumer_group)
+          (raftmq_dead_letter_age_seconds) < 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.consumer_group }} gave up on messages of {{ $labels.group }} within the last hour"
+          action: "mqadmin printMsg -t %DLQ%{{ $labels.consumer_group }} shows them. Fix the consumer, and send them again before retention deletes them."
+
       - alert: RaftMQDelayedMessagesLate
         expr: raftmq_timers_late_seconds > 60
         for: 2m
@@ -158,7 +169,7 @@ groups:
 
       - alert: RaftMQAccessRejected
         expr: >-
-          sum by (instance, reason)
+          sum by (cluster, namespace, job, release, instance, reason)
           (rate(raftmq_access_rejected_total[5m]) or rate(raftmq_namesrv_access_rejected_total[5m])) > 0
         for: 15m
         labels:

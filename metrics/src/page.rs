@@ -2,15 +2,16 @@
 
 use std::collections::HashMap;
 
+use prometheus::TextEncoder;
 use prometheus::proto::{
     Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType,
 };
-use prometheus::{Encoder as _, TextEncoder};
 
 /// The figures of one scrape, by name. A figure may be written several times, with different labels.
 #[derive(Debug, Default)]
 pub struct Page {
-    families: Vec<MetricFamily>,
+    /// The text of each metric. Samples are encoded at once, as that takes far less memory.
+    families: Vec<String>,
     places: HashMap<&'static str, usize>,
     common: Vec<LabelPair>,
 }
@@ -108,6 +109,36 @@ impl Page {
         });
     }
 
+    /// As [`histogram`](Self::histogram), with whole bounds written as Java's exporters do:
+    /// `le="1.0"`. Before Prometheus 3, a query has to match that spelling.
+    pub fn decimal_histogram(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        labels: &[(&str, &str)],
+        values: &Distribution,
+    ) {
+        let start = self.family(name).len();
+        self.histogram(name, help, labels, values);
+        let family = self.family(name);
+        let mut samples = family.split_off(start);
+        for (bound, _) in &values.buckets {
+            // Quotes within label values are escaped, so this matches only a last label.
+            let plain = format!("le=\"{bound}\"}}");
+            let decimal = format!("le=\"{bound:?}\"}}");
+            samples = samples.replace(&plain, &decimal);
+        }
+        family.push_str(&samples);
+    }
+
+    fn family(&mut self, name: &'static str) -> &mut String {
+        let place = *self.places.entry(name).or_insert_with(|| {
+            self.families.push(String::new());
+            self.families.len() - 1
+        });
+        &mut self.families[place]
+    }
+
     fn add(
         &mut self,
         name: &'static str,
@@ -119,30 +150,28 @@ impl Page {
         let mut metric =
             Metric::from_label(self.common.iter().cloned().chain(pairs(labels)).collect());
         fill(&mut metric);
-        let place = *self.places.entry(name).or_insert_with(|| {
-            let mut family = MetricFamily::default();
-            family.set_name(name.to_owned());
+        let mut family = MetricFamily::default();
+        family.set_name(name.to_owned());
+        family.set_field_type(kind);
+        family.mut_metric().push(metric);
+        let text = self.family(name);
+        let is_first = text.is_empty();
+        if is_first {
             family.set_help(help.to_owned());
-            family.set_field_type(kind);
-            self.families.push(family);
-            self.families.len() - 1
-        });
-        self.families[place].mut_metric().push(metric);
+        }
+        match TextEncoder::new().encode_to_string(&[family]) {
+            Ok(encoded) => {
+                let lines = encoded.split_inclusive('\n');
+                text.extend(lines.filter(|line| is_first || !line.starts_with('#')));
+            }
+            // This is a bug in this process: the page still has all other metrics.
+            Err(error) => tracing::error!(name, %error, "metric not written"),
+        }
     }
 
     /// The page in Prometheus' text format 0.0.4.
     pub fn into_text(self) -> Vec<u8> {
-        let mut text = Vec::new();
-        let encoder = TextEncoder::new();
-        for family in self.families {
-            // A family that cannot be encoded is a bug in this process: the page still has all others.
-            let length = text.len();
-            if let Err(error) = encoder.encode(std::slice::from_ref(&family), &mut text) {
-                tracing::error!(name = family.name(), %error, "metric not written");
-                text.truncate(length);
-            }
-        }
-        text
+        self.families.concat().into_bytes()
     }
 }
 
@@ -191,5 +220,26 @@ raftmq_z_seconds_sum 9.5
 raftmq_z_seconds_count 4
 "#;
         assert_eq!(String::from_utf8(page.into_text()).unwrap(), expected);
+    }
+
+    #[test]
+    fn decimal_bounds_leave_other_labels_alone() {
+        let mut page = Page::default();
+        let times = Distribution {
+            buckets: vec![(0.5, 1), (4_194_304.0, 3)],
+            count: 3,
+            sum: 9.0,
+        };
+        for name in ["a", "le=\"4194304\"}"] {
+            page.decimal_histogram("x", "Of x.", &[("name", name)], &times);
+        }
+        let text = String::from_utf8(page.into_text()).unwrap();
+        for line in [
+            r#"x_bucket{name="a",le="0.5"} 1"#,
+            r#"x_bucket{name="a",le="4194304.0"} 3"#,
+            r#"x_bucket{name="le=\"4194304\"}",le="4194304.0"} 3"#,
+        ] {
+            assert!(text.lines().any(|it| it == line), "{line} in {text}");
+        }
     }
 }

@@ -22,4 +22,5 @@ mod reads;
 mod recalls;
 mod registers;
 mod rewind;
+mod rocketmq_metrics;
 mod simple_consumer;

@@ -179,7 +179,7 @@ impl MeteredCluster {
 }
 
 /// Whether the manual has every figure.
-fn require_described(figures: &Figures) -> Result<()> {
+pub(crate) fn require_described(figures: &Figures) -> Result<()> {
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
     let manual = std::fs::read_to_string(manual)?;
     for figure in figures.keys() {
@@ -273,7 +273,10 @@ fn figures_stay_true_through_failovers() -> Result<()> {
     told.cluster.wait_other_leader(third)?;
     told.wait_days(second, 120, 190)?;
     for member in 0..3 {
-        require_described(told.scrape(member)?)?;
+        let figures = told.scrape(member)?;
+        require_described(figures)?;
+        let extra = figures.keys().find(|name| name.starts_with("rocketmq_"));
+        ensure!(extra.is_none(), "{extra:?} without metricsExporterType");
     }
     told.cluster.passed()
 }

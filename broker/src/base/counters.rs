@@ -4,11 +4,14 @@
 //! three more for the duration of a send or a pull. All counters exist from the start, so nothing is locked.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raftmq_proto::code::{request, response};
 use raftmq_store::{DurationCounts, Durations};
+
+use super::latencies::Latencies;
 
 /// Number of counters for each request code: one for each response code from 0 to 254, and one for all others.
 const OUTCOMES: usize = 256;
@@ -24,6 +27,8 @@ pub(crate) struct Requests {
     counts: Vec<AtomicU64>,
     /// Indexed by [`Timed`].
     durations: [Durations; Timed::ALL.len()],
+    /// Set if the `rocketmq_*` metrics are configured.
+    pub(crate) latencies: OnceLock<Latencies>,
 }
 
 /// The outcome of a send or a pull whose duration is measured.
@@ -85,6 +90,7 @@ impl Default for Requests {
                 .take(counts)
                 .collect(),
             durations: Default::default(),
+            latencies: OnceLock::new(),
         }
     }
 }

@@ -2,9 +2,11 @@
 
 pub(crate) mod access;
 pub(crate) mod counters;
+pub(crate) mod latencies;
 pub(crate) mod limits;
 pub(crate) mod names;
 pub(crate) mod principal;
 pub(crate) mod request;
 pub(crate) mod runtime;
+pub(crate) mod series;
 pub(crate) mod time;

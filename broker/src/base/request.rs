@@ -277,6 +277,10 @@ impl PendingRequest {
         if let Some((session, counters)) = &self.session {
             let took = (!self.held).then(|| self.arrived.elapsed());
             counters.answered(self.request.code, answer.code, took);
+            if let Some(latencies) = counters.latencies.get() {
+                let took = took.unwrap_or_else(|| self.arrived.elapsed());
+                latencies.observe(&self.request, answer.code, self.held, took);
+            }
             if let Some(changed) = self.access.and_then(|it| it.changed(&self.request)) {
                 let (source, user) = (session.source(), self.principal.user());
                 audit(source, user, &self.request, Some(&changed), &answer);

@@ -540,7 +540,12 @@ fn metrics(values: &mut Values, bind: IpAddr) -> Result<Option<MetricsConfig>, C
     let port = u16::try_from(values.number("metricsPromExporterPort", 1, 65_535));
     let ip = metrics_host(values, bind)?;
     let address = SocketAddr::new(ip, port.unwrap_or_default());
-    Ok(Some(MetricsConfig { address, is_given }))
+    let rocketmq = super::rocketmq_metrics::read(values);
+    Ok(Some(MetricsConfig {
+        address,
+        is_given,
+        rocketmq,
+    }))
 }
 
 /// A config that asks for the exporter expects it at `brokerIP1`, as in RocketMQ. `bindAddress`

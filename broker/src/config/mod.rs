@@ -19,6 +19,7 @@ pub mod peers;
 #[cfg(test)]
 mod reference;
 pub mod retention;
+pub mod rocketmq_metrics;
 pub mod running;
 pub mod tls;
 pub mod together;
@@ -350,6 +351,8 @@ pub struct MetricsConfig {
     /// Whether the conf names the port. If that port is taken, the process does not start. If the default port is taken, it
     /// starts without metrics.
     pub is_given: bool,
+    /// Set if the member also exports the `rocketmq_*` metrics.
+    pub rocketmq: Option<rocketmq_metrics::RocketMqMetrics>,
 }
 
 /// A configuration no member may start with: names the key, its value and what is allowed.

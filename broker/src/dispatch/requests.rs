@@ -25,6 +25,7 @@ use crate::base::access::{Access, Resources};
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::dispatch::Dispatch;
 use crate::features::admin::settings;
+use crate::features::clients::census;
 use crate::features::pop::add_attempt_id;
 use crate::features::pull::Role;
 use crate::features::stats::share;
@@ -128,6 +129,10 @@ pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
     if share::is_asked(request) {
         let tell = Now(|d, r| Ok(d.admin.stats.tell(&d.group, &r.request)));
         return Some(row(Internal, cluster, Here, tell));
+    }
+    if census::is_requested(request) {
+        let report = Now(|d, _| d.clients.report_census());
+        return Some(row(Internal, cluster, Here, report));
     }
     if request.code == request::RAFT_CHECK_ACCESS {
         let has = |field| request.ext_fields.get(field).is_some();

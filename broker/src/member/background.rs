@@ -114,7 +114,12 @@ impl Processors {
                 stats.sample(now, now_ms());
                 if now.saturating_duration_since(swept) >= SWEEP_PERIOD {
                     swept = now;
-                    stats.keep_topics(|topic| group.store().state.topic(topic).is_some());
+                    let state = &group.store().state;
+                    let has_topic = |topic: &str| state.topic(topic).is_some();
+                    stats.keep_topics(has_topic);
+                    if let Some(counters) = stats.rocketmq() {
+                        counters.retain(has_topic, |name| state.group(name).is_some());
+                    }
                 }
             }
         }

@@ -74,6 +74,9 @@ impl Processors {
         addresses: Arc<Addresses>,
     ) -> Processors {
         let runtime = Runtime::current();
+        if let Some(config) = node.metrics.as_ref().and_then(|it| it.rocketmq.as_ref()) {
+            stats.enable_rocketmq(config);
+        }
         let names = Names {
             cluster: group_config.cluster.clone(),
             broker: group_config.broker_name.clone(),

@@ -5,6 +5,7 @@
 //! knows them already. A member that has just started may lack some, as may a new leader that some clients could not reach for a while:
 //! these members ask the others.
 
+pub(crate) mod census;
 pub(crate) mod hidden;
 pub(crate) mod ids;
 mod registrations;

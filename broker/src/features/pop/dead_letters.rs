@@ -80,6 +80,9 @@ impl Owner {
                     core.closed(&places);
                     let count = u32::try_from(places.len()).unwrap_or(0);
                     self.pops.pulls.stats.put(&topic, count);
+                    if let Some(counters) = self.pops.pulls.stats.rocketmq() {
+                        counters.dead_lettered(&self.group, &self.topic, count);
+                    }
                     self.pops
                         .counts
                         .dead_letters

@@ -274,7 +274,7 @@ impl Pops {
         let stats = &self.pulls.stats;
         match records.is_empty() {
             true => stats.missed(),
-            false => stats.found(&Arc::from(&*request.consumer_group), &topic, &records),
+            false => stats.popped(&Arc::from(&*request.consumer_group), &topic, &records),
         }
         let header = PopMessageResponseHeader {
             pop_time: match records.is_empty() {

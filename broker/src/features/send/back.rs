@@ -112,6 +112,9 @@ impl SendProcessor {
         let origin = record.property(properties::RETRY_TOPIC);
         let origin = origin.unwrap_or_else(|| record.topic());
         self.stats.given_back(&header.group, origin, bytes);
+        if let Some(counters) = self.stats.rocketmq().filter(|_| is_dead) {
+            counters.dead_lettered(&header.group, origin, 1);
+        }
         if let Some(due) = due {
             self.timers.stored(due.at_ms);
         }

@@ -90,6 +90,7 @@ pub(crate) struct Waiting {
     store_host: SocketAddr,
     unique_key: Option<String>,
     count: u32,
+    bytes: usize,
     /// When the message is due, if it is delayed.
     due: Option<Due>,
     recall_handle: Option<String>,
@@ -263,6 +264,7 @@ impl SendProcessor {
             store_host,
             unique_key,
             count,
+            bytes: messages.records.len(),
             due,
             recall_handle,
             tried,
@@ -343,6 +345,13 @@ impl SendProcessor {
         match outcome {
             Ok(stored) => {
                 self.stats.put(&waiting.topic, waiting.count);
+                if let Some(counters) = self.stats.rocketmq() {
+                    let delay_ms = waiting
+                        .due
+                        .map(|due| due.at_ms - self.group.clock().now_ms());
+                    let size = (waiting.count, waiting.bytes);
+                    counters.sent(&waiting.pending.request, &waiting.topic, size, delay_ms);
+                }
                 if let Some(due) = waiting.due {
                     self.timers.stored(due.at_ms);
                 }

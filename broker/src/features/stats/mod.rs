@@ -4,13 +4,14 @@
 //! Stored messages are counted when they are applied. All members apply the same, so a new leader has the same figures as the one before.
 //! Delivered messages are counted by the member that answers the consumer, and the members exchange these counts ([`share`]).
 
+pub(crate) mod rocketmq;
 pub(crate) mod share;
 pub(crate) mod spans;
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -21,7 +22,10 @@ use raftmq_store::DurationCounts;
 use raftmq_store::state::Arrival;
 
 use crate::base::counters::{Requests, Timed};
+use crate::base::latencies::Latencies;
 use crate::base::time::now_ms;
+use crate::config::rocketmq_metrics::RocketMqMetrics;
+use rocketmq::RocketMqCounters;
 use serde::{Deserialize, Serialize};
 use share::PeerCounters;
 use spans::{Count, History, Span};
@@ -47,6 +51,7 @@ pub(crate) type GroupTopic = (Arc<str>, Arc<str>);
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(crate) requests: Arc<Requests>,
+    rocketmq: OnceLock<RocketMqCounters>,
     /// Messages that this member, as the leader, has stored in their own queues.
     put: AtomicU64,
     put_failed: AtomicU64,
@@ -244,6 +249,19 @@ fn only_waits(topic: &str) -> bool {
 }
 
 impl Stats {
+    /// Starts counting for the `rocketmq_*` metrics.
+    pub(crate) fn enable_rocketmq(&self, config: &RocketMqMetrics) {
+        let latencies = &self.requests.latencies;
+        latencies.get_or_init(|| Latencies::new(config.limit));
+        self.rocketmq
+            .get_or_init(|| RocketMqCounters::new(config.clone()));
+    }
+
+    /// The counters of the `rocketmq_*` metrics, if these are configured.
+    pub(crate) fn rocketmq(&self) -> Option<&RocketMqCounters> {
+        self.rocketmq.get()
+    }
+
     /// Counts messages that this member, as the leader, has stored. Those that wait under a system topic do not count yet.
     pub(crate) fn put(&self, topic: &str, count: u32) {
         if !only_waits(topic) {
@@ -273,6 +291,23 @@ impl Stats {
 
     /// Counts a pull that found messages.
     pub(crate) fn found(&self, group: &Arc<str>, topic: &Arc<str>, records: &[Bytes]) {
+        let names = (Arc::clone(group), Arc::clone(topic));
+        self.delivered(&names, records);
+        if let Some(counters) = self.rocketmq() {
+            counters.pulled(&names, records);
+        }
+    }
+
+    /// Counts a pop that found messages.
+    pub(crate) fn popped(&self, group: &Arc<str>, topic: &Arc<str>, records: &[Bytes]) {
+        let names = (Arc::clone(group), Arc::clone(topic));
+        self.delivered(&names, records);
+        if let Some(counters) = self.rocketmq() {
+            counters.popped(&names, records);
+        }
+    }
+
+    fn delivered(&self, names: &GroupTopic, records: &[Bytes]) {
         let count = Count {
             messages: records.len() as u64,
             bytes: records.iter().map(|record| record.len() as u64).sum(),
@@ -280,8 +315,7 @@ impl Stats {
         };
         self.found.fetch_add(1, Relaxed);
         self.got.add(count);
-        self.groups
-            .add(&(Arc::clone(group), Arc::clone(topic)), count);
+        self.groups.add(names, count);
     }
 
     /// Counts a pull that found nothing.

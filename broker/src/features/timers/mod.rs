@@ -34,6 +34,7 @@ use crate::config::later::DelayConfig;
 use crate::features::addresses::Addresses;
 use crate::features::leader::{LeaderService, Leadership};
 use crate::features::stats::Stats;
+use crate::features::stats::rocketmq::DueMessage;
 use crate::features::stored::MessageCopy;
 use due::due_of;
 
@@ -132,6 +133,10 @@ impl Timers {
     async fn apply(&self, delivery: Delivery, leadership: &Leadership) -> Result<(), ProposeError> {
         let topics = delivery.messages.iter();
         let topics: Vec<_> = topics.map(|m| Arc::clone(&m.topic)).collect();
+        let counted = self.stats.rocketmq().map(|counters| {
+            let messages: Vec<_> = delivery.messages.iter().map(DueMessage::of).collect();
+            (counters, messages)
+        });
         let step = Step {
             messages: delivery.messages,
             writes: delivery.writes,
@@ -140,6 +145,9 @@ impl Timers {
         leadership.apply(step).await?;
         for topic in topics {
             self.stats.put(&topic, 1);
+        }
+        if let Some((counters, messages)) = counted {
+            messages.into_iter().for_each(|it| counters.released(it));
         }
         Ok(())
     }

@@ -182,6 +182,9 @@ impl Transactions {
         }
         let topic = step.messages.first().map(|m| Arc::clone(&m.topic));
         self.apply(step, claim).await?;
+        if let Some(counters) = self.stats.rocketmq() {
+            counters.transaction_ended(&record, commits, self.group.clock().now_ms());
+        }
         if let Some(topic) = topic {
             self.stats.put(&topic, 1);
         }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use raftmq_metrics::{Check, Distribution, Page};
+use raftmq_proto::message::name::DLQ_TOPIC_PREFIX;
 use raftmq_proto::table;
 use raftmq_raft::{Group, QuorumState, RoleState, Trouble};
 use raftmq_remoting::Server;
@@ -24,7 +25,7 @@ use crate::features::timers::due::due_of;
 use crate::listeners::endpoint::Endpoint;
 
 /// Maximum number of rows of a table that are counted: a scrape must not read millions.
-const ROWS_COUNTED: usize = 10_000;
+pub(super) const ROWS_COUNTED: usize = 10_000;
 
 /// Gives access to the figures of a member, without keeping the member running.
 #[derive(Clone)]
@@ -44,13 +45,13 @@ struct Tops {
 }
 
 /// How far a consumer group is behind in a topic.
-struct Lag {
-    name: GroupTopic,
-    messages: u64,
+pub(super) struct Lag {
+    pub(super) name: GroupTopic,
+    pub(super) messages: u64,
     /// Delivered and not acknowledged, if the group pops.
-    open: Option<u64>,
+    pub(super) open: Option<u64>,
     /// For each queue that is not at its end, the offset that comes next.
-    behind: Vec<(i32, u64)>,
+    pub(super) behind: Vec<(i32, u64)>,
 }
 
 impl MemberFigures {
@@ -90,12 +91,20 @@ impl MemberFigures {
         self.write_clients(page, &dispatch);
         self.write_messages(page, &dispatch);
         write_later(page, &dispatch.group.store().state);
+        write_dead_letters(page, &dispatch.group);
         write_pop(page, &dispatch.pops);
         write_security(page, &dispatch);
         if dispatch.group.serves() {
             write_lag(page, &dispatch.group.store().state, &dispatch.pops);
         }
         true
+    }
+
+    /// Writes RocketMQ's metrics, if they are configured. They have their own common labels.
+    pub(super) fn write_rocketmq(&self, page: &mut Page) {
+        if let Some(dispatch) = self.dispatch.upgrade() {
+            super::rocketmq::write(page, &dispatch);
+        }
     }
 
     fn write_clients(&self, page: &mut Page, dispatch: &Dispatch) {
@@ -422,9 +431,33 @@ fn write_later(page: &mut Page, state: &State) {
     }
 }
 
-/// How far consumer groups are behind. Only the leader reports this: a sum over all members would count each message several
-/// times.
-fn write_lag(page: &mut Page, state: &State, pops: &Pops) {
+/// The age of each consumer group's newest dead letter. Unlike a counter, it shows the first one,
+/// and is the same after a restart or a leader change.
+fn write_dead_letters(page: &mut Page, group: &Group) {
+    let (state, now_ms) = (&group.store().state, group.clock().now_ms());
+    let topics = state.topics();
+    let mut ages: Vec<(i64, &str)> = topics
+        .iter()
+        .filter_map(|topic| {
+            let name = &topic.topic_name;
+            let consumers = name.strip_prefix(DLQ_TOPIC_PREFIX)?;
+            let newest = (0..topic.write_queue_nums).filter_map(|queue_id| {
+                let last = state.queue_bounds(name, queue_id).max.checked_sub(1)?;
+                state.store_time_at(name, queue_id, last).ok()?
+            });
+            Some((now_ms.saturating_sub(newest.max()?).max(0), consumers))
+        })
+        .collect();
+    ages.sort_unstable();
+    for (age_ms, consumers) in ages.into_iter().take(NAMES_TOLD) {
+        let help = "Age of a consumer group's newest dead letter, for the 50 most recent.";
+        let (labels, age) = ([("consumer_group", consumers)], age_ms as f64 / 1000.0);
+        page.gauge("raftmq_dead_letter_age_seconds", help, &labels, age);
+    }
+}
+
+/// The lag of each consumer group in each topic, largest first. Only the leader knows POP's part.
+pub(super) fn largest_lags(state: &State, pops: &Pops) -> Vec<Lag> {
     let mut lags = lags(state);
     for lag in &mut lags {
         if let Some((open, acked)) = pops.open_and_acked(&lag.name.0, &lag.name.1) {
@@ -436,6 +469,13 @@ fn write_lag(page: &mut Page, state: &State, pops: &Pops) {
             .cmp(&a.messages)
             .then_with(|| a.name.cmp(&b.name))
     });
+    lags
+}
+
+/// How far consumer groups are behind. Only the leader reports this: a sum over all members would count each message several
+/// times.
+fn write_lag(page: &mut Page, state: &State, pops: &Pops) {
+    let mut lags = largest_lags(state, pops);
     let rest = lags.split_off(lags.len().min(NAMES_TOLD));
     let help = "Messages that a consumer group has not consumed, by topic: the 50 largest, and all others together; from the leader.";
     let age_help = "How long the oldest of them has waited.";

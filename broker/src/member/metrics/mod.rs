@@ -6,6 +6,7 @@
 mod checks;
 mod member;
 mod pop;
+mod rocketmq;
 mod security;
 mod top;
 
@@ -55,9 +56,12 @@ impl Source for ProcessFigures {
         write_budget(page, Budget::process());
         for (group, figures) in self.members() {
             page.set_common(&[("group", &group)]);
-            let is_up = figures.is_some_and(|figures| figures.write(page));
+            let is_up = figures.as_ref().is_some_and(|figures| figures.write(page));
             let help = "Whether the member runs: 0 while it starts or stops.";
             page.gauge("raftmq_member_up", help, &[], is_up);
+            if let Some(figures) = figures {
+                figures.write_rocketmq(page);
+            }
         }
         page.set_common(&[]);
     }
