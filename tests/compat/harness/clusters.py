@@ -51,6 +51,7 @@ class Ports:
         self.grpc = base + 7
         self.broker = {member: base + 11 + 10 * number for number, member in enumerate(MEMBERS)}
         self.peer = {member: base + 41 + number for number, member in enumerate(MEMBERS)}
+        self.metrics = {member: base + 51 + number for number, member in enumerate(MEMBERS)}
 
 
 class Cluster:
@@ -58,6 +59,7 @@ class Cluster:
 
     kind = ""
     defaults: tuple[str, ...] = ()
+    broker_name = GROUP
     # Servers outlive the harness, so an interrupted run has to stop those of its running cases.
     created: list["Cluster"] = []
     # Who the harness signs its own requests as.
@@ -88,14 +90,14 @@ class Cluster:
 
     def leader(self) -> str | None:
         """Id of the member registered as broker 0, if there is one."""
-        address = remoting.members(self.namesrv, GROUP).get(0)
+        address = remoting.members(self.namesrv, self.broker_name).get(0)
         return next((m for m, port in self.ports.broker.items() if address == f"127.0.0.1:{port}"), None)
 
     def wait_ready(self, seconds: float) -> None:
         """Waits until all members are registered and one of them is the leader."""
 
         def ready():
-            found = remoting.members(self.namesrv, GROUP)
+            found = remoting.members(self.namesrv, self.broker_name)
             return 0 in found and len(found) == len(MEMBERS)
 
         wait_until(ready, seconds, f"a leader and two followers to be registered at {self.namesrv}")
@@ -177,6 +179,8 @@ class StockCluster(Cluster):
     kind = "stock"
     defaults = UNHURRIED
     jvm_options = FAST_START
+    # The brokers that `start` runs.
+    members: tuple[str, ...] = MEMBERS
 
     def __init__(self, folder: Path, base: int | None = None, settings: tuple[str, ...] = UNHURRIED):
         super().__init__(folder, base)
@@ -210,6 +214,15 @@ class StockCluster(Cluster):
         leader = self.leader()
         check(leader, "no leader is registered")
         return self.kill(leader)
+
+    def stop_in_order(self) -> None:
+        """Stops the brokers as the manual says: the master last, so that no other takes over."""
+        master = self.leader()
+        for names in ([name for name in self.members if name != master], self.members):
+            for name in names:
+                self._signal(name, signal.SIGTERM)
+            for name in names:
+                wait_until(lambda it=name: not self.pid(it), STOCK_STOP_SECONDS, f"{name} to stop")
 
     def restart(self, member: str) -> str:
         self._signal(member, signal.SIGTERM)
@@ -253,7 +266,7 @@ class StockCluster(Cluster):
             store = self.folder / f"store-{name}"
             settings = {
                 "brokerClusterName": CLUSTER,
-                "brokerName": GROUP,
+                "brokerName": self.broker_name,
                 "brokerIP1": "127.0.0.1",
                 "listenPort": self.ports.broker[name],
                 "namesrvAddr": self.namesrv,
@@ -264,6 +277,7 @@ class StockCluster(Cluster):
                 "dLegerPeers": ";".join(f"{m}-127.0.0.1:{port}" for m, port in self.ports.peer.items()),
                 "dLegerSelfId": name,
                 "sendMessageThreadPoolNums": 4,
+                "metricsPromExporterPort": self.ports.metrics[name],
             }
         lines = [f"{key}={value}" for key, value in settings.items()]
         if name != "namesrv":

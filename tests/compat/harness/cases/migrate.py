@@ -1,22 +1,24 @@
 """Migration without downtime: runs the commands of docs/migration.md while clients keep working."""
 
 import contextlib
+import functools
 import json
 import os
 import re
 import shutil
-import signal
 from collections.abc import Callable
 from pathlib import Path
 
 from .. import remoting
 from ..checks import acknowledged, all_of
-from ..clusters import GROUP, STOCK_STOP_SECONDS, UNHURRIED, OurCluster, StockCluster, start_namesrv
+from ..clusters import CLUSTER, GROUP, UNHURRIED, OurCluster, StockCluster, start_namesrv
+from ..controller import ControllerCluster
 from ..java import all_versions
+from ..metrics import MONITORED, Scrape, scrape
 from ..paths import PROJECT, binaries
-from ..process import Child, check, run, wait_until
+from ..process import Child, Failure, check, run, wait_until
 from ..registry import JAVA, Context, plain_case
-from .move import KEEP_ALL, SMALL_SEGMENTS
+from .move import KEEP_ALL, SMALL_SEGMENTS, StockBroker
 
 OLD_NAME = "broker-a"
 # Longer than the 30 s that producers need to switch, so the drain has to wait for these messages.
@@ -26,6 +28,7 @@ SETTINGS = (
     "transactionCheckInterval=5000",
     "transactionCheckMax=1000",
     SMALL_SEGMENTS,
+    *MONITORED,
 )
 # The messages of each driver. An orphan stays open until a second producer starts.
 BODIES = {
@@ -38,27 +41,12 @@ COUNTS = ("delayed", "timers", "transactions", "unconsumed")
 LOOP = {"count": 1_000_000, "retries": 0}
 
 
-class OldCluster(StockCluster):
-    """RocketMQ's nameserver and one plain broker."""
-
-    def start(self) -> None:
-        plain = ("enableDLegerCommitLog=false", "brokerId=0", f"brokerName={OLD_NAME}")
-        self.settings = (*self.settings, *plain)
-        self.start_one("namesrv")
-        self.start_one("n0")
-        wait_until(lambda: remoting.members(self.namesrv, OLD_NAME), 60, "the old broker's route")
-
-    def stop_one(self, name: str) -> None:
-        self._signal(name, signal.SIGTERM)
-        wait_until(lambda: self.pid(name) is None, STOCK_STOP_SECONDS, f"{name} to stop")
-
-
 class Manual:
     """The shell blocks of the documentation, by the number of their step."""
 
-    def __init__(self, work: Path, old: OldCluster, new: OurCluster) -> None:
+    def __init__(self, work: Path, old: StockCluster, new: OurCluster) -> None:
         text = (PROJECT / "docs/migration.md").read_text(encoding="utf-8")
-        steps = re.findall(r"^## (\d)\.(?:(?!^## ).)*?^```sh\n(.*?)^```", text, re.M | re.S)
+        steps = re.findall(r"^### (\d)\.(?:(?!^##).)*?^```sh\n(.*?)^```", text, re.M | re.S)
         self.unused = {int(number) for number, _ in steps}
         self.blocks = {int(number): block for number, block in steps}
         # In the operator's shell, the function of step 5 is still defined.
@@ -68,7 +56,8 @@ class Manual:
             "PATH": f"{binaries()}:{os.environ['PATH']}",
             "NAMESRV_ADDR": old.namesrv,
             "REPLACED": old.namesrv,
-            "OLD": f"127.0.0.1:{old.ports.broker['n0']}",
+            "OLD": remoting.members(old.namesrv, OLD_NAME)[0],
+            "OLD_ALL": " ".join(remoting.members(old.namesrv, OLD_NAME).values()),
             "OLD_NAME": OLD_NAME,
             "NEW": f"127.0.0.1:{new.ports.broker['n0']}",
         }
@@ -83,7 +72,13 @@ class Manual:
         return str(done.stdout)
 
     def pending(self) -> set[str]:
-        counts = json.loads(self.step(5))
+        def read() -> object:
+            # On a busy machine, RocketMQ can take longer for brokerStatus than mqadmin waits.
+            with contextlib.suppress(Failure):
+                return json.loads(self.step(5))
+            return None
+
+        counts = wait_until(read, 60, f"step 5 to succeed (see {self.work}/steps.log)", 1)
         return {name for name in COUNTS if counts[name] != 0}
 
 
@@ -111,7 +106,7 @@ class Applications:
         self.consumers["Transactions"] = self.push(ctx, "Transactions", "Transactions-consumers")
 
     def create_topic(self, topic: str) -> None:
-        broker = f"127.0.0.1:{self.ctx.cluster.ports.broker['n0']}"
+        broker = remoting.members(self.ctx.namesrv, OLD_NAME)[0]
         words = ["updateTopic", "-n", self.ctx.namesrv, "-b", broker, "-t", topic]
         done = run([binaries() / "mqadmin", *words, "-r", "4", "-w", "4"])
         check(done.returncode == 0, done.stdout)
@@ -165,11 +160,27 @@ class Applications:
             check(not unexpected, f"{topic} delivered {unexpected}")
 
 
-@plain_case("migrate/live", (*JAVA, "jq"), shared=False, only="ours", is_long=True, alone=True)
-def live(ctx: Context) -> None:
+def check_monitoring(apps: Applications, old: Scrape, new: Scrape) -> None:
+    """Queries by RocketMQ's labels cover both broker groups, and count each send once."""
+    permissions = [sample.value for sample in old.select("rocketmq_broker_permission")]
+    check(set(permissions) == {4}, f"the old brokers have the permissions {permissions}")
+    both = Scrape(old.samples + new.samples)
+    for topic in apps.producers.keys() - BODIES.keys():
+        for name in (OLD_NAME, GROUP):
+            sent = sum(record["broker"] == name for record in acknowledged(apps.producers[topic]))
+            labels = {"cluster": CLUSTER, "node_id": name, "topic": topic}
+            counted = both.total("rocketmq_messages_in_total", **labels)
+            check(counted == sent, f"{labels}: {counted} messages counted, {sent} sent")
+            labels["consumer_group"] = f"{topic}-group"
+            for metric in ("rocketmq_consumer_lag_messages", "rocketmq_messages_out_total"):
+                check(both.select(metric, **labels), f"no {metric} for {labels}")
+
+
+def live(kind: type[StockCluster], ctx: Context) -> None:
     """No send fails and no message is lost while RaftMQ replaces the broker and the nameserver."""
     with contextlib.ExitStack() as stack:
-        old = OldCluster(ctx.work / "old", settings=(*UNHURRIED, KEEP_ALL, *SETTINGS))
+        old = kind(ctx.work / "old", settings=(*UNHURRIED, KEEP_ALL, *SETTINGS))
+        old.broker_name = OLD_NAME
         stack.enter_context(old)
         new = OurCluster(ctx.work / "new", settings=SETTINGS, namesrv=old.namesrv)
         manual = Manual(ctx.work, old, new)
@@ -200,10 +211,11 @@ def live(ctx: Context) -> None:
             return not manual.pending() and manual.step(6, may_fail=True) == "drained\n"
 
         wait_until(drained, 240, "the old broker to be drained", 1)
-        old.stop_one("n0")
+        old_metrics = scrape(old, old.members)
+        old.stop_in_order()
         check(not remoting.members(old.namesrv, OLD_NAME), "the old broker still has a route")
 
-        old.stop_one("namesrv")
+        old.stop()
         (ctx.work / "namesrv").mkdir()
         shutil.copy(old.folder / "namesrv.home/namesrv/kvConfig.json", ctx.work / "namesrv")
         stack.enter_context(start_namesrv(ctx.work / "namesrv", old.ports.namesrv))
@@ -217,3 +229,10 @@ def live(ctx: Context) -> None:
         sent = {record["body"] for record in apps.producers[plain].of("sent")}
         resumed.wait_for(*all_of(sent - {record["body"] for record in intermittent.of("got")}))
         check(not manual.unused, f"the steps {manual.unused} of the documentation did not run")
+        check_monitoring(apps, old_metrics, scrape(new))
+
+
+SETUPS = {"live": StockBroker, "dledger": StockCluster, "controller": ControllerCluster}
+for case, setup in SETUPS.items():
+    register = plain_case(f"migrate/{case}", (*JAVA, "jq"), False, "ours", is_long=True, alone=True)
+    register(functools.partial(live, setup))

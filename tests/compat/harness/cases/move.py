@@ -8,6 +8,8 @@ import time
 from .. import remoting
 from ..checks import all_of, exactly_once, in_queue_order, intact
 from ..clusters import GROUP, MEMBERS, UNHURRIED, OurCluster, StockCluster
+from ..controller import ControllerCluster
+from ..metrics import MONITORED, scrape
 from ..paths import binaries
 from ..process import Child, check, run, wait_until
 from ..registry import JAVA, Context, plain_case
@@ -45,6 +47,8 @@ WAITING = {
 class StockBroker(StockCluster):
     """A nameserver and one plain broker of RocketMQ: no DLedger, no other members."""
 
+    members = MEMBERS[:1]
+
     def start(self) -> None:
         self.settings = (*self.settings, "enableDLegerCommitLog=false", "brokerId=0")
         self.jars.fetch()
@@ -56,7 +60,13 @@ class StockBroker(StockCluster):
 @plain_case("import/dledger", JAVA, shared=False, only="ours", is_long=True, alone=True)
 def dledger(ctx: Context) -> None:
     """The store of a DLedger leader."""
-    move(ctx, StockCluster)
+    move(ctx, StockCluster, MONITORED)
+
+
+@plain_case("import/controller", JAVA, shared=False, only="ours", is_long=True, alone=True)
+def controller(ctx: Context) -> None:
+    """The store of the master in Controller mode."""
+    move(ctx, ControllerCluster, MONITORED)
 
 
 @plain_case("import/plain", JAVA, shared=False, only="ours", waits=25)
@@ -65,9 +75,10 @@ def plain(ctx: Context) -> None:
     move(ctx, StockBroker)
 
 
-def move(ctx: Context, kind: type[StockCluster]) -> None:
+def move(ctx: Context, kind: type[StockCluster], monitoring: tuple[str, ...] = ()) -> None:
     """Sends, consumes a part, stops RocketMQ, imports, and compares what is consumed with what was acknowledged."""
-    stock = kind(ctx.work / "stock", settings=(*UNHURRIED, KEEP_ALL, f"mappedFileSizeCommitLog={SEGMENT}"))
+    settings = (*UNHURRIED, *monitoring, KEEP_ALL, f"mappedFileSizeCommitLog={SEGMENT}")
+    stock = kind(ctx.work / "stock", settings=settings)
     with stock:
         old = Context(stock, ctx.work / "old", ctx.scale, ctx.jars)
         consumed = produce(old, "sync", "moved", 60 * ctx.scale, queues=QUEUES, prefix="consumed")
@@ -81,15 +92,23 @@ def move(ctx: Context, kind: type[StockCluster]) -> None:
         other = produce(old, "async", "moved-other", 6000 * ctx.scale, name="Produce-other")
         leader = stock.leader()
         check(leader, "RocketMQ has no leader")
+        if monitoring:
+            (identity,) = scrape(stock, [leader]).select("rocketmq_broker_permission")
+            stock.stop_in_order()
     store = stock.folder / f"store-{leader}"
 
-    ours = OurCluster(ctx.work / "ours", settings=(SMALL_SEGMENTS,))
+    ours = OurCluster(ctx.work / "ours", settings=(SMALL_SEGMENTS, *monitoring))
     try:
         report = import_store(ours, store)
         sent = len(consumed) + len(left) + len(other)
         check(report["messages"] >= sent, f"{report['messages']} messages were imported, {sent} were sent: {report}")
         ours.start()
         new = Context(ours, ctx.work / "new", ctx.scale, ctx.jars)
+        if monitoring:
+            # A query for the old broker's labels finds the backlog that was imported.
+            labels = {**identity.labels, "consumer_group": "moved-group", "topic": "moved"}
+            lag = scrape(ours).total("rocketmq_consumer_lag_messages", **labels)
+            check(lag == len(left), f"the lag of {labels} is {lag}, not {len(left)}")
         # The group goes on where it was; another one begins at the first message.
         forget_physical_offsets(consumed + left + other)
         got = consume(new, "moved", bodies(left), name="Push-on", group="moved-group")
