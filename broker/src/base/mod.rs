@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod counters;
 pub(crate) mod latencies;
 pub(crate) mod limits;
+pub(crate) mod memory;
 pub(crate) mod names;
 pub(crate) mod principal;
 pub(crate) mod request;

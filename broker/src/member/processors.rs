@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use raftmq_raft::Group;
 use tokio::task::JoinHandle;
 
+use crate::base::memory;
 use crate::base::names::Names;
 use crate::base::runtime::Runtime;
 use crate::base::time::now_ms;
@@ -40,9 +41,6 @@ use crate::features::timers::Timers;
 use crate::features::transactions::Transactions;
 use crate::features::unique_key::UniqueKeys;
 use crate::listeners::remoting;
-
-/// Memory assumed when the system does not tell.
-const MEMORY_FALLBACK: u64 = 4 << 30;
 
 /// The processors of a member.
 pub(crate) struct Processors {
@@ -85,7 +83,7 @@ impl Processors {
         let guard = Arc::new(Guard::new(Arc::clone(&access), names.cluster.clone()));
         let (metadata, creating) = MetadataWriter::start(group.clone());
         let locks = Arc::new(Locks::new(group.clone()));
-        let recent_bytes = memory_bytes() / 100 * node.pull.get().recent_percent;
+        let recent_bytes = memory::total_bytes() / 100 * node.pull.get().recent_percent;
         let offsets = Arc::new(Offsets::new(
             group.clone(),
             recent_bytes,
@@ -241,14 +239,4 @@ impl Processors {
             registered,
         }
     }
-}
-
-/// The machine's memory.
-fn memory_bytes() -> u64 {
-    let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = total
-        .and_then(|text| text.trim().strip_suffix("kB"))
-        .and_then(|text| text.trim().parse::<u64>().ok());
-    kib.map_or(MEMORY_FALLBACK, |kib| kib * 1024)
 }
