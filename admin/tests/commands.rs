@@ -379,3 +379,11 @@ async fn topics_are_created_at_leaders_and_refusals_fit_a_line() {
         "option -r many is not a valid number"
     );
 }
+
+#[test]
+fn the_benchmark_prints_its_version() {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_benchmark"));
+    let output = command.arg("--version").output().unwrap();
+    let line = concat!("benchmark ", env!("CARGO_PKG_VERSION"), "\n");
+    assert_eq!(output.stdout, line.as_bytes());
+}

@@ -40,6 +40,7 @@ fn command() -> Command {
     let host = "A host name by which browsers reach the console; repeatable";
     let try_command = "Set by fast-try.sh: the command that kills and restarts members";
     Command::new("raftmq console")
+        .version(env!("CARGO_PKG_VERSION"))
         .no_binary_name(true)
         .bin_name("raftmq console")
         .about("Serves the web console of a cluster")

@@ -42,6 +42,7 @@ fn command() -> Command {
         .long("printConfigItem")
         .action(ArgAction::SetTrue);
     Command::new("mqnamesrv")
+        .version(env!("CARGO_PKG_VERSION"))
         .about("RaftMQ nameserver")
         .arg(file.help("Name server config properties file"))
         .arg(address.help("Accepted for compatibility; has no effect"))

@@ -227,6 +227,7 @@ fn command() -> Command {
             .value_parser(value_parser!(u64))
     };
     Command::new("storetool")
+        .version(env!("CARGO_PKG_VERSION"))
         .about("Inspects, backs up and restores stores, and imports RocketMQ's")
         .subcommand_required(true)
         .arg_required_else_help(true)

@@ -83,6 +83,7 @@ fn command() -> Command {
         .help("Port of the nameserver; the others are up to 53 above it");
     let program = |name: &'static str, about: &'static str| Command::new(name).about(about);
     Command::new("raftmq")
+        .version(env!("CARGO_PKG_VERSION"))
         .about("RaftMQ in one program, to try it")
         .subcommand_required(true)
         .arg_required_else_help(true)

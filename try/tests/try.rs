@@ -198,3 +198,22 @@ fn a_new_console_shows_an_absent_group_until_it_is_forgotten() {
     assert!(forgotten.success());
     wait_for(&consoles[0].1, r#""groups":[]"#);
 }
+
+#[test]
+fn every_program_prints_its_version() {
+    for name in [
+        "",
+        "mqbroker",
+        "mqnamesrv",
+        "mqadmin",
+        "storetool",
+        "quickstart",
+        "console",
+    ] {
+        let words = name.split_whitespace().chain(["--version"]);
+        let output = Command::new(PROGRAM).args(words).output().unwrap();
+        let line = format!("{name} {}\n", env!("CARGO_PKG_VERSION"));
+        let is_printed = output.stdout.ends_with(line.as_bytes());
+        assert!(output.status.success() && is_printed, "{name}: {output:?}");
+    }
+}

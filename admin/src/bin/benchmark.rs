@@ -86,6 +86,14 @@ const OPTIONS: [Opt; 12] = [
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if arguments == ["--version"] {
+        drop(writeln!(
+            io::stdout(),
+            "benchmark {}",
+            env!("CARGO_PKG_VERSION")
+        ));
+        return ExitCode::SUCCESS;
+    }
     if arguments.first().map(String::as_str) != Some("producer") {
         eprintln!("usage: benchmark producer [options], -h for the options");
         return ExitCode::FAILURE;

@@ -59,6 +59,14 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
     let mut known = OPTIONS.to_vec();
     match role {
+        "--version" => {
+            drop(writeln!(
+                io::stdout(),
+                "quickstart {}",
+                env!("CARGO_PKG_VERSION")
+            ));
+            return ExitCode::SUCCESS;
+        }
         "producer" => {}
         "consumer" => known.push(DEADLINE),
         _ => {
