@@ -152,6 +152,49 @@ fn prints_its_configuration() {
 }
 
 #[test]
+fn prints_what_other_files_set_without_their_secrets() {
+    let folder = TempDir::new().unwrap();
+    let (tls, proxy) = (folder.path().join("tls"), folder.path().join("p.json"));
+    let settings = "tls.server.need.client.auth=require \r\ntls.server.keyPassword=hunter2\r\n";
+    std::fs::write(&tls, settings).unwrap();
+    let settings = r#"{"authenticationEnabled": true,
+        "initAuthenticationUser": "{\"username\":\"root\",\"password\":\"hunter2\"}"}"#;
+    std::fs::write(&proxy, settings).unwrap();
+    let conf = conf(30911, folder.path()) + &format!("tls.config.file={}\n", tls.display());
+    let options = ["--enable-proxy", "-pc", proxy.to_str().unwrap(), "-m"];
+    let output = mqbroker(folder.path(), &conf, &options).output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    for line in [
+        "authenticationEnabled=true",
+        "grpcTlsClientAuth=none",
+        "tls.server.need.client.auth=require",
+        "tls.server.keyPassword=******",
+        "tls.test.mode.enable=true",
+    ] {
+        assert!(printed.lines().any(|it| it == line), "{line} in {printed}");
+    }
+    assert!(!printed.contains("hunter2"), "{printed}");
+}
+
+#[test]
+fn starts_with_the_options_of_the_proxy() {
+    let folder = TempDir::new().unwrap();
+    let (port, proxy) = (free_ports(), folder.path().join("p.json"));
+    std::fs::write(&proxy, format!(r#"{{"grpcServerPort": {}}}"#, port - 1)).unwrap();
+    let options = [
+        "--enable-proxy",
+        "-pc",
+        proxy.to_str().unwrap(),
+        "-pm",
+        "local",
+    ];
+    let conf = conf(port, &folder.path().join("s"));
+    let (_running, line) = Running::start(mqbroker(folder.path(), &conf, &options));
+    assert!(line.contains("boot success"), "{line}");
+    TcpStream::connect(("127.0.0.1", port - 1)).unwrap();
+}
+
+#[test]
 fn refuses_configurations_that_would_be_unsafe() {
     let folder = TempDir::new().unwrap();
     let port = free_ports();

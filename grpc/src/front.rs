@@ -32,6 +32,8 @@ pub struct Options {
     pub invisible_min: Duration,
     /// How long a push consumer's message stays invisible after its last renewal.
     pub renewed_invisible: Duration,
+    /// Whether a message has to be of its topic's `message.type`.
+    pub checks_message_type: bool,
     /// A connection is closed if a response stays unsent for this long.
     pub write_timeout: Duration,
     /// Which clients may or must use TLS. `None` admits all, with a self-signed certificate.
@@ -47,6 +49,7 @@ impl Default for Options {
         Self {
             invisible_min: Duration::from_secs(10),
             renewed_invisible: Duration::from_secs(60),
+            checks_message_type: true,
             write_timeout: Duration::from_secs(30),
             tls: None,
             proxies: Proxies::default(),

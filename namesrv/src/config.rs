@@ -301,7 +301,11 @@ impl Config {
 
     fn set(&mut self, name: &str, value: &str) -> Option<Warning> {
         if raftmq_tls::Settings::is_key(name) {
-            let value = properties_file::clean_value(value);
+            // A password may contain what looks like a comment.
+            let value = match mentions_secret(name) {
+                true => value,
+                false => properties_file::clean_value(value),
+            };
             self.tls.push((name.to_owned(), value.to_owned()));
             return None;
         }

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::Error;
 use crate::failure::{Failures, Names};
-use crate::pem::{File, Identity};
+use crate::pem::{File, Identity, Password};
 use crate::reload::Reloading;
 use crate::stream::{self, Stream};
 use crate::suites::Suites;
@@ -47,10 +47,14 @@ impl Connector {
     /// # Errors
     /// A file cannot be used, or `verify_host` is set without `trust`.
     pub fn new(settings: &ClientSettings) -> Result<Self, Error> {
-        Self::with_suites(settings, Suites::default())
+        Self::with_suites(settings, None, Suites::default())
     }
 
-    pub(crate) fn with_suites(settings: &ClientSettings, suites: Suites) -> Result<Self, Error> {
+    pub(crate) fn with_suites(
+        settings: &ClientSettings,
+        password: Option<Password>,
+        suites: Suites,
+    ) -> Result<Self, Error> {
         let names = Names {
             mode: "tls.enable",
             certificate: "tls.client.certPath",
@@ -64,6 +68,7 @@ impl Connector {
         let identity = settings.identity.as_ref().map(|(chain, key)| Identity {
             chain: File::new(names.certificate, chain),
             key: File::new("tls.client.keyPath", key),
+            password,
         });
         let files = identity.iter().flat_map(Identity::files);
         let files = files.chain(&trust).cloned().collect();

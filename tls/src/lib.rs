@@ -3,6 +3,7 @@
 //! | link | settings | type |
 //! |---|---|---|
 //! | ports for clients | `tls.server.*` | [`Acceptor`] |
+//! | the gRPC port | those, and `grpcTls*` | [`Acceptor`] |
 //! | connections to brokers and nameservers | `tls.client.*` | [`Connector`] |
 //! | the Raft port, in both directions | `raftTls*` | [`MemberTls`] |
 //!
@@ -10,6 +11,7 @@
 //! reload affects new connections only. Sessions are never resumed: each connection is verified.
 
 mod client;
+mod encrypted;
 mod failure;
 pub mod generate;
 mod handshakes;

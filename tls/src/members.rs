@@ -155,6 +155,7 @@ impl MemberTls {
         let identity = Identity {
             chain: File::new(NAMES.certificate, &files.certificate),
             key: File::new("raftTlsKeyPath", &files.key),
+            password: None,
         };
         let trust = File::new(NAMES.trust, &files.trust);
         let clients = files.client_trust.as_ref();

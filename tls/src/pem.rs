@@ -5,12 +5,16 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use raftmq_proto::body::CertificateStatus;
+use raftmq_proto::properties_file::{clean_value, trim_blanks};
+use raftmq_proto::signature::Secret;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use x509_parser::certificate::X509Certificate;
 
+use crate::encrypted::{Failure, decrypt};
 use crate::{Error, suites};
 
 /// Several times a bundle of all public CAs.
@@ -77,19 +81,64 @@ impl File {
         Ok(chain)
     }
 
-    fn key(&self) -> Result<PrivateKeyDer<'static>, Error> {
+    fn key(&self, password: Option<&Password>) -> Result<PrivateKeyDer<'static>, Error> {
         let text = self.text()?;
-        if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("4,ENCRYPTED") {
-            return Err(self.error(format_args!(
-                "the key is encrypted, which is not supported; convert it with: umask 077; \
-                 openssl pkey -provider legacy -provider default -in {} -out plain.key",
-                self.path.display()
-            )));
+        if let Some((_, rest)) = text.split_once("-----BEGIN ENCRYPTED PRIVATE KEY-----") {
+            return self.encrypted_key(rest, password);
+        }
+        if text.contains("4,ENCRYPTED") {
+            return Err(self.unsupported_key("the key is encrypted, but is not in PKCS#8"));
         }
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_quotes| {
             self.error("has no complete private key: expected -----BEGIN PRIVATE KEY-----")
         })
     }
+
+    /// `rest` is what follows the key's first line.
+    fn encrypted_key(
+        &self,
+        rest: &str,
+        password: Option<&Password>,
+    ) -> Result<PrivateKeyDer<'static>, Error> {
+        let Some(Password { setting, secret }) = password else {
+            return Err(self.unsupported_key("the key is encrypted, and takes no password here"));
+        };
+        let written = secret.as_ref().map_or("", Secret::expose);
+        let info = rest.split_once("-----END");
+        let info = info.and_then(|(body, _)| BASE64_STANDARD.decode(body.replace('\n', "")).ok());
+        let key = info.ok_or(Failure::Malformed).and_then(|info| {
+            // What looks like quotes or a comment in a config file may be part of the password.
+            decrypt(&info, clean_value(written))
+                .or_else(|_| decrypt(&info, trim_blanks(written)))
+                .or_else(|_| decrypt(&info, written))
+        });
+        match key {
+            Ok(key) => Ok(PrivateKeyDer::Pkcs8(key.into())),
+            Err(Failure::Malformed) => Err(self.error("the encrypted key is truncated or corrupt")),
+            Err(Failure::Unsupported(oid)) => Err(self.unsupported_key(format_args!(
+                "the key's encryption (scheme {oid}) is not supported"
+            ))),
+            Err(Failure::WrongPassword) => Err(self.error(match secret {
+                Some(_) => format!("{setting} does not decrypt the key"),
+                None => format!("the key is encrypted, and {setting} is not set"),
+            })),
+        }
+    }
+
+    fn unsupported_key(&self, why: impl Display) -> Error {
+        self.error(format_args!(
+            "{why}; convert it with: umask 077; \
+             openssl pkey -provider legacy -provider default -in {} -out plain.key",
+            self.path.display()
+        ))
+    }
+}
+
+/// The password of a key as it was written, and the setting that holds it.
+#[derive(Clone, Debug)]
+pub(crate) struct Password {
+    pub(crate) setting: &'static str,
+    pub(crate) secret: Option<Secret>,
 }
 
 /// PEM is ASCII. Dropping all else removes byte order marks, also those between concatenated
@@ -113,6 +162,8 @@ pub(crate) fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'
 pub(crate) struct Identity {
     pub(crate) chain: File,
     pub(crate) key: File,
+    /// `None` if there is no setting for one.
+    pub(crate) password: Option<Password>,
 }
 
 impl Identity {
@@ -123,11 +174,14 @@ impl Identity {
     /// Compares the keys itself, because rustls cannot parse X.509 version 1.
     pub(crate) fn load(&self, found: &mut Vec<CertificateStatus>) -> Result<CertifiedKey, Error> {
         let chain = self.chain.certificates(found)?;
-        let key = suites::ring().key_provider;
-        let key = key.load_private_key(self.key.key()?).map_err(|_vague| {
-            let supported = "RSA with 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519";
-            self.key.error(format_args!("the key is not {supported}"))
-        })?;
+        let key = self.key.key(self.password.as_ref())?;
+        let key = suites::ring()
+            .key_provider
+            .load_private_key(key)
+            .map_err(|_vague| {
+                let supported = "RSA with 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519";
+                self.key.error(format_args!("the key is not {supported}"))
+            })?;
         let is_pair = (chain.first().and_then(parse).zip(key.public_key()))
             .is_some_and(|(leaf, public)| leaf.public_key().raw == public.as_ref());
         if !is_pair {

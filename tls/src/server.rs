@@ -117,10 +117,11 @@ impl Acceptor {
         let mode = settings.mode;
         let trust = settings.trust.as_ref().map(|file| file.path.clone());
         let clients = Some((settings.client_auth, trust));
+        let chain = settings.identity.as_ref().map(|it| it.chain.setting);
         let files = settings.identity.iter().flat_map(Identity::files);
         let files = files.chain(&settings.trust).cloned().collect();
         let configs = Reloading::new(files, move |found| settings.load(found))?;
-        Ok(Self::with(mode, clients, Some(configs)))
+        Ok(Self::with(mode, clients, chain, Some(configs)))
     }
 
     /// Admits both kinds of connections, as without any settings.
@@ -139,12 +140,13 @@ impl Acceptor {
 
     /// Admits plain connections only.
     pub fn disabled() -> Self {
-        Self::with(Mode::Disabled, None, None)
+        Self::with(Mode::Disabled, None, None, None)
     }
 
     fn with(
         mode: Mode,
         clients: Option<(ClientAuth, Option<PathBuf>)>,
+        chain_setting: Option<&'static str>,
         configs: Option<Reloading<Configs>>,
     ) -> Self {
         Self(Arc::new(Shared {
@@ -154,7 +156,7 @@ impl Acceptor {
             handshakes: Handshakes::new(HANDSHAKES_MAX, Self::HANDSHAKE_WITHIN),
             failures: Failures::new(Names {
                 mode: "tls.server.mode",
-                certificate: "tls.server.certPath",
+                certificate: chain_setting.unwrap_or("tls.server.certPath"),
                 trust: "tls.server.trustCertPath",
             }),
             plain: AtomicU64::new(0),

@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use raftmq_proto::properties_file::{self, clean_value, trim_blanks};
+use raftmq_proto::signature::Secret;
 
-use crate::pem::{self, File, Identity};
+use crate::pem::{self, File, Identity, Password};
 use crate::server::{ClientAuth, ServerSettings};
 use crate::suites::Suites;
 use crate::{Acceptor, ClientSettings, Connector, Error, Mode};
@@ -30,6 +31,18 @@ const CLIENT_PASSWORD: &str = "tls.client.keyPassword";
 const CLIENT_TRUST: &str = "tls.client.trustCertPath";
 const AUTH_SERVER: &str = "tls.client.authServer";
 const VERIFY_HOST: &str = "tls.client.verifyHost";
+
+/// These are in a broker's config file only.
+const GRPC_CERT: &str = "grpcTlsCertPath";
+const GRPC_KEY: &str = "grpcTlsKeyPath";
+const GRPC_PASSWORD: &str = "grpcTlsKeyPassword";
+const GRPC_CLIENT_AUTH: &str = "grpcTlsClientAuth";
+
+const CLIENT_AUTHS: [(&str, ClientAuth); 3] = [
+    ("none", ClientAuth::None),
+    ("optional", ClientAuth::Optional),
+    ("require", ClientAuth::Require),
+];
 
 const KEYS: [&str; 18] = [
     CONFIG_FILE,
@@ -73,15 +86,21 @@ fn resolve(written: &str) -> Option<&'static str> {
 #[derive(Default)]
 struct Values {
     given: BTreeMap<&'static str, (String, String)>,
+    /// The passwords, which are masked in `given`.
+    secrets: BTreeMap<&'static str, Secret>,
     warnings: Vec<String>,
 }
 
 impl Values {
     fn set(&mut self, written: &str, value: &str, origin: &str) {
         match (resolve(written), clean_value(value)) {
+            (Some(key @ (SERVER_PASSWORD | CLIENT_PASSWORD)), _)
+                if !trim_blanks(value).is_empty() =>
+            {
+                self.secrets.insert(key, Secret::new(value));
+                (self.given).insert(key, ("******".to_owned(), origin.to_owned()));
+            }
             (Some(_), "") => {}
-            // Never needed, as encrypted keys are rejected.
-            (Some(SERVER_PASSWORD | CLIENT_PASSWORD), _) => {}
             (Some(key), value) => {
                 (self.given).insert(key, (value.to_owned(), origin.to_owned()));
             }
@@ -130,6 +149,11 @@ impl Values {
         self.text(key).map(PathBuf::from)
     }
 
+    fn password(&self, setting: &'static str) -> Password {
+        let secret = self.secrets.get(setting).cloned();
+        Password { setting, secret }
+    }
+
     fn word<T: Copy>(&self, key: &'static str, words: &[(&str, T)]) -> Result<Option<T>, Error> {
         let Some((value, origin)) = self.given.get(key) else {
             return Ok(None);
@@ -156,15 +180,20 @@ pub struct Settings {
     mode: Mode,
     is_test_mode: bool,
     server_identity: [Option<PathBuf>; 2],
+    /// The settings that name `server_identity`.
+    server_names: [&'static str; 2],
+    server_password: Password,
     server_trust: Option<PathBuf>,
     client_auth: ClientAuth,
     verifies_clients: bool,
     enable: Option<bool>,
     client_identity: [Option<PathBuf>; 2],
+    client_password: Password,
     client_trust: Option<PathBuf>,
     verifies_servers: bool,
     verify_host: bool,
     suites: Suites,
+    given: BTreeMap<&'static str, String>,
     warnings: Vec<String>,
 }
 
@@ -188,26 +217,27 @@ impl Settings {
             ("permissive", Mode::Permissive),
             ("enforcing", Mode::Enforcing),
         ];
-        let client_auths = [
-            ("none", ClientAuth::None),
-            ("optional", ClientAuth::Optional),
-            ("require", ClientAuth::Require),
-        ];
         let mut warnings = std::mem::take(&mut values.warnings);
         let verify_host = values.flag(VERIFY_HOST)?.unwrap_or(false);
         let mut settings = Self {
             mode: values.word(MODE, &modes)?.unwrap_or(Mode::Permissive),
             is_test_mode: values.flag(TEST_MODE)?.unwrap_or(true),
             server_identity: [SERVER_CERT, SERVER_KEY].map(|key| values.path(key)),
+            server_names: [SERVER_CERT, SERVER_KEY],
+            server_password: values.password(SERVER_PASSWORD),
             server_trust: values.path(SERVER_TRUST),
-            client_auth: (values.word(CLIENT_AUTH, &client_auths)?).unwrap_or(ClientAuth::None),
+            client_auth: (values.word(CLIENT_AUTH, &CLIENT_AUTHS)?).unwrap_or(ClientAuth::None),
             verifies_clients: values.flag(AUTH_CLIENT)?.unwrap_or(false),
             enable: values.flag(ENABLE)?,
             client_identity: [CLIENT_CERT, CLIENT_KEY].map(|key| values.path(key)),
+            client_password: values.password(CLIENT_PASSWORD),
             client_trust: values.path(CLIENT_TRUST),
             verifies_servers: values.flag(AUTH_SERVER)?.unwrap_or(false) || verify_host,
             verify_host,
             suites: Suites::new(values.text(PROTOCOLS), values.text(CIPHERS), &mut warnings)?,
+            given: (values.given.iter())
+                .map(|(key, (value, _))| (*key, value.clone()))
+                .collect(),
             warnings,
         };
         settings.warn_of_weak_combinations();
@@ -256,6 +286,69 @@ impl Settings {
         self
     }
 
+    /// The settings of the gRPC port, whose `grpcTls*` keys `value` looks up. As in RocketMQ's
+    /// proxy, the port may have a certificate of its own, and by default asks clients for none.
+    ///
+    /// # Errors
+    /// `grpcTlsClientAuth` is not one of the allowed words.
+    pub fn for_grpc<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> Result<Self, Error> {
+        let mut own = Values::default();
+        let word = value(GRPC_CLIENT_AUTH).unwrap_or("none").to_owned();
+        own.given.insert(GRPC_CLIENT_AUTH, (word, String::new()));
+        let client_auth = own.word(GRPC_CLIENT_AUTH, &CLIENT_AUTHS)?;
+        let mut grpc = self.clone();
+        grpc.client_auth = client_auth.unwrap_or(ClientAuth::None);
+        let identity = [GRPC_CERT, GRPC_KEY].map(|key| value(key).map(PathBuf::from));
+        if identity.iter().any(Option::is_some) {
+            (grpc.server_identity, grpc.server_names) = (identity, [GRPC_CERT, GRPC_KEY]);
+            grpc.server_password = Password {
+                setting: GRPC_PASSWORD,
+                secret: value(GRPC_PASSWORD).map(Secret::new),
+            };
+        }
+        if grpc.client_auth != ClientAuth::None && grpc.mode != Mode::Disabled {
+            let unused = format!("{AUTH_CLIENT} has no effect");
+            grpc.warnings.retain(|it| !it.starts_with(&unused));
+            if !grpc.verifies_clients {
+                let text = "accepts any certificate unless";
+                (grpc.warnings).push(format!("{GRPC_CLIENT_AUTH} {text} {AUTH_CLIENT}=true"));
+            }
+            if grpc.client_auth == ClientAuth::Require && grpc.mode != Mode::Enforcing {
+                let text = "gRPC clients without TLS need no certificate unless";
+                grpc.warnings.push(format!("{text} {MODE}=enforcing"));
+            }
+        }
+        Ok(grpc)
+    }
+
+    /// Whether one [`Acceptor`] can serve both this port and that of `other`.
+    pub fn serves_like(&self, other: &Self) -> bool {
+        (self.client_auth, self.server_names) == (other.client_auth, other.server_names)
+    }
+
+    /// The keys that any source has set, with the values that won. Passwords are masked.
+    pub fn given(&self) -> &BTreeMap<&'static str, String> {
+        &self.given
+    }
+
+    /// The keys that no source has set, with their defaults if they have one.
+    pub fn defaults(&self) -> Vec<(&'static str, &'static str)> {
+        let is_enabled = self.enable == Some(true);
+        let mut defaults = vec![
+            (CONFIG_FILE, DEFAULT_FILE),
+            (ENABLE, if is_enabled { "true" } else { "false" }),
+            (TEST_MODE, "true"),
+            (PROTOCOLS, "TLSv1.3,TLSv1.2"),
+            (MODE, "permissive"),
+            (CLIENT_AUTH, "none"),
+            (AUTH_CLIENT, "false"),
+            (AUTH_SERVER, if self.verify_host { "true" } else { "false" }),
+            (VERIFY_HOST, "false"),
+        ];
+        defaults.retain(|(key, _)| !self.given.contains_key(key));
+        defaults
+    }
+
     /// Unknown keys, and combinations that protect less than they seem to.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -277,7 +370,8 @@ impl Settings {
         if self.mode == Mode::Disabled {
             return Ok(Acceptor::disabled());
         }
-        let identity = pair(&self.server_identity, [SERVER_CERT, SERVER_KEY])?;
+        let [chain_setting, key_setting] = self.server_names;
+        let identity = pair(&self.server_identity, self.server_names)?;
         if identity.is_none() && !self.is_test_mode {
             let text = format!("is required with {TEST_MODE}=false, unless {MODE}=disabled");
             return Err(Error::of(SERVER_CERT, text));
@@ -290,8 +384,9 @@ impl Settings {
         Acceptor::new(ServerSettings {
             mode: self.mode,
             identity: identity.map(|(chain, key)| Identity {
-                chain: File::new(SERVER_CERT, chain),
-                key: File::new(SERVER_KEY, key),
+                chain: File::new(chain_setting, chain),
+                key: File::new(key_setting, key),
+                password: Some(self.server_password.clone()),
             }),
             client_auth: self.client_auth,
             trust: (self.client_authorities()).map(|path| File::new(SERVER_TRUST, path)),
@@ -323,7 +418,8 @@ impl Settings {
     /// # Errors
     /// A file is not named or cannot be used.
     pub fn connector(&self) -> Result<Option<Connector>, Error> {
-        let connector = |client| Connector::with_suites(&client, self.suites.clone());
+        let password = Some(self.client_password.clone());
+        let connector = |client| Connector::with_suites(&client, password, self.suites.clone());
         self.client()?.map(connector).transpose()
     }
 }

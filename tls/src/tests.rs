@@ -190,6 +190,7 @@ fn unusable_settings_and_files_are_errors() {
     files.write("empty", "\r\n");
     files.write("bad.properties", "\ntls.enable=yes");
     files.write("encrypted", "-----BEGIN ENCRYPTED PRIVATE KEY-----\n");
+    files.write("traditional", "Proc-Type: 4,ENCRYPTED\n");
     files.write("half", &files.ca.pem().cert_pem[..200]);
     files.write("key.half", &files.ca.pem().key_pem[..100]);
     for (setting, expected) in [
@@ -203,7 +204,8 @@ fn unusable_settings_and_files_are_errors() {
         ("tlsCertPath=DIR/half", "truncated"),
         ("tlsCertPath=DIR", "not a regular file"),
         ("tlsKeyPath=DIR/key.half", "no complete private key"),
-        ("tlsKeyPath=DIR/encrypted", "openssl pkey"),
+        ("tlsKeyPath=DIR/encrypted", "truncated or corrupt"),
+        ("tlsKeyPath=DIR/traditional", "openssl pkey"),
         ("tlsKeyPath=DIR/client.key", "does not match"),
         (
             "tls.client.keyPath=DIR/client.key",
@@ -228,6 +230,59 @@ fn unusable_settings_and_files_are_errors() {
     assert_eq!(
         real.acceptor().unwrap_err().setting(),
         Some("tls.server.certPath")
+    );
+}
+
+#[tokio::test]
+async fn encrypted_keys_work_on_both_sides() {
+    let files = Files::new();
+    let mut samples = include_str!("encrypted-keys.txt").lines();
+    let [plain, encrypted] = ["", "ENCRYPTED "].map(|kind| {
+        let (_, key) = samples.next().unwrap().split_once(": ").unwrap();
+        format!("-----BEGIN {kind}PRIVATE KEY-----\r\n{key}\r\n-----END {kind}PRIVATE KEY-----\r\n")
+    });
+    let certificate = rcgen::CertificateParams::default();
+    let certificate = certificate.self_signed(&KeyPair::from_pem(&plain).unwrap());
+    let issued = Issued {
+        cert_pem: certificate.unwrap().pem(),
+        key_pem: encrypted,
+    };
+    files.put("server", &issued);
+    files.put("client", &issued);
+    let file = "tls.config.file=DIR/tls.properties tls.server.need.client.auth=require";
+    let passwords = "tls.server.keyPassword=größe #1  \ntls.client.keyPassword='größe #1' # old";
+    files.write("tls.properties", passwords);
+    files.talk(&[SERVER, CLIENT, file]).await.unwrap();
+    for (password, expected) in [
+        ("", "tls.server.keyPassword is not set"),
+        ("tlsKeyPassword=hunter2", "keyPassword does not decrypt"),
+    ] {
+        let settings = files.settings(&[SERVER, password]).unwrap();
+        let error = settings.acceptor().unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+        assert!(!format!("{error} {settings:?}").contains("hunter2"));
+    }
+}
+
+#[tokio::test]
+async fn the_grpc_port_has_its_own_certificate_and_client_auth() {
+    let files = Files::new();
+    let grpc = async |own: &str| {
+        let settings = files
+            .settings(&[SERVER, VERIFY_CLIENT, VERIFY_SERVER])
+            .unwrap();
+        let own = files.pairs(own);
+        let value = |key: &str| own.iter().find(|it| it.0 == key).map(|it| it.1.as_str());
+        let acceptor = settings.for_grpc(value).unwrap().acceptor().unwrap();
+        talk(&acceptor, &settings.connector().unwrap().unwrap(), "broker").await
+    };
+    grpc("").await.unwrap();
+    assert!(grpc("grpcTlsClientAuth=require").await.is_err());
+    let other = Authority::new("other").unwrap();
+    files.put("grpc", &other.issue("grpc", &["broker"], YEAR).unwrap());
+    assert_fails(
+        grpc("grpcTlsCertPath=DIR/grpc.pem grpcTlsKeyPath=DIR/grpc.key").await,
+        ["grpcTlsCertPath", "not signed by a CA"],
     );
 }
 

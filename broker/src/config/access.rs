@@ -61,12 +61,15 @@ pub struct AccessConfig {
     pub(crate) is_raft_secured: bool,
 }
 
-/// Restores the JSON values as they were written. Other values end at ` #` or ` //`, which a
-/// password may contain.
+/// Restores the JSON values and the passwords of keys as they were written. Other values end at
+/// ` #` or ` //`, which a password may contain.
 pub(super) fn keep_json(values: &mut Values, file: &Parsed, command_line: &[(String, String)]) {
     let file = file.effective().map(|entry| (&entry.key, &entry.value));
     for (key, value) in file.chain(command_line.iter().map(|(key, value)| (key, value))) {
         let (name, _) = keys::resolve(trim_blanks(key));
+        if keys::find(name).is_some() && name.ends_with("eyPassword") {
+            values.set(name, value);
+        }
         if name != INIT_USER && name != INNER {
             continue;
         }
@@ -87,8 +90,8 @@ pub(super) fn access(
     environment: &Environment,
 ) -> Result<AccessConfig, ConfigError> {
     check_classes(values)?;
-    let init = credentials(values, INIT_USER, ["username", "password"])?;
-    let inner = credentials(values, INNER, ["accessKey", "secretKey"])?;
+    let init = credentials(values, INIT_USER)?;
+    let inner = credentials(values, INNER)?;
     if let (Some(init), Some(inner)) = (&init, &inner)
         && init.access_key == inner.access_key
         && init.secret != inner.secret
@@ -148,7 +151,7 @@ fn max_age(values: &Values) -> Result<Option<Duration>, ConfigError> {
 }
 
 /// A custom class has rules of its own, which would silently not be enforced.
-fn check_classes(values: &Values) -> Result<(), ConfigError> {
+pub(super) fn check_classes(values: &Values) -> Result<(), ConfigError> {
     for side in ["Authentication", "Authorization"] {
         for (role, prefixes) in CLASSES {
             let package = side.to_lowercase();
@@ -177,13 +180,20 @@ fn check_classes(values: &Values) -> Result<(), ConfigError> {
 }
 
 /// Reads a JSON object with a name and a password, and hides it in `values`.
-fn credentials(
-    values: &mut Values,
-    key: &'static str,
-    [name, secret]: [&str; 2],
-) -> Result<Option<Credentials>, ConfigError> {
+fn credentials(values: &mut Values, key: &'static str) -> Result<Option<Credentials>, ConfigError> {
     let Some(text) = values.optional(key) else {
         return Ok(None);
+    };
+    let credentials = parse_credentials(key, text)?;
+    values.set(key, HIDDEN);
+    Ok(Some(credentials))
+}
+
+/// Parses the value of `initAuthenticationUser` or `innerClientAuthenticationCredentials`.
+pub(super) fn parse_credentials(key: &'static str, text: &str) -> Result<Credentials, ConfigError> {
+    let [name, secret] = match key {
+        INIT_USER => ["username", "password"],
+        _ => ["accessKey", "secretKey"],
     };
     let mut stream = serde_json::Deserializer::from_str(text).into_iter::<Map<String, Value>>();
     let object = stream.next().and_then(Result::ok).filter(|_| {
@@ -203,8 +213,7 @@ fn credentials(
         return Err(refused(key, HIDDEN, &allowed));
     };
     check_credentials(&name, &secret).map_err(|error| refused(key, HIDDEN, &error.to_string()))?;
-    values.set(key, HIDDEN);
-    Ok(Some(Credentials::new(name, secret)))
+    Ok(Credentials::new(name, secret))
 }
 
 /// The request codes and the gRPC messages of a list; none while its check is off.
@@ -242,11 +251,7 @@ fn acl_files(
     else {
         return Ok(None);
     };
-    let property = |name: &str| {
-        let mut properties = environment.java_properties.iter();
-        let (_, value) = properties.rfind(|(key, _)| key == name)?;
-        Some(value.as_str()).filter(|value| !value.is_empty())
-    };
+    let property = |name: &str| environment.java_property(name);
     let home = values.optional("rocketmqHome");
     let home = home
         .or_else(|| property("rocketmq.home.dir"))

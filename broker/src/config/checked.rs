@@ -42,6 +42,11 @@ pub fn read(
     settings: &[(String, String)],
     environment: &Environment,
 ) -> Result<Config, ConfigError> {
+    from_values(given(file, settings)?, environment)
+}
+
+/// What the file and the command line say.
+pub(super) fn given(file: &[u8], settings: &[(String, String)]) -> Result<Values, ConfigError> {
     let parsed = properties_file::parse(file);
     let mut values = Values::from_file(&parsed)?;
     for (key, value) in settings {
@@ -50,6 +55,13 @@ pub fn read(
     super::access::keep_json(&mut values, &parsed, settings);
     // `brokerConfigPath` comes from the option `-c` only: settings that change at run time are written to that file.
     values.set("brokerConfigPath", "");
+    Ok(values)
+}
+
+pub(super) fn from_values(
+    mut values: Values,
+    environment: &Environment,
+) -> Result<Config, ConfigError> {
     match check(&mut values, environment) {
         Ok((group, node)) => Ok(Config {
             group,
@@ -87,7 +99,7 @@ fn check(
     taken.extend(endpoint.iter().flat_map(|it| [it.port, it.port - 2]));
     let grpc = grpc(values, &listen, &taken)?;
     let access = super::access::access(values, environment)?;
-    let tls = super::tls::tls(values, environment)?;
+    let tls = super::tls::tls(values, environment, grpc.is_on())?;
     let changeable = changeable(values)?;
     let group = GroupConfig {
         cluster: values.text("brokerClusterName").to_owned(),
@@ -468,7 +480,16 @@ fn topics(values: &mut Values) -> TopicSettings {
 }
 
 fn send(values: &mut Values) -> SendSettings {
+    let mut lmq = ["enableLmq", "enableMultiDispatch"].into_iter();
+    let lmq = lmq.find(|key| values.flag(key));
+    values.warnings.extend(lmq.map(|key| {
+        format!(
+            "configuration key {key} = 'true': light message queues are not supported; sends with \
+             the property INNER_MULTI_DISPATCH are rejected"
+        )
+    }));
     SendSettings {
+        expects_lmq: lmq.is_some(),
         // A frame of 16 MiB must hold the body, the header and the properties.
         body_max: count(values, "maxMessageSize", 1, 15 * MIB),
         permission: i32::try_from(values.number("brokerPermission", 0, 7)).unwrap_or(6),

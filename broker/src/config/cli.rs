@@ -1,5 +1,6 @@
 //! The command line of `mqbroker`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Command};
@@ -9,16 +10,26 @@ use clap::{Arg, ArgAction, Command};
 pub struct Options {
     /// `-c`, once for each group of which this process runs a member; none: one member with all defaults.
     pub files: Vec<PathBuf>,
-    /// `key=value` and `-n`, which is `namesrvAddr`: settings that override those of the files.
+    /// `key=value`, `-n` (`namesrvAddr`) and `-pc` (`proxyConfigPath`): settings that override
+    /// those of the files.
     pub settings: Vec<(String, String)>,
     /// All other arguments. They have no effect.
     pub ignored: Vec<String>,
     /// `-p` or `-m`: print instead of starting.
     pub print: Option<Print>,
+    /// `--enable-proxy`, `-pc` or `-pm`: RocketMQ would run its proxy in this process.
+    pub has_proxy: bool,
 }
 
 /// RocketMQ's tutorials start the gRPC proxy with this. Here gRPC is on without it.
 pub const ENABLE_PROXY: &str = "--enable-proxy";
+
+/// The proxy's options have two letters, which clap would take for two options.
+const PROXY_OPTIONS: [(&str, &str); 3] = [
+    ("-pc", "--proxyConfigPath"),
+    ("-pm", "--proxyMode"),
+    ("-bc", "--brokerConfigPath"),
+];
 
 /// What to print instead of starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,10 +44,9 @@ pub enum Print {
 ///
 /// # Errors
 /// A text for the terminal: help that was asked for, or what is wrong. [`clap::Error::exit`] prints it.
-pub fn parse(
-    arguments: impl IntoIterator<Item = std::ffi::OsString>,
-) -> Result<Options, clap::Error> {
-    let program = std::ffi::OsString::from("mqbroker");
+pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Options, clap::Error> {
+    let program = OsString::from("mqbroker");
+    let arguments = with_long_proxy_options(arguments.into_iter().collect());
     let matches = command().try_get_matches_from(std::iter::once(program).chain(arguments))?;
     let print = match (matches.get_flag("all"), matches.get_flag("important")) {
         (true, _) => Some(Print::All),
@@ -54,6 +64,9 @@ pub fn parse(
     if let Some(addresses) = matches.get_one::<String>("namesrv") {
         settings.push(("namesrvAddr".to_owned(), addresses.clone()));
     }
+    if let Some(path) = matches.get_one::<String>("proxy-file") {
+        settings.push((super::proxy::PATH_KEY.to_owned(), path.clone()));
+    }
     Ok(Options {
         files: matches
             .get_many::<PathBuf>("file")
@@ -62,16 +75,36 @@ pub fn parse(
         settings,
         ignored,
         print,
+        has_proxy: matches.get_flag("proxy")
+            || matches.contains_id("proxy-file")
+            || matches.contains_id("proxy-mode"),
     })
+}
+
+fn with_long_proxy_options(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    for at in 0..arguments.len() {
+        let word = arguments[at].to_string_lossy().into_owned();
+        let (name, value) = word.split_at(word.find('=').unwrap_or(word.len()));
+        let next = arguments.get(at + 1).map(|next| next.to_string_lossy());
+        // Without a value, `-pm` is `-p -m`.
+        let has_value = !value.is_empty() || next.is_some_and(|next| !next.starts_with('-'));
+        let long = PROXY_OPTIONS.iter().find(|(short, _)| *short == name);
+        if let Some((_, long)) = long.filter(|_| has_value) {
+            arguments[at] = format!("{long}{value}").into();
+        }
+    }
+    arguments
 }
 
 fn command() -> Command {
     Command::new("mqbroker")
+        .version(env!("CARGO_PKG_VERSION"))
         .about("Runs a member of a broker group, or of several groups")
         .arg(
             Arg::new("file")
                 .short('c')
                 .long("configFile")
+                .alias("brokerConfigPath")
                 .value_name("file")
                 .value_parser(clap::value_parser!(PathBuf))
                 .action(ArgAction::Append)
@@ -94,7 +127,21 @@ fn command() -> Command {
             Arg::new("proxy")
                 .long(ENABLE_PROXY.trim_start_matches('-'))
                 .action(ArgAction::SetTrue)
-                .help("Accepted for compatibility: gRPC is on by default (grpcServerPort)"),
+                .help("Makes conf/broker.conf the default of -c; gRPC is on without it"),
+        )
+        .arg(
+            Arg::new("proxy-file")
+                .long("proxyConfigPath")
+                .value_name("file")
+                .help("Also -pc. RocketMQ's proxy configuration [default: conf/rmq-proxy.json]"),
+        )
+        .arg(
+            Arg::new("proxy-mode")
+                .long("proxyMode")
+                .value_name("mode")
+                .value_parser(["local", "cluster"])
+                .ignore_case(true)
+                .help("Also -pm. Either mode is the same as --enable-proxy"),
         )
         .arg(
             Arg::new("all")
@@ -117,7 +164,7 @@ mod tests {
     use super::*;
 
     fn options(line: &str) -> Result<Options, clap::Error> {
-        parse(line.split_whitespace().map(std::ffi::OsString::from))
+        parse(line.split_whitespace().map(OsString::from))
     }
 
     #[test]
@@ -128,7 +175,8 @@ mod tests {
                 files: vec!["conf/b.conf".into()],
                 settings: vec![("namesrvAddr".into(), "a:1;b:2".into())],
                 ignored: Vec::new(),
-                print: Some(Print::All)
+                print: Some(Print::All),
+                has_proxy: false,
             }
         );
         // RocketMQ's tutorials start a broker like this. RocketMQ ignores what comes after the options.
@@ -146,5 +194,30 @@ mod tests {
         assert_eq!(options("").unwrap(), Options::default());
         assert!(options("-h").is_err_and(|error| !error.use_stderr()));
         assert!(options("-x").is_err_and(|error| error.use_stderr()));
+    }
+
+    #[test]
+    fn reads_the_options_of_the_proxy() {
+        let expected = Options {
+            files: vec!["b.conf".into()],
+            settings: vec![("proxyConfigPath".into(), "p.json".into())],
+            has_proxy: true,
+            ..Options::default()
+        };
+        for line in [
+            "--enable-proxy -c b.conf -pc p.json",
+            "-pm LOCAL -bc b.conf -pc=p.json",
+            "--proxyMode cluster --brokerConfigPath b.conf --proxyConfigPath p.json",
+        ] {
+            assert_eq!(options(line).unwrap(), expected, "{line}");
+        }
+        for line in ["-p -c b.conf", "-pm -c b.conf"] {
+            let options = options(line).unwrap();
+            assert_eq!(
+                (options.print, options.has_proxy),
+                (Some(Print::All), false)
+            );
+        }
+        assert!(options("-pm remote").is_err() && options("--enable-proxy -pc").is_err());
     }
 }

@@ -22,6 +22,8 @@ pub struct Environment {
     pub time_zone: Option<String>,
     /// `$ROCKETMQ_HOME`, below which the ACL files are.
     pub rocketmq_home: Option<PathBuf>,
+    /// `$RMQ_PROXY_HOME`, below which the proxy's config file is.
+    pub proxy_home: Option<PathBuf>,
     /// Java's `-D` options, from `$JAVA_OPT` and `$JAVA_OPT_EXT`; later ones win.
     pub java_properties: Vec<(String, String)>,
 }
@@ -46,8 +48,17 @@ impl Environment {
             rocketmq_home: std::env::var_os("ROCKETMQ_HOME")
                 .filter(|home| !home.is_empty())
                 .map(PathBuf::from),
+            proxy_home: std::env::var_os("RMQ_PROXY_HOME")
+                .filter(|home| !home.is_empty())
+                .map(PathBuf::from),
             java_properties: raftmq_tls::java_properties(),
         }
+    }
+
+    /// The value of a `-D` option, unless it is empty.
+    pub(super) fn java_property(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.java_properties.iter().rfind(|(key, _)| key == name)?;
+        Some(value.as_str()).filter(|value| !value.is_empty())
     }
 }
 

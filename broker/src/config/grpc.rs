@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::checked::ip_of;
+use super::checked::{ip_of, millis};
 use super::values::Values;
 use super::{ConfigError, ListenConfig, refused};
 
@@ -23,6 +23,17 @@ pub struct GrpcConfig {
     pub endpoint: Option<SocketAddr>,
     /// `minInvisibleTimeMillsForRecv`.
     pub invisible_min: Duration,
+    /// `defaultInvisibleTimeMills`.
+    pub renewed_invisible: Duration,
+    /// `enableTopicMessageTypeCheck`.
+    pub checks_message_type: bool,
+}
+
+impl GrpcConfig {
+    /// Whether this config opens a gRPC port.
+    pub(crate) fn is_on(&self) -> bool {
+        self.address.is_some() || self.endpoint.is_some()
+    }
 }
 
 /// `taken` are the member's other ports.
@@ -49,6 +60,8 @@ pub(super) fn grpc(
         is_given,
         endpoint: endpoint.map(|port| SocketAddr::new(endpoint_ip, port)),
         invisible_min: Duration::from_millis(invisible_min.unsigned_abs()),
+        renewed_invisible: millis(values, "defaultInvisibleTimeMills", 10_000, 43_200_000),
+        checks_message_type: values.flag("enableTopicMessageTypeCheck"),
     })
 }
 

@@ -16,6 +16,7 @@ pub mod keys;
 pub mod later;
 mod membership;
 pub mod peers;
+pub(crate) mod proxy;
 #[cfg(test)]
 mod reference;
 pub mod retention;
@@ -276,6 +277,8 @@ pub struct SendSettings {
     pub accept_from_ms: i64,
     /// `rejectTransactionMessage`.
     pub reject_transactions: bool,
+    /// `enableLmq` or `enableMultiDispatch`: producers expect a dispatch to light message queues.
+    pub expects_lmq: bool,
     /// `regionId`: up to 255 characters that may stand in a message's properties.
     pub region: String,
     /// `traceOn`.
@@ -311,8 +314,8 @@ pub struct PullSettings {
     pub property_filter: bool,
     /// `filterSupportRetry`: whether retries are filtered by the expression for their original topic.
     pub filter_retries: bool,
-    /// `accessMessageInMemoryMaxRatio`: messages are recent if no more than this percentage of the machine's memory was written
-    /// to the log after them.
+    /// `accessMessageInMemoryMaxRatio`: messages are recent if no more than this percentage of the
+    /// host's or container's memory was written to the log after them.
     pub recent_percent: u64,
 }
 

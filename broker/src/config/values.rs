@@ -16,8 +16,8 @@ const HIDDEN: &str = "******";
 #[derive(Clone, Default)]
 pub struct Values {
     given: BTreeMap<String, String>,
-    /// On which line of the file a key was given.
-    lines: BTreeMap<String, usize>,
+    /// Where a key was given: on a line of the file, or in the proxy's file.
+    origins: BTreeMap<String, String>,
     /// Keys that the command line names: its values override those of the file.
     on_command_line: BTreeSet<String>,
     /// One line for each setting that does not do what its author may expect.
@@ -62,7 +62,7 @@ impl Values {
             let (key, value) = quoted.unwrap_or((&entry.key, &entry.value));
             let taken = values.take(key, value);
             let (name, _) = keys::resolve(key);
-            values.lines.insert(name.to_owned(), entry.line);
+            values.set_origin(name, format!("line {}", entry.line));
             taken.map_err(|error| values.locate(error))?;
         }
         Ok(values)
@@ -189,12 +189,16 @@ impl Values {
         path.to_owned()
     }
 
-    /// Says on which line of the file the key of an error is.
+    /// Records where a key was given, for [`locate`](Self::locate).
+    pub(super) fn set_origin(&mut self, name: &str, origin: String) {
+        self.origins.insert(name.to_owned(), origin);
+    }
+
+    /// Says where the key of an error was given.
     pub fn locate(&self, error: ConfigError) -> ConfigError {
-        let line = error.key.and_then(|key| self.lines.get(key));
-        match line {
-            Some(line) => ConfigError {
-                text: format!("line {line}: {}", error.text),
+        match error.key.and_then(|key| self.origins.get(key)) {
+            Some(origin) => ConfigError {
+                text: format!("{origin}: {}", error.text),
                 ..error
             },
             None => error,

@@ -77,7 +77,9 @@ impl Member for FrontMember {
 pub(crate) fn new_front(node: &NodeConfig) -> Result<Front, StartError> {
     let options = Options {
         invisible_min: node.grpc.invisible_min,
-        tls: Some(node.tls.acceptor.clone()),
+        renewed_invisible: node.grpc.renewed_invisible,
+        checks_message_type: node.grpc.checks_message_type,
+        tls: Some(node.tls.grpc_acceptor().clone()),
         proxies: node.tls.proxies.clone(),
         client: node.client_options(),
         ..Options::default()
@@ -96,15 +98,21 @@ pub(crate) fn start(nodes: &[&NodeConfig]) -> anyhow::Result<(Front, Option<Acce
     // Otherwise the shared port would admit clients that a member's own ports reject.
     let is_off = config.address.is_none() && configs.iter().all(|it| it.endpoint.is_none());
     let agrees = |other: &&NodeConfig| {
-        other.tls.acceptor.admits_like(&node.tls.acceptor) && other.tls.proxies == node.tls.proxies
+        other
+            .tls
+            .grpc_acceptor()
+            .admits_like(node.tls.grpc_acceptor())
+            && other.tls.proxies == node.tls.proxies
     };
     anyhow::ensure!(
         is_off || nodes.iter().all(agrees),
         "the members of one process share the gRPC port, so they need the same tls.server.mode, \
-         tls.server.need.client.auth, tls.server.trustCertPath and trustedProxies; or set \
-         {PORT_KEY}=0"
+         grpcTlsClientAuth, tls.server.trustCertPath and trustedProxies; or set {PORT_KEY}=0"
     );
     let front = new_front(node)?;
+    if !is_off {
+        tracing::info!("on gRPC ports, {}", node.tls.grpc_summary);
+    }
     for other in configs.iter().filter(|other| other.is_given) {
         if let Some(unused) = other.address.filter(|it| Some(*it) != config.address) {
             tracing::warn!("{unused} is not used: the first {PORT_KEY} applies to the process");

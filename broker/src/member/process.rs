@@ -19,7 +19,7 @@ use tracing::{Instrument as _, Span};
 use tracing_subscriber::EnvFilter;
 
 use crate::config::cli::{self, Options, Print};
-use crate::config::{Config, LogConfig, checked, together};
+use crate::config::{Config, LogConfig, checked, proxy, together};
 use crate::listeners::grpc;
 use crate::member::broker::Broker;
 use crate::member::metrics::{ProcessFigures, export};
@@ -98,6 +98,11 @@ fn run(options: &Options) -> anyhow::Result<()> {
     };
     let _flushed_at_exit = logging.map(start_log).transpose()?;
     for member in &members {
+        if let Some(path) = member.config.values.optional(proxy::PATH_KEY) {
+            tracing::info!("read the proxy configuration {path}");
+        } else if options.has_proxy {
+            tracing::info!("found no rmq-proxy.json; -pc names one");
+        }
         for warning in &member.config.values.warnings {
             match &member.file {
                 Some(file) if members.len() > 1 => tracing::warn!("{file}: {warning}"),
@@ -122,7 +127,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
 fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
     let environment = checked::Environment::of_process();
     let read = |text: &[u8]| {
-        let mut config = checked::read(text, &options.settings, &environment)?;
+        let mut config = proxy::read(text, options, &environment)?;
         // The shell splits a JSON value that is not quoted, so a word may be a password.
         let mut keys = options
             .settings
@@ -139,7 +144,7 @@ fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
         anyhow::Ok(config)
     };
     let mut members = Vec::new();
-    for path in &options.files {
+    for path in &proxy::broker_files(options, &environment)? {
         let file = path.display().to_string();
         let text =
             std::fs::read(path).map_err(|error| anyhow::anyhow!("cannot read {file}: {error}"))?;
@@ -163,10 +168,11 @@ fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
 }
 
 fn print_config(config: &Config, print: Print) -> anyhow::Result<()> {
-    let keys = match print {
+    let mut keys = match print {
         Print::All => config.values.all(),
         Print::Important => config.values.important(),
     };
+    keys.extend(config.node.tls.defaults.iter().copied());
     let mut out = std::io::stdout().lock();
     for (key, value) in keys {
         writeln!(out, "{key}={value}")?;

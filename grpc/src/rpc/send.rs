@@ -46,7 +46,9 @@ pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageRes
     let (mut lookup, mut attempts) = (Lookup::CachedOrCreate(&call.caller), 0);
     loop {
         let route = cluster.route(&batch.topic, lookup).await?;
-        batch.check_type(&route)?;
+        if call.front.options.checks_message_type {
+            batch.check_type(&route)?;
+        }
         let (share, queue_id) = route.select(first.message_group.as_deref())?;
         let request = batch.request(queue_id);
         let outcome = cluster.invoke(&share.broker, request, &call.caller, call.deadline);

@@ -50,7 +50,7 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
             }
             let body_max = call.front.cluster.body_max();
             publishing.max_body_size = i32::try_from(body_max).unwrap_or(i32::MAX);
-            publishing.validate_message_type = true;
+            publishing.validate_message_type = call.front.options.checks_message_type;
             settings.backoff_policy = Some(RetryPolicy {
                 max_attempts: 3,
                 strategy: Some(exponential(10, 1000, 2)),

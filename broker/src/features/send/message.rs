@@ -92,6 +92,7 @@ pub(crate) fn single(
 ) -> Result<Message, Refusal> {
     check_body(stamp, body)?;
     let given = header.properties.as_deref().unwrap_or_default();
+    refuse_multi_dispatch(stamp, envelope, given)?;
     let waits = if envelope.dead {
         None
     } else {
@@ -196,6 +197,7 @@ pub(crate) fn batch(
     let mut count = 0;
     for item in decode_batch(body) {
         let item = item.map_err(|error| Refusal::illegal(error.to_string()))?;
+        refuse_multi_dispatch(stamp, envelope, &item.properties)?;
         // A message that was received from a transaction still has TRAN_MSG.
         if properties::get(&item.properties, properties::TRANSACTION_ID).is_some() {
             due::refuse_any(&item.properties, "a batch", now_ms)?;
@@ -231,6 +233,24 @@ fn refuse_waiting(
         return Err(Refusal::illegal(text));
     }
     due::refuse_any(given, "a batch", now_ms)
+}
+
+/// With `enableLmq`, RocketMQ also delivers a message to the light message queues that it names.
+/// Without it, and for retries, the property means nothing there either.
+fn refuse_multi_dispatch(
+    stamp: &Stamp,
+    envelope: Envelope<'_>,
+    given: &str,
+) -> Result<(), Refusal> {
+    let is_requested = stamp.send.get().expects_lmq
+        && properties::get(given, "INNER_MULTI_DISPATCH").is_some_and(|it| !it.trim().is_empty());
+    if is_requested && !envelope.dead && !name::is_retry_topic(envelope.topic) {
+        return Err(Refusal::illegal(
+            "light message queues (enableLmq) are not supported: the message would not reach the \
+             queues in its property INNER_MULTI_DISPATCH",
+        ));
+    }
+    Ok(())
 }
 
 fn check_body(stamp: &Stamp, body: &[u8]) -> Result<(), Refusal> {
@@ -459,6 +479,29 @@ mod tests {
         }
         let refusal = send(&format!("K\u{1}{}\u{2}", "x".repeat(32_760)), b"x").unwrap_err();
         assert!(refusal.remark.contains("32767"), "{}", refusal.remark);
+    }
+
+    #[test]
+    fn a_dispatch_to_light_message_queues_is_rejected_if_the_config_promises_it() {
+        let lmq = "INNER_MULTI_DISPATCH\u{1}%LMQ%a,%LMQ%b\u{2}";
+        let send = |conf, topic, given| {
+            let envelope = Envelope { topic, ..ENVELOPE };
+            single(
+                &stamp_of(conf),
+                envelope,
+                &header(given),
+                b"x",
+                0,
+                String::new,
+            )
+        };
+        for conf in ["enableLmq=true", "enableMultiDispatch=true"] {
+            let refusal = send(conf, "T", lmq).unwrap_err();
+            assert_eq!(refusal.code, response::MESSAGE_ILLEGAL);
+            assert!(refusal.remark.contains("INNER_MULTI_DISPATCH"));
+            assert!(send(conf, "T", "").is_ok() && send(conf, "%RETRY%g", lmq).is_ok());
+        }
+        assert!(send("", "T", lmq).is_ok());
     }
 
     /// Where a message is stored, and its properties.

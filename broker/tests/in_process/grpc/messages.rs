@@ -123,6 +123,14 @@ async fn the_messages_of_one_request_are_stored_in_order() {
 }
 
 #[tokio::test]
+async fn the_check_of_message_types_can_be_turned_off() {
+    let node = Node::single("enableTopicMessageTypeCheck=false").await;
+    node.create_topic("T", "+message.type=FIFO").await;
+    let sent = node.client("c").await.try_send(vec![plain("normal")]).await;
+    assert_eq!(code(&sent.status), Code::Ok);
+}
+
+#[tokio::test]
 async fn only_a_message_type_that_an_operator_set_is_checked() {
     let node = Node::single("").await;
     node.create_topic("Fifo", "+message.type=FIFO").await;

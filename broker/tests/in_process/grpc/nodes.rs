@@ -111,6 +111,7 @@ async fn start(config: String, grpc_port: u16) -> Node {
     let front = Front::new(Options {
         invisible_min: Duration::from_millis(100),
         renewed_invisible: RENEWED_INVISIBLE,
+        checks_message_type: config.node.grpc.checks_message_type,
         write_timeout: Duration::from_secs(5),
         ..Options::default()
     })
