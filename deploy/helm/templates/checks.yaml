@@ -5,7 +5,7 @@
 {{- $reserved := list "broker(Name|ClusterName|IP1?)" "raftJoin" "storePath.*" "kvConfigPath"
   "(enable)?dLed?ger(Group|Peers|SelfId|CommitLog)" "(listen|advertised|metricsPromExporter)Port"
   "leaderEndpoint(GrpcPort)?" "grpcServerPort" "namesrvAddr" }}
-{{- $secret := "initAuthenticationUser|innerClientAuthenticationCredentials|tls.*KeyPassword" }}
+{{- $secret := "initAuthenticationUser|innerClientAuthenticationCredentials|.*tls.*KeyPassword" }}
 {{- $managed := include "raftmq.security" (dict "root" .root "component" .component) | fromYaml }}
 {{- range $key, $value := .config }}
 {{- if regexMatch (printf "(?i)^(%s)$" $secret) $key }}
