@@ -44,6 +44,7 @@ pub struct SimpleConsumerOptions {
     /// How long a receive waits for a message. Default 15 s.
     pub wait: Duration,
     /// Whether a queue delivers no further messages until its earlier ones are acknowledged.
+    /// When a message is delivered again, so are the later ones, even acknowledged ones.
     /// Default false.
     pub orderly: bool,
 }

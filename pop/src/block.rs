@@ -10,7 +10,9 @@
 //! | 8, 8, 8 | time of delivery, of the newest handle, and deadline; ms since 1970 |
 //! | 4 | invisible time in ms |
 //! | 8 | hash of the attempt ID |
-//! | 1 | flags: 1 renewable, 2 the next delivery is no attempt |
+//! | 1 | flags: 1 renewable, 2 the next delivery is no attempt, 4 orderly, 8 acked, 16 excused |
+//!
+//! Earlier versions ignore the last three flags, and so at worst repeat a message.
 
 use bytes::{Buf, BufMut};
 
@@ -39,6 +41,13 @@ pub(crate) struct State {
     pub(crate) attempt_id: u64,
     pub(crate) is_renewable: bool,
     pub(crate) is_suspended: bool,
+    /// Its last delivery was by an orderly pop.
+    pub(crate) is_orderly: bool,
+    /// It is acknowledged, but an earlier message of its key is still open.
+    pub(crate) is_acked: bool,
+    /// Attempts that were lost behind a failing message of its key, and do not exhaust it. A row
+    /// only says whether there are any, so a new leader then excuses all.
+    pub(crate) excused: u32,
 }
 
 impl State {
@@ -51,7 +60,26 @@ impl State {
         attempt_id: 0,
         is_renewable: false,
         is_suspended: false,
+        is_orderly: false,
+        is_acked: false,
+        excused: 0,
     };
+
+    /// Until when it keeps other consumers from its key.
+    pub(crate) fn blocks_until(&self) -> i64 {
+        match self.is_acked {
+            true => i64::MIN,
+            false => self.deadline,
+        }
+    }
+
+    fn flags(&self) -> u8 {
+        u8::from(self.is_renewable)
+            | u8::from(self.is_suspended) << 1
+            | u8::from(self.is_orderly) << 2
+            | u8::from(self.is_acked) << 3
+            | u8::from(self.excused > 0) << 4
+    }
 
     /// The deadline under a new leader, whose clock may differ from that of the row's writer.
     fn restored_deadline(&self, wall_deadline: i64, now: Now) -> i64 {
@@ -157,7 +185,7 @@ impl Block {
             out.put_i64(state.deadline.saturating_add(now.wall_ms - now.steady_ms));
             out.put_u32(state.invisible_ms);
             out.put_u64(state.attempt_id);
-            out.put_u8(u8::from(state.is_renewable) | u8::from(state.is_suspended) << 1);
+            out.put_u8(state.flags());
         }
         out
     }
@@ -184,6 +212,8 @@ impl Block {
             };
             let flags = value.try_get_u8().ok()?;
             (state.is_renewable, state.is_suspended) = (flags & 1 != 0, flags & 2 != 0);
+            (state.is_orderly, state.is_acked) = (flags & 4 != 0, flags & 8 != 0);
+            state.excused = if flags & 16 != 0 { state.attempts } else { 0 };
             state.deadline = state.restored_deadline(state.deadline, now);
             if mask == 0 || mask & seen != 0 {
                 return None;

@@ -5,10 +5,11 @@
 //! [`Subscription::take_writes`] in order before it responds, and restores the subscription from
 //! its rows if that fails. Then these hold through any change of leader:
 //!
-//! 1. An acknowledged message is never delivered again.
+//! 1. An acknowledged message is never delivered again, except as 4 says.
 //! 2. Any other is delivered again, not before its deadline, until its attempts are used up.
 //! 3. Attempts never decrease.
-//! 4. In an orderly pop, a key's messages are with one consumer at a time, in order.
+//! 4. In an orderly pop, a key's messages are with one consumer at a time, in order. If one is
+//!    delivered again, so are all later ones, even those that were acknowledged.
 
 mod block;
 mod order;
@@ -17,7 +18,7 @@ mod queue;
 pub mod rows;
 mod subscription;
 
-pub use pop::{Message, Pop, Popped, Received, Scan, Source};
+pub use pop::{Message, Pop, Popped, Received, Retries, Scan, Source};
 pub use subscription::{HandleError, Progress, Receipt, Subscription};
 
 /// Most messages of one pop.

@@ -41,6 +41,12 @@ impl Order {
         self.free.insert((chain.free_at, first, key));
     }
 
+    /// The first open messages of a key: all that can be with a consumer.
+    pub(crate) fn front(&self, key: u32) -> impl Iterator<Item = u64> {
+        let chain = self.chains.get(&key).into_iter();
+        chain.flat_map(|it| it.offsets.iter().copied().take(BATCH_MAX))
+    }
+
     /// The messages of each key that no consumer has.
     pub(crate) fn free(&self, now: i64) -> impl Iterator<Item = &VecDeque<u64>> {
         let free = self.free.iter().take_while(move |(at, ..)| *at <= now);

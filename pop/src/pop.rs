@@ -10,6 +10,8 @@ use crate::{BATCH_MAX, Now, Subscription};
 const LOOK_AHEAD_MAX: usize = 10_000;
 /// Messages of a queue that one pop passes over; the next pop continues.
 const LOOK_AHEAD_AT_ONCE: usize = 1024;
+/// Retries of a queue that one pop ranks.
+const RANKED_MAX: usize = 4 * BATCH_MAX;
 /// Bytes of records in one pop. The first message always passes.
 const BYTES_MAX: usize = 1024 * 1024;
 /// An exhausted message is reported again after this long, unless it was closed.
@@ -45,6 +47,18 @@ pub struct Message {
     pub record: Bytes,
 }
 
+/// How an unordered pop ranks retries against new messages.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Retries {
+    /// They get at most half while new messages wait.
+    #[default]
+    Shared,
+    /// Before all new messages.
+    First,
+    /// Only when no new message waits.
+    Last,
+}
+
 /// What a consumer asks for.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Pop {
@@ -62,6 +76,10 @@ pub struct Pop {
     pub is_renewable: bool,
     /// Deliveries after which a message is exhausted.
     pub attempts_max: u32,
+    /// Without `is_orderly`: when retries are delivered.
+    pub retries: Retries,
+    /// Unless retries are shared: rank them by queue, not by how long they are overdue.
+    pub retries_by_queue: bool,
     /// Pops that wait, this one included. They share the free keys.
     pub sharers: usize,
     /// Too many messages are open: deliver only those.
@@ -86,7 +104,7 @@ pub struct Received {
 pub struct Popped {
     /// The time in the messages' receipt handles.
     pub pop_time: i64,
-    /// Grouped by queue, in ascending order.
+    /// Grouped by queue, in ascending order; by rank if retries come first or last.
     pub messages: Vec<Received>,
     /// Queue and offset of messages whose attempts are used up. They stay open until the driver
     /// has stored them as dead letters.
@@ -144,15 +162,16 @@ impl<'a, S: Source> Choice<'a, S> {
         });
     }
 
-    /// Takes an open message whose deadline has passed. False if it is not delivered.
-    fn take_open(&mut self, id: i32, queue: &Queue, offset: u64) -> bool {
+    /// Takes an open message whose deadline has passed. False if it is not delivered. A message
+    /// that `follows` another of its key is not exhausted: it may never have had its turn.
+    fn take_open(&mut self, id: i32, queue: &Queue, offset: u64, follows: bool) -> bool {
         let Some(state) = queue.get(offset) else {
             return false;
         };
         let attempts = state
             .attempts
             .saturating_add(u32::from(!state.is_suspended));
-        if attempts > self.pop.attempts_max.max(1) {
+        if !follows && attempts - state.excused > self.pop.attempts_max.max(1) {
             if !self.popped.exhausted.contains(&(id, offset)) {
                 self.popped.exhausted.push((id, offset));
             }
@@ -175,7 +194,7 @@ impl<'a, S: Source> Choice<'a, S> {
             }
             let mut taken = self.popped.messages.iter();
             if !taken.any(|it| (it.queue, it.offset) == (id, offset)) {
-                self.take_open(id, queue, offset);
+                self.take_open(id, queue, offset, false);
             }
         }
     }
@@ -203,15 +222,14 @@ impl<'a, S: Source> Choice<'a, S> {
         loop {
             let free = queue.order.iter().flat_map(|order| order.free(now));
             let ready: usize = free.take(wanted).map(|chain| chain.len()).sum();
-            let may_look = match self.pop.looks_ahead {
-                true => queue.waiting < LOOK_AHEAD_MAX,
-                false => queue.open == 0,
-            };
+            let is_busy = queue.open > 0 && ready == 0;
+            let may_look = queue.waiting < LOOK_AHEAD_MAX && (self.pop.looks_ahead || !is_busy);
             let is_far = queue.cursor - start >= LOOK_AHEAD_AT_ONCE as u64;
             if ready >= wanted || !may_look || is_far || self.pop.is_full {
                 return ready;
             }
-            let scan = self.source.scan(id, queue.cursor, wanted);
+            let missing = wanted - if self.pop.looks_ahead { 0 } else { ready };
+            let scan = self.source.scan(id, queue.cursor, missing);
             if scan.next <= queue.cursor {
                 return ready;
             }
@@ -237,18 +255,29 @@ impl Subscription {
 
     /// Whether a pop with this ID would get an earlier pop's messages again.
     pub fn knows_attempt(&self, attempt_id: u64, now: Now) -> bool {
-        let mut queues = self.queues.values();
-        queues.any(|it| it.of_attempt(attempt_id, now.steady_ms).next().is_some())
+        self.queues.values().any(|queue| {
+            let mut offsets = queue.of_attempt(attempt_id, now.steady_ms);
+            offsets.any(|offset| queue.get(offset).is_some_and(|it| !it.is_acked))
+        })
     }
 
     /// Delivers messages of these queues, preferring earlier queues.
     pub fn pop(&mut self, ids: &[i32], pop: &Pop, source: &mut impl Source, now: Now) -> Popped {
         let mut choice = Choice::new(pop, source, now);
         let is_repeated = self.knows_attempt(pop.attempt_id, now);
+        let is_ranked = !is_repeated && !pop.is_orderly && pop.retries != Retries::Shared;
         if is_repeated {
             self.choose_again(&mut choice);
         } else if pop.is_orderly {
             self.choose_in_order(ids, &mut choice);
+        } else if is_ranked {
+            if pop.retries == Retries::First {
+                self.choose_retries(ids, &mut choice);
+            }
+            self.visit(ids, false, |id, queue| choice.take_new(id, queue));
+            if pop.retries == Retries::Last {
+                self.choose_retries(ids, &mut choice);
+            }
         } else {
             // Retries get at most half while new messages wait; a single place alternates.
             self.prefers_retries = !self.prefers_retries;
@@ -261,11 +290,33 @@ impl Subscription {
             is_repeated,
             ..choice.popped
         };
-        let place = |queue| ids.iter().position(|id| *id == queue);
-        let messages = &mut popped.messages;
-        messages.sort_by_cached_key(|it| (place(it.queue), it.queue, it.offset));
+        if !is_ranked {
+            let place = |queue| ids.iter().position(|id| *id == queue);
+            let messages = &mut popped.messages;
+            messages.sort_by_cached_key(|it| (place(it.queue), it.queue, it.offset));
+        }
         self.deliver(&mut popped, pop, now);
         popped
+    }
+
+    fn choose_retries<S: Source>(&mut self, ids: &[i32], choice: &mut Choice<'_, S>) {
+        let (now, mut due) = (choice.now.steady_ms, Vec::new());
+        let max = if choice.left() == 0 { 0 } else { RANKED_MAX };
+        self.visit(ids, false, |id, queue| {
+            let with_state = |offset| Some((queue.get(offset)?, id, offset));
+            let all = queue.due(now).take(max).filter_map(with_state);
+            // Not those that this pop has just opened.
+            let taken = &choice.popped.messages;
+            due.extend(all.filter(|it| !taken.iter().any(|m| (m.queue, m.offset) == (id, it.2))));
+        });
+        if !choice.pop.retries_by_queue {
+            due.sort_by_key(|(state, ..)| state.deadline);
+        }
+        for (_, id, offset) in due {
+            if let Some(queue) = self.queues.get(&id).filter(|_| choice.left() > 0) {
+                choice.take_open(id, queue, offset, false);
+            }
+        }
     }
 
     fn choose_again<S: Source>(&self, choice: &mut Choice<'_, S>) {
@@ -306,8 +357,8 @@ impl Subscription {
             if keys == 0 || choice.left() == 0 {
                 return;
             }
-            let offsets = chain.iter().take(choice.left());
-            let taken = offsets.take_while(|it| choice.take_open(id, queue, **it));
+            let offsets = chain.iter().take(choice.left()).enumerate();
+            let taken = offsets.take_while(|(nth, it)| choice.take_open(id, queue, **it, *nth > 0));
             keys -= usize::from(taken.count() > 0);
         }
     }
@@ -321,7 +372,11 @@ impl Subscription {
         popped.pop_time = times.fold(now.wall_ms, i64::max);
         for message in &popped.messages {
             if let Some(queue) = self.queues.get_mut(&message.queue) {
-                let earlier = queue.get(message.offset).filter(|_| popped.is_repeated);
+                let old = queue.get(message.offset).unwrap_or(State::WAITING);
+                if !popped.is_repeated && old.attempts > 0 {
+                    queue.excuse_later(message.offset, true);
+                }
+                let earlier = popped.is_repeated.then_some(old);
                 let state = State {
                     attempts: message.attempts,
                     delivered_ms: earlier.map_or(popped.pop_time, |it| it.delivered_ms),
@@ -331,6 +386,10 @@ impl Subscription {
                     attempt_id: pop.attempt_id,
                     is_renewable: pop.is_renewable,
                     is_suspended: false,
+                    is_orderly: earlier.map_or(pop.is_orderly, |it| it.is_orderly),
+                    // The consumer may never see a repeated pop, and so not repeat its ack.
+                    is_acked: earlier.is_some_and(|it| it.is_acked),
+                    excused: old.excused,
                 };
                 queue.set(message.offset, Some(state));
             }
@@ -343,6 +402,7 @@ impl Subscription {
                     ..state
                 });
                 queue.set_in_memory(*offset, postponed);
+                queue.excuse_later(*offset, false);
             }
         }
     }

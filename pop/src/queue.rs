@@ -29,6 +29,10 @@ fn state_in(blocks: &BTreeMap<u64, Block>, offset: u64) -> Option<State> {
     blocks.get(&(offset / SPAN))?.get(offset)
 }
 
+fn blocks_until(blocks: &BTreeMap<u64, Block>, offset: u64) -> Option<i64> {
+    Some(state_in(blocks, offset)?.blocks_until())
+}
+
 impl Queue {
     /// Adds a block from its row.
     pub(crate) fn restore(&mut self, number: u64, block: Block) {
@@ -98,7 +102,69 @@ impl Queue {
             self.blocks.remove(&number);
         }
         if let Some(order) = &mut self.order {
-            order.update(key, offset, |it| Some(state_in(&self.blocks, it)?.deadline));
+            order.update(key, offset, |it| blocks_until(&self.blocks, it));
+        }
+    }
+
+    fn key(&self, offset: u64) -> u32 {
+        let block = self.blocks.get(&(offset / SPAN));
+        block.map_or(0, |block| block.key(offset))
+    }
+
+    /// The first open message of a key, while the queue is popped in order.
+    fn first_of(&self, key: u32) -> Option<u64> {
+        self.order.as_ref()?.front(key).next()
+    }
+
+    /// Closes an acknowledged message. In order, that waits for the earlier ones of its key.
+    pub(crate) fn ack(&mut self, offset: u64, mut state: State) {
+        if state.is_orderly {
+            self.keep_order(true);
+            state.is_acked = self.first_of(self.key(offset)) != Some(offset);
+        }
+        match state.is_acked {
+            true => self.set(offset, Some(state)),
+            false => self.close(offset),
+        }
+    }
+
+    /// Closes a message, and those whose acks have waited for it.
+    ///
+    /// Invariant: while the queue is popped in order, no key begins with an acknowledged message.
+    pub(crate) fn close(&mut self, offset: u64) {
+        let key = self.key(offset);
+        self.set(offset, None);
+        while let Some(next) = self.first_of(key)
+            && self.get(next).is_some_and(|it| it.is_acked)
+        {
+            self.set(next, None);
+        }
+    }
+
+    /// If this is the first message of its key, it has failed, and the deliveries of the later ones
+    /// were not their own attempts. If it is retried, they are too, and their acks are void.
+    pub(crate) fn excuse_later(&mut self, first: u64, is_retried: bool) {
+        let key = self.key(first);
+        let Some(order) = self.order.as_ref() else {
+            return;
+        };
+        let mut front = order.front(key);
+        let is_first = front.next() == Some(first);
+        for offset in front.filter(|_| is_first).collect::<Vec<_>>() {
+            let Some(old) = self.get(offset) else {
+                continue;
+            };
+            let mut new = State {
+                excused: old.attempts,
+                ..old
+            };
+            if is_retried && old.is_acked {
+                (new.is_acked, new.is_renewable) = (false, false);
+                (new.deadline, new.invisible_ms, new.attempt_id) = (i64::MIN, 0, 0);
+            }
+            if new != old {
+                self.set(offset, Some(new));
+            }
         }
     }
 
@@ -111,11 +177,27 @@ impl Queue {
             let mut order = Order::default();
             for (number, block) in &self.blocks {
                 for offset in block.offsets(*number, |_| true) {
-                    order.update(block.key(offset), offset, |it| Some(self.get(it)?.deadline));
+                    order.update(block.key(offset), offset, |it| {
+                        blocks_until(&self.blocks, it)
+                    });
                 }
             }
             order
         });
+        // Their predecessors were closed without the index, or the leader died between two steps.
+        let blocks = self.blocks.iter().filter(|_| is_orderly);
+        let acked = blocks.flat_map(|(number, block)| block.offsets(*number, |it| it.is_acked));
+        for offset in acked.collect::<Vec<_>>() {
+            if self.first_of(self.key(offset)) == Some(offset) {
+                self.close(offset);
+            }
+        }
+    }
+
+    /// Whether an ack waits for an earlier message.
+    pub(crate) fn has_acked(&self) -> bool {
+        let mut states = self.blocks.values().flat_map(Block::states);
+        states.any(|(_, state)| state.is_acked)
     }
 
     /// The open messages in ascending order.

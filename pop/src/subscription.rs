@@ -91,6 +91,9 @@ impl Subscription {
                 (None, _) => drop(void.insert((id, nth))),
             }
         }
+        for queue in queues.values_mut() {
+            queue.keep_order(queue.has_acked());
+        }
         Ok(Subscription {
             prefix: rows::prefix(group, topic),
             queues,
@@ -149,7 +152,7 @@ impl Subscription {
         };
         let passed: Vec<_> = queue.offsets().take_while(|it| *it < offset).collect();
         for offset in &passed {
-            queue.set(*offset, None);
+            queue.close(*offset);
         }
         queue.cursor = queue.cursor.max(offset);
         passed.len()
@@ -173,7 +176,8 @@ impl Subscription {
         let queue = self.queues.get_mut(&receipt.queue);
         let queue = queue.filter(|queue| receipt.offset < queue.cursor);
         let queue = queue.ok_or(HandleError::Unknown)?;
-        let state = queue.get(receipt.offset).ok_or(HandleError::Closed)?;
+        let state = queue.get(receipt.offset).filter(|it| !it.is_acked);
+        let state = state.ok_or(HandleError::Closed)?;
         if state.attempts == 0 || receipt.pop_time > state.issued_ms {
             Err(HandleError::Unknown)
         } else if receipt.pop_time < state.delivered_ms {
@@ -193,13 +197,14 @@ impl Subscription {
         self.current(receipt, now).map(drop)
     }
 
-    /// Closes a message. Acknowledging a closed one succeeds.
+    /// Closes a message; after an orderly pop, once the earlier ones of its key are closed.
+    /// Acknowledging a closed one succeeds.
     ///
     /// # Errors
     /// See [`HandleError`].
     pub fn ack(&mut self, receipt: Receipt, now: Now) -> Result<(), HandleError> {
         match self.current(receipt, now) {
-            Ok((queue, _)) => queue.set(receipt.offset, None),
+            Ok((queue, state)) => queue.ack(receipt.offset, state),
             Err(HandleError::Closed) => {}
             Err(error) => return Err(error),
         }
@@ -273,7 +278,7 @@ impl Subscription {
     pub fn closed(&mut self, messages: &[(i32, u64)]) {
         for (id, offset) in messages {
             if let Some(queue) = self.queues.get_mut(id) {
-                queue.set_in_memory(*offset, None);
+                queue.close(*offset);
             }
         }
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
-use raftmq_pop::{Message, Now, Pop, Popped, Receipt, Scan, Source, Subscription, rows};
+use raftmq_pop::{Message, Now, Pop, Popped, Receipt, Retries, Scan, Source, Subscription, rows};
 use raftmq_proto::table::{POP_CURSORS, POP_OPEN};
 
 const QUEUES: [i32; 2] = [0, 1];
@@ -52,6 +52,8 @@ struct World {
     /// Attempts, and until when the message is invisible.
     told: BTreeMap<Place, (u32, i64)>,
     acked: BTreeSet<Place>,
+    /// Acks that wait for an earlier message of their key.
+    deferred: BTreeSet<Place>,
 }
 
 impl World {
@@ -69,6 +71,7 @@ impl World {
             receipts: Vec::new(),
             told: BTreeMap::new(),
             acked: BTreeSet::new(),
+            deferred: BTreeSet::new(),
         };
         world.restore();
         world
@@ -110,6 +113,13 @@ impl World {
         self.core.pop(&QUEUES, &pop, &mut self.log, self.now)
     }
 
+    /// The messages that are ordered with this one, itself included.
+    fn same_key(&self, (queue, offset): Place) -> Vec<Place> {
+        let is_same = |it: &u64| self.is_orderly && self.log.key(*it) == self.log.key(offset);
+        let offsets = (0..self.log.length).filter(is_same);
+        offsets.map(|it| (queue, it)).collect()
+    }
+
     fn pop(&mut self, count: usize, invisible_ms: u32) -> usize {
         let popped = self.decide(count, invisible_ms);
         self.write(usize::MAX);
@@ -119,6 +129,13 @@ impl World {
             .iter()
             .map(|it| (it.queue, it.offset))
             .collect();
+        for place in &places {
+            for void in self.same_key(*place) {
+                if self.deferred.remove(&void) {
+                    self.told.get_mut(&void).unwrap().1 = 0;
+                }
+            }
+        }
         let is_out = |place: &Place| {
             let until = self.told.get(place).map_or(0, |(_, until)| *until);
             until > self.now.steady_ms && !self.acked.contains(place)
@@ -130,9 +147,7 @@ impl World {
             );
             assert!(!is_out(place), "{place:?} returns early");
             assert!(message.attempts > self.told.get(place).map_or(0, |it| it.0));
-            let same_key = (0..self.log.length).map(|offset| (place.0, offset));
-            let same_key = same_key.filter(|it| self.log.key(it.1) == self.log.key(place.1));
-            for other in same_key.filter(|_| self.is_orderly) {
+            for other in self.same_key(*place) {
                 assert!(!is_out(&other), "two consumers have the key of {place:?}");
                 let is_done = self.acked.contains(&other) || places[..nth].contains(&other);
                 assert!(other >= *place || is_done, "{place:?} overtakes {other:?}");
@@ -154,7 +169,19 @@ impl World {
     fn ack(&mut self, receipt: Receipt) {
         if self.core.ack(receipt, self.now).is_ok() {
             self.write(usize::MAX);
-            self.acked.insert((receipt.queue, receipt.offset));
+            let place = (receipt.queue, receipt.offset);
+            if self.is_orderly {
+                self.deferred.insert(place);
+            } else {
+                self.acked.insert(place);
+            }
+            for next in self.same_key(place) {
+                if self.deferred.remove(&next) {
+                    self.acked.insert(next);
+                } else if !self.acked.contains(&next) {
+                    break;
+                }
+            }
         }
     }
 
@@ -234,7 +261,7 @@ proptest! {
         if let Ok(core) = restored {
             world.core = core;
             world.wait(1 << 33);
-            prop_assert!(!world.decide(32, 1).messages.is_empty());
+            prop_assert!(world.core.open() == 0 || !world.decide(32, 1).messages.is_empty());
         }
     }
 }
@@ -307,4 +334,111 @@ fn a_repeated_pop_is_not_freed_by_the_first_one() {
     };
     assert!(world.core.change(receipt, 0, true, world.now).is_err());
     assert!(world.core.ack(receipt, world.now).is_ok());
+}
+
+/// An orderly pop from queue 0 after all earlier ones have expired. Stores the dead letters.
+fn next_round(world: &mut World, count: usize, dead: &mut Vec<u64>) -> Vec<(Receipt, u32)> {
+    let pop = Pop {
+        count,
+        invisible_ms: 1000,
+        is_orderly: true,
+        attempts_max: 3,
+        ..Pop::default()
+    };
+    world.wait(5000);
+    let popped = world.core.pop(&[0], &pop, &mut world.log, world.now);
+    world.core.closed(&popped.exhausted);
+    dead.extend(popped.exhausted.iter().map(|it| it.1));
+    world.write(usize::MAX);
+    let receipt = |offset| Receipt {
+        queue: 0,
+        offset,
+        pop_time: popped.pop_time,
+        expires: false,
+    };
+    let messages = popped.messages.iter();
+    messages
+        .map(|it| (receipt(it.offset), it.attempts))
+        .collect()
+}
+
+fn one_key(length: u64) -> World {
+    World::new(Log { length, keys: 1 }, true)
+}
+
+#[test]
+fn a_key_does_not_advance_past_a_failing_message() {
+    let (mut world, mut dead) = (one_key(9), Vec::new());
+    for attempt in 1..=3 {
+        let got = next_round(&mut world, 3, &mut dead);
+        let seen: Vec<_> = got.iter().map(|(it, nth)| (it.offset, *nth)).collect();
+        assert_eq!(seen, [0, 1, 2].map(|offset| (offset, attempt)));
+        world.ack(got[2].0);
+        world.ack(got[1].0);
+        world.restore();
+    }
+    assert!(next_round(&mut world, 3, &mut dead).is_empty());
+    assert_eq!(dead, [0]);
+    assert_eq!(next_round(&mut world, 3, &mut dead)[0].0.offset, 3);
+}
+
+#[test]
+fn only_a_message_that_fails_itself_is_exhausted_and_after_all_its_attempts() {
+    for restarts in [false, true] {
+        let (mut world, mut dead, mut failures) = (one_key(40), Vec::new(), [0; 2]);
+        for _ in 0..12 {
+            let known = dead.len();
+            for (receipt, _) in next_round(&mut world, 32, &mut dead) {
+                if let Some(count) = failures.get_mut(usize::try_from(receipt.offset).unwrap()) {
+                    *count += 1;
+                    break;
+                }
+                world.ack(receipt);
+            }
+            if restarts && dead.len() > known {
+                world.restore();
+            }
+        }
+        assert_eq!((dead, failures), (vec![0, 1], [3, 3]));
+        assert_eq!((world.core.open(), world.core.cursor(0)), (0, Some(40)));
+    }
+}
+
+#[test]
+fn waiting_acks_count_if_the_leader_dies_between_two_blocks() {
+    let (mut world, mut dead) = (one_key(33), Vec::new());
+    for (receipt, _) in next_round(&mut world, 31, &mut dead) {
+        world.ack(receipt);
+    }
+    let got = next_round(&mut world, 2, &mut dead);
+    world.ack(got[1].0);
+    world.core.ack(got[0].0, world.now).unwrap();
+    world.write(1);
+    world.restore();
+    assert_eq!(world.core.open(), 0);
+}
+
+#[test]
+fn ranked_retries_come_first_or_last() {
+    for (retries, retries_by_queue, expected) in [
+        (Retries::Last, false, [(0, 1), (1, 1), (1, 0), (0, 0)]),
+        (Retries::Last, true, [(0, 1), (1, 1), (0, 0), (1, 0)]),
+        (Retries::First, false, [(1, 0), (0, 0), (0, 1), (1, 1)]),
+    ] {
+        let mut world = World::new(Log { length: 2, keys: 1 }, false);
+        let mut pop = Pop {
+            attempts_max: 9,
+            retries,
+            retries_by_queue,
+            ..Pop::default()
+        };
+        for queue in [1, 0] {
+            world.core.pop(&[queue], &pop, &mut world.log, world.now);
+            world.wait(1);
+        }
+        pop.count = 32;
+        let popped = world.core.pop(&QUEUES, &pop, &mut world.log, world.now);
+        let places = popped.messages.iter().map(|it| (it.queue, it.offset));
+        assert_eq!(places.collect::<Vec<_>>(), expected);
+    }
 }

@@ -58,16 +58,22 @@ class Stream:
     def keep_receiving(self) -> None:
         while self.consumer.kind == "simple" and not self.stop_receiving.is_set():
             try:
+                # An ack behind a failed one of its message group would be void.
+                failed = set()
                 for record in self.consumer.receive(INVISIBLE_SECONDS):
-                    if int(record["attempt"]) > int(record["p.failures"]):
-                        self.ack(record)
+                    key = record["group"] if self.fifo else record["delivery"]
+                    is_done = int(record["attempt"]) > int(record["p.failures"])
+                    if key in failed or not (is_done and self.ack(record)):
+                        failed.add(key)
             except SdkError:
                 time.sleep(0.05)
 
-    def ack(self, record: Record) -> None:
+    def ack(self, record: Record) -> bool:
         with contextlib.suppress(SdkError):
             self.consumer.ack(record)
             self.acked.setdefault(record["body"], now())
+            return True
+        return False
 
     def settle(self) -> None:
         """Waits until all that was sent is acknowledged; a push consumer does not tell."""

@@ -85,7 +85,7 @@ pub struct History {
 /// A broken promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Violation {
-    /// A message was delivered after its ack.
+    /// A message was delivered after its ack, and no predecessor in its message group had failed.
     Returned,
     /// A message without an ack was not delivered again, or not at all.
     Missing,
@@ -136,9 +136,10 @@ impl Delivery {
 }
 
 impl Message {
-    /// When the first ack was known to have succeeded.
-    fn acked(&self) -> Option<Time> {
-        let acks = self.deliveries.iter().flat_map(|one| &one.acks);
+    /// When the first ack of these pops was known to have succeeded.
+    fn acked(&self, counts: impl Fn(u64) -> bool) -> Option<Time> {
+        let deliveries = self.deliveries.iter().filter(|one| counts(one.pop));
+        let acks = deliveries.flat_map(|one| &one.acks);
         let done = acks.filter_map(|ack| match ack.outcome {
             Outcome::Done(at) => Some(at),
             _ => None,
@@ -163,13 +164,26 @@ impl History {
         first.is_none_or(|first| offset >= *first)
     }
 
+    /// Whether a pop's ack of a message may be void: that pop also delivered a predecessor in the
+    /// message group, which then was, or may have been, delivered again.
+    fn may_be_void(&self, place: Place, message: &Message, pop: u64) -> bool {
+        let earlier = self.messages.range((place.0, i64::MIN)..place).rev();
+        let same_key = earlier.filter(|(_, it)| it.key == message.key);
+        let has_failed = |(at, it): (&Place, &Message)| {
+            let last = it.deliveries.iter().map(|one| one.attempt).max();
+            let mut of_pop = it.deliveries.iter().filter(|one| one.pop == pop);
+            of_pop.any(|one| Some(one.attempt) < last || !self.is_retained(*at))
+        };
+        message.key.is_some() && same_key.take(PREDECESSORS).any(has_failed)
+    }
+
     /// Messages that still have to be delivered and acknowledged.
     pub fn open(&self) -> impl Iterator<Item = (&Place, &Message)> {
         let messages = self.messages.iter();
         messages.filter(|(place, message)| {
             // An ack without a response may take effect even after its repetition was rejected.
             let is_closed = message
-                .acked()
+                .acked(|_| true)
                 .or_else(|| message.last_maybe_acked())
                 .is_some();
             !is_closed && self.is_retained(**place)
@@ -224,7 +238,10 @@ impl Checker<'_> {
     }
 
     fn check_ack(&mut self, place: Place, message: &Message) {
-        let Some(acked) = message.acked() else { return };
+        let is_final = |pop| !self.history.may_be_void(place, message, pop);
+        let Some(acked) = message.acked(is_final) else {
+            return;
+        };
         let deliveries = &message.deliveries;
         // An ack with an outdated handle succeeds only if the last delivery was acknowledged.
         let outlived = message.last_maybe_acked().is_none_or(|sent| sent > acked)
@@ -235,14 +252,21 @@ impl Checker<'_> {
     }
 
     fn check_redeliveries(&mut self, place: Place, message: &Message) {
+        let history = self.history;
         let mut deliveries: Vec<_> = message.deliveries.iter().collect();
         deliveries.sort_by_key(|one| one.attempt);
         for (index, lower) in deliveries.iter().enumerate() {
+            // An ack ends the invisible time, even if it turns out to be void.
+            let is_free = |at| {
+                lower.maybe_acked().is_some_and(|sent| sent < at)
+                    && history.may_be_void(place, message, lower.pop)
+            };
             for higher in &deliveries[index + 1..] {
                 if lower.attempt == higher.attempt || higher.received < lower.sent {
                     self.report(Violation::Attempt, place, (lower, higher));
                 } else if higher.received < lower.visible_from()
                     && !self.is_excused(lower.first_sent, higher.received)
+                    && !is_free(higher.received)
                 {
                     self.report(Violation::Early, place, (lower, higher));
                 }

@@ -97,6 +97,19 @@ fn an_acked_message_that_returns_is_found() {
 }
 
 #[test]
+fn an_ack_behind_a_failed_message_of_the_group_may_be_void() {
+    let first_fails_early = |it: &mut [Vec<Delivery>; 3]| {
+        it[0] = vec![delivery(0, 0, 0, &[]), delivery(500, 0, 1, &[done(600)])];
+        it[0][0].change = Some((done(20), Duration::from_millis(100)));
+        it[1][0].acks.push(done(10));
+        it[1][1] = delivery(500, 1, 1, &[done(610)]);
+    };
+    assert_eq!(ordered(first_fails_early), []);
+    assert_eq!(unordered(first_fails_early), [Returned, Early]);
+    assert_eq!(ordered(|it| it[1][0].acks.push(done(20))), [Returned]);
+}
+
+#[test]
 fn an_outdated_handle_succeeds_only_after_the_real_ack() {
     assert_eq!(unordered(|all| all[1][0].acks.push(done(1050))), [Returned]);
     assert_eq!(unordered(|all| all[1][0].acks.push(done(1150))), []);
