@@ -127,7 +127,7 @@ fn config(given: &Given) -> anyhow::Result<TopicConfig> {
 }
 
 /// `+key=value` sets, `-key` removes; several are separated by commas.
-fn attributes(text: &str) -> anyhow::Result<BTreeMap<String, String>> {
+pub(super) fn attributes(text: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let mut attributes = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (key, value) = match part.split_once('=') {

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod counters;
+pub(crate) mod groups;
 pub(crate) mod latencies;
 pub(crate) mod limits;
 pub(crate) mod memory;

@@ -522,6 +522,13 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
     Ok(PullSettings {
         request_mode,
         pop_share: i32::try_from(pop_share).unwrap_or(-1),
+        priority: super::PrioritySettings {
+            is_ascending: values.flag("priorityOrderAsc"),
+            retries_first_percent: values
+                .number("popFromRetryProbabilityForPriority", 0, 100)
+                .unsigned_abs(),
+            retries_by_queue: values.flag("useSeparateRetryQueue"),
+        },
         messages_max: count(values, "maxTransferCountOnMessageInMemory", 1, 10_000),
         bytes_max: count(values, "maxTransferBytesOnMessageInMemory", 1, 8 * MIB),
         examine_max: count(values, "maxFilterMessageSize", 20, 20 * 100_000) / 20,

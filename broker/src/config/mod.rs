@@ -308,6 +308,8 @@ pub struct PullSettings {
     pub request_mode: MessageRequestMode,
     /// `defaultPopShareQueueNum`.
     pub pop_share: i32,
+    /// How pops read priority topics.
+    pub priority: PrioritySettings,
     /// `rejectPullConsumerEnable`.
     pub reject_pull_consumers: bool,
     /// `enablePropertyFilter`: whether consumers may choose messages by SQL92 expressions.
@@ -317,6 +319,17 @@ pub struct PullSettings {
     /// `accessMessageInMemoryMaxRatio`: messages are recent if no more than this percentage of the
     /// host's or container's memory was written to the log after them.
     pub recent_percent: u64,
+}
+
+/// How pops read priority topics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PrioritySettings {
+    /// `priorityOrderAsc`: a higher number is more urgent.
+    pub is_ascending: bool,
+    /// `popFromRetryProbabilityForPriority`: percentage of pops that take retries first.
+    pub retries_first_percent: u64,
+    /// `useSeparateRetryQueue`: retries keep their priority among themselves.
+    pub retries_by_queue: bool,
 }
 
 /// What a query by key may find.

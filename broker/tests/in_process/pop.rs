@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftmq_proto::body::{
-    BatchAck, BatchAckMessageRequestBody, PopLag, PopStats, SubscriptionGroupConfig,
+    BatchAck, BatchAckMessageRequestBody, ConsumeStats, PopLag, PopStats, SubscriptionGroupConfig,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -288,6 +288,40 @@ async fn a_reset_or_deletion_voids_cursors_even_without_a_consumer() {
         }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offline_group_has_nothing_in_flight_after_a_reset() {
+    let member = single(&["0", "1", "2"]).await;
+    put_group(&member, |_| {}).await;
+    assert_eq!(update(&member, 1).await, response::SUCCESS);
+    let fields = [("group", "g"), ("consumerGroup", "g"), ("topic", "T")];
+    let in_flight = async || {
+        let stats = member
+            .ask(command(request::GET_CONSUME_STATS, &fields))
+            .await;
+        let stats = ConsumeStats::from_json(&stats.body.into_bytes()).unwrap();
+        let offsets = stats.offset_table.values();
+        offsets
+            .map(|it| it.pull_offset - it.consumer_offset)
+            .sum::<i64>()
+    };
+    for pops in [false, true] {
+        match pops {
+            true => drop(pop(&member, 32, 60_000, 0).await),
+            false => drop(pull(&member, &pull_header("T", 1)).await),
+        }
+        within("messages in flight", async {
+            while in_flight().await == 0 {}
+        })
+        .await;
+        let reset = command(request::INVOKE_BROKER_TO_RESET_OFFSET, &fields);
+        let reset = reset
+            .with_field("queueId", "-1")
+            .with_field("timestamp", "0");
+        succeeds(&member, reset.with_field("isForce", "true")).await;
+        assert_eq!(in_flight().await, 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

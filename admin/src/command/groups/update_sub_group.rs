@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Call, Command, Running, clusters, config};
 use crate::command::list_file;
+use crate::command::update_topic::attributes;
 use crate::options::{Given, Need, Opt};
 
 pub(super) const BROKER: Opt = Opt::value(
@@ -77,6 +78,7 @@ pub(super) const ONE: Command = Command {
             Need::Optional,
             "notify consumerId changed",
         ),
+        Opt::value("", "attributes", Need::Optional, "attribute(+a=b,+c=d,-e)"),
     ],
     run: |call| -> Running<'_> { Box::pin(one(call)) },
 };
@@ -143,6 +145,7 @@ fn wanted(given: &Given) -> anyhow::Result<SubscriptionGroupConfig> {
         retry_queue_nums: given.number("q", built_in.retry_queue_nums)?,
         retry_max_times: given.number("r", built_in.retry_max_times)?,
         group_retry_policy: policy,
+        attributes: attributes(given.value("attributes").unwrap_or_default().trim())?,
         broker_id: given.number("i", built_in.broker_id)?,
         which_broker_when_consume_slowly: given
             .number("w", built_in.which_broker_when_consume_slowly)?,

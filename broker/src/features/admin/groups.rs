@@ -17,6 +17,7 @@ use raftmq_remoting::log_limited;
 use super::Admin;
 use super::subscriptions::{allow_all, forbidden_table};
 use super::topics::QUEUES_MAX;
+use crate::base::groups::updated;
 use crate::base::limits::check_length;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::features::metadata_writer::{self, Change};
@@ -60,18 +61,9 @@ impl Admin {
             }
         }
         let state = &self.group.store().state;
-        for config in configs {
-            let known = state.group(&config.group_name);
-            for (name, value) in &config.attributes {
-                // Earlier versions kept any attribute. Tools send the settings that they have read.
-                let is_kept =
-                    |known: &SubscriptionGroupConfig| known.attributes.get(name) == Some(value);
-                if !known.as_deref().is_some_and(is_kept) {
-                    let name = name.trim_start_matches(['+', '-']);
-                    return Err(Refusal::error(format!("unsupported key: {name}")));
-                }
-            }
-        }
+        let merge =
+            |it: &SubscriptionGroupConfig| updated(state.group(&it.group_name).as_deref(), it);
+        let configs = configs.iter().map(merge).collect::<Result<Vec<_>, _>>()?;
         let is_new = |config: &&SubscriptionGroupConfig| {
             let known = state.group(&config.group_name);
             known.is_none_or(|known| *known != **config)

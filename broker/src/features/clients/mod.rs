@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::body::{
     ConsumeType, ConsumerConnection, ConsumerData, ConsumerListBody, HeartbeatData, MessageModel,
-    SubscriptionData, SubscriptionGroupConfig, TopicConfig, perm,
+    SubscriptionData, TopicConfig, perm,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -32,6 +32,7 @@ use raftmq_raft::Group;
 use raftmq_remoting::{Session, log_limited};
 
 use crate::base::access::{Action, Resource};
+use crate::base::groups::auto_created;
 use crate::base::limits;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
@@ -265,10 +266,8 @@ impl Clients {
                 if !self.may_create(group) {
                     continue;
                 }
-                missing.push(Change::MissingGroup(SubscriptionGroupConfig {
-                    consume_message_orderly: self.pops_fifo(group),
-                    ..SubscriptionGroupConfig::new(group)
-                }));
+                let config = auto_created(group, self.pops_fifo(group));
+                missing.push(Change::MissingGroup(config));
             }
             let queues = config.map_or(1, |config| config.retry_queue_nums);
             let retry_topic = name::retry_topic(group);

@@ -315,6 +315,10 @@ impl Offsets {
     /// Puts applied resets into effect. Each comes with its new and its previous offset.
     pub(super) fn announce(&self, resets: impl Iterator<Item = (OffsetKey, i64, Option<i64>)>) {
         for (key, offset, before) in resets {
+            // What was delivered before is no longer in flight, also if no consumer ever returns.
+            if self.pulled(&key.group, &key.topic, key.queue_id).is_some() {
+                self.note_next(&key.group, &key.topic, key.queue_id, offset);
+            }
             self.resets.put(key, offset, before);
         }
         self.forget(|key| self.resets.get(key).is_some());

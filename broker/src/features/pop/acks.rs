@@ -89,7 +89,9 @@ impl Pops {
         {
             return Ok(());
         }
-        let text = format!("queueId[{queue}] is illegal, topic[{topic}] has {queues} queues");
+        let text = format!(
+            "queueId[{queue}] is illegal, topic:[{topic}] topicConfig.readQueueNums:[{queues}]"
+        );
         Err(Refusal::illegal(text).because(Reason::ReceiptHandle))
     }
 

@@ -13,6 +13,7 @@ mod dead_letters;
 mod job;
 mod owner;
 mod polls;
+mod priority;
 mod queues;
 mod receive;
 mod registry;

@@ -58,6 +58,8 @@ pub(super) struct Owner {
     pub(super) held: VecDeque<Box<Poll>>,
     /// The queue that the next pop prefers.
     pub(super) turn: usize,
+    /// Pops that have delivered messages.
+    pub(super) served: u64,
     /// The queue count for which all cursors exist, and whether those for gRPC clients do.
     pub(super) started: Option<(i32, bool)>,
     /// Offset and cursor of each queue, as `Offsets` has them.
@@ -112,6 +114,7 @@ impl Owner {
             born: Instant::now(),
             held: VecDeque::new(),
             turn: 0,
+            served: 0,
             started: None,
             reported: HashMap::new(),
             counted: (0, 0),

@@ -12,7 +12,9 @@ use raftmq_remoting::log_limited;
 
 use super::job::{Poll, Polled};
 use super::owner::{Owner, Round};
+use super::priority;
 use super::source::Stored;
+use crate::base::groups::priority_factor;
 use crate::base::names::is_of_type;
 use crate::base::request::Refusal;
 use crate::features::metadata_writer::is_forbidden;
@@ -32,7 +34,7 @@ impl Owner {
         let state = self.pops.state();
         let topic = match (state.topic(&self.topic), state.group(&self.group)) {
             (Some(topic), Some(group)) if group.consume_enable && self.may_read(&self.topic) => {
-                Ok(topic)
+                Ok((topic, priority_factor(&group)))
             }
             (Some(_), Some(_)) => {
                 let text = format!(
@@ -56,7 +58,9 @@ impl Owner {
                 Err(refusal) => Err(refusal.clone()),
                 Ok(_) if poll.is_cancelled => Ok(Polled::default()),
                 Ok(_) if is_needless && !poll.is_new => Ok(Polled::default()),
-                Ok(topic) => self.serve(core, topic, &poll, polls.len() + 1, now),
+                Ok((topic, factor)) => {
+                    self.serve(core, topic, *factor, &poll, polls.len() + 1, now)
+                }
             };
             let mut polled = match polled {
                 Ok(polled) => polled,
@@ -91,12 +95,22 @@ impl Owner {
         &mut self,
         core: &mut Subscription,
         topic: &TopicConfig,
+        priority_factor: u64,
         poll: &Poll,
         sharers: usize,
         now: Now,
     ) -> Result<Polled, Refusal> {
         self.start_queues(core, topic, poll)?;
-        let ids = self.queue_order(core, topic, poll);
+        let settings = self.pops.pulls.config.get().priority;
+        let retries = priority::retries(settings, priority_factor, self.served);
+        let retries = retries.filter(|_| is_of_type(topic, "PRIORITY") && !poll.pop.is_orderly);
+        let mut ids = self.queues_of(core, poll);
+        if retries.is_some() {
+            priority::rank(settings, &mut ids);
+        } else if poll.queue_id < 0 && !ids.is_empty() {
+            self.turn = (self.turn + 1) % ids.len();
+            ids.rotate_left(self.turn);
+        }
         let counts = &self.pops.counts;
         let is_full = core.open() >= OPEN_MAX || counts.open.load(Relaxed) >= OPEN_TOTAL_MAX;
         if is_full {
@@ -112,6 +126,8 @@ impl Owner {
         let pop = Pop {
             sharers,
             is_full,
+            retries: retries.unwrap_or_default(),
+            retries_by_queue: settings.retries_by_queue,
             ..poll.pop
         };
         let mut source = Stored {
@@ -133,6 +149,7 @@ impl Owner {
             .iter()
             .filter(|id| polled.is_ready && **id < topic.read_queue_nums);
         polled.rest = own.filter_map(rest).sum();
+        self.served += u64::from(polled.is_ready);
         Ok(polled)
     }
 
@@ -146,8 +163,7 @@ impl Owner {
             && !is_forbidden(state, &self.group, topic)
     }
 
-    /// The queues of a poll, the preferred one first.
-    fn queue_order(&mut self, core: &Subscription, topic: &TopicConfig, poll: &Poll) -> Vec<i32> {
+    fn queues_of(&self, core: &Subscription, poll: &Poll) -> Vec<i32> {
         if poll.queue_id >= 0 {
             return vec![poll.queue_id];
         }
@@ -155,12 +171,6 @@ impl Owner {
         let is_pulled = |id: &i32| !poll.is_from_front && id / RETRY_QUEUES == 1;
         let mut ids: Vec<_> = core.queue_ids().filter(|id| !is_pulled(id)).collect();
         ids.retain(|id| *id < RETRY_QUEUES || self.stored().with(*id, |it, _| self.may_read(it)));
-        if is_of_type(topic, "PRIORITY") && !poll.pop.is_orderly {
-            ids.reverse();
-        } else if !ids.is_empty() {
-            self.turn = (self.turn + 1) % ids.len();
-            ids.rotate_left(self.turn);
-        }
         ids
     }
 }

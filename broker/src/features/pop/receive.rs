@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use super::acks::invisible_time;
 use super::job::{Filter, Job, Poll, Polled};
 use super::{POLL_BYTES_MAX, Pops};
+use crate::base::groups::{auto_created, is_ordered};
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, Refusal, header, is_from_front};
 use crate::features::metadata_writer::Change;
@@ -34,6 +35,8 @@ use crate::features::send::checks::group_not_exist;
 use crate::features::stored::MessageCopy;
 
 const ATTEMPT_ID: &str = "attemptId";
+/// RocketMQ's text for any filter that it cannot use.
+const PARSE_FAILED: &str = "parse the consumer's subscription failed";
 /// Estimated memory of a long poll: its task, and how much a compiled filter exceeds its text.
 const POLL_OVERHEAD: usize = 3072;
 const FILTER_EXPANSION: usize = 100;
@@ -54,14 +57,15 @@ fn attempt_hash(id: Option<&str>) -> u64 {
 }
 
 fn count(wanted: i32) -> Result<usize, Refusal> {
-    let count = usize::try_from(wanted).ok();
-    count
-        .filter(|it| (1..=BATCH_MAX).contains(it))
-        .ok_or_else(|| {
-            Refusal::invalid(format!(
-                "maxMsgNums = {wanted} is not allowed: 1 to {BATCH_MAX}"
-            ))
-        })
+    let text = || format!("maxMsgNums = {wanted} is not allowed: 1 to {BATCH_MAX}");
+    match usize::try_from(wanted) {
+        Ok(count @ 1..=BATCH_MAX) => Ok(count),
+        Ok(0) | Err(_) => Err(Refusal::invalid(text())),
+        Ok(_) => Err(Refusal::invalid(format!(
+            "pop message's num is greater than {BATCH_MAX}: {}",
+            text()
+        ))),
+    }
 }
 
 impl Pops {
@@ -73,15 +77,14 @@ impl Pops {
     ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
         let state = self.state();
         if state.group(group).is_none() && self.pulls.clients.may_create(group) {
-            let missing = Change::MissingGroup(SubscriptionGroupConfig {
-                consume_message_orderly: state
-                    .topic(topic)
-                    .is_some_and(|it| is_of_type(&it, "FIFO")),
-                ..SubscriptionGroupConfig::new(group)
-            });
+            let is_fifo = state.topic(topic).is_some_and(|it| is_of_type(&it, "FIFO"));
+            let missing = Change::MissingGroup(auto_created(group, is_fifo));
             self.pulls.metadata.apply(vec![missing]).await?;
         }
-        state.group(group).ok_or_else(|| group_not_exist(group))
+        state.group(group).ok_or_else(|| Refusal {
+            remark: format!("subscription group [{group}] does not exist"),
+            ..group_not_exist(group)
+        })
     }
 
     /// Checks that a group may read a queue.
@@ -184,6 +187,10 @@ impl Pops {
         let filter = filter_of(&self.pulls.rules, header.exp_type.as_deref(), text);
         let (tags, expression) = filter.map_err(|refusal| Refusal {
             code: response::SUBSCRIPTION_PARSE_FAILED,
+            remark: match refusal.remark.starts_with(PARSE_FAILED) {
+                true => refusal.remark,
+                false => format!("{PARSE_FAILED}: {}", refusal.remark),
+            },
             ..refusal
         })?;
         let bytes = POLL_OVERHEAD + 2 * weight(request) + FILTER_EXPANSION * text.len();
@@ -198,7 +205,14 @@ impl Pops {
         let invisible_ms = invisible_time(invisible_ms, 1)?;
         let config = self.readable(group, topic, header.queue_id).await?;
         let is_from_front = is_from_front(request);
-        let by_key = is_from_front && config.consume_message_orderly && !header.order;
+        let topic_config = self.state().topic(topic);
+        let is_ordered = topic_config.is_some_and(|it| is_ordered(&config, &it));
+        let by_key = is_from_front && is_ordered && !header.order;
+        let is_renewable = header.renew == Some(true);
+        // The push consumers of an orderly group work through a response serially, and retry in
+        // memory. A failing message would block the rest, although this topic has no order.
+        let is_serial = is_renewable && config.consume_message_orderly && !is_ordered;
+        let count = if is_serial { 1 } else { count };
         let held = u64::try_from(header.poll_time)
             .unwrap_or(0)
             .min(HOLD_MAX_MS);
@@ -211,7 +225,7 @@ impl Pops {
                 attempt_id: attempt_hash(header.attempt_id.as_deref()),
                 is_orderly: by_key || header.order,
                 looks_ahead: by_key,
-                is_renewable: header.renew == Some(true),
+                is_renewable,
                 attempts_max: u32::try_from(config.retry_max_times).unwrap_or(0) + 1,
                 ..Pop::default()
             },
@@ -250,8 +264,13 @@ impl Pops {
         let topic = Arc::<str>::from(&*request.topic);
         let kind = u8::from(name::is_retry_topic(&topic));
         let (mut starts, mut offsets, mut counts) = (Vec::new(), Vec::new(), Vec::new());
-        for of_queue in popped.messages.chunk_by(|a, b| a.queue == b.queue) {
-            let (queue, start) = (of_queue[0].queue, of_queue[0].offset);
+        // The header has one item per queue, although a priority topic's retries stand apart.
+        let mut by_queue: Vec<_> = popped.messages.iter().collect();
+        by_queue.sort_by_key(|one| popped.messages.iter().position(|it| it.queue == one.queue));
+        for of_queue in by_queue.chunk_by(|a, b| a.queue == b.queue) {
+            let queue = of_queue[0].queue;
+            // A batch ack counts its offsets from this one.
+            let start = of_queue.iter().map(|it| it.offset).min().unwrap_or(0);
             let listed: Vec<_> = of_queue.iter().map(|it| it.offset.to_string()).collect();
             starts.push(format!("{kind} {queue} {start}"));
             offsets.push(format!("{kind} {queue} {}", listed.join(",")));

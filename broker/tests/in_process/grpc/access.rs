@@ -1,13 +1,14 @@
 //! Access control for every RPC: on the leader, through a follower, and relayed to another group.
 
 use raftmq_grpc::v2::*;
+use raftmq_proto::code::request;
 use raftmq_proto::signature::Credentials;
 use raftmq_proto::table::FEATURE_LEVEL_ACCESS;
 
 use super::client::*;
 use super::nodes::{Cluster, Node, group, until};
 use crate::access::{ENFORCED, credentials, policy, signed, user_requests};
-use crate::calls::create_topics;
+use crate::calls::{command, create_topics};
 
 const PRODUCER: [&str; 1] = ["Allow Pub Topic:T"];
 const CONSUMER: [&str; 2] = ["Allow Sub Topic:T", "Allow Sub Group:g"];
@@ -225,4 +226,41 @@ async fn another_user_cannot_end_the_calls_of_a_client_id() {
     };
     let (received, _) = tokio::join!(app.receive(poll(60_000)), interfere);
     assert_eq!(received.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_receive_gets_no_message_after_a_revocation() {
+    let nodes = group("a", 3, ENFORCED).await;
+    prepare(&nodes[0], &[]).await;
+    let root = client(&nodes[0], "root").await;
+    root.send(plain("first")).await;
+    root.receive_all(1).await;
+    let fields = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "-1")];
+    let info = signed("root", command(request::POLLING_INFO, &fields));
+    let until_held = async |count: &str| {
+        until("the long polls", async || {
+            let response = nodes[0].remoting(info.clone()).await;
+            response.ext_fields.get("pollingNum") == Some(count)
+        })
+        .await;
+    };
+    // Through the leader and through a follower.
+    for (user, node) in [("a", 0), ("b", 1), ("c", 0), ("d", 1)] {
+        prepare(&nodes[0], &[(user, &CONSUMER)]).await;
+        let delete = command(request::AUTH_DELETE_USER, &[("username", user)]);
+        let revocation = match user < "c" {
+            true => policy(user, &["Deny Sub Topic:T"]),
+            false => signed("root", delete),
+        };
+        let revoke = async {
+            until_held("1").await;
+            assert_eq!(nodes[2].remoting(revocation).await.code, 0);
+            root.send(plain("secret")).await;
+        };
+        let app = client(&nodes[node], user).await;
+        let (received, ()) = tokio::join!(app.try_receive(app.request(poll(60_000))), revoke);
+        assert_eq!(received, (Code::Unauthorized, Vec::new()), "{user}");
+        assert_eq!(root.receive_all(1).await[0].body, "secret");
+        until_held("0").await;
+    }
 }

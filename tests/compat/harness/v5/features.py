@@ -1,6 +1,7 @@
 """One scenario per feature. Each runs with every SDK that has the feature."""
 
 import re
+import time
 from collections import Counter
 from collections.abc import Callable
 
@@ -125,6 +126,41 @@ def fifo(s: Session) -> None:
         check(found == wanted, f"{group} arrived as {found}")
 
 
+@scenario("simple", "change")
+def fifo_partial_acks(s: Session) -> None:
+    """A message group is repeated from its failing message on, whatever else is acknowledged."""
+    s.create_topic("FIFO", max(s.leaders()))
+    s.create_group("simple", orderly=True)
+    producer = s.producer()
+    for n in range(6):
+        producer.send(str(n), group="g")
+    consumer, rounds = s.consumer("simple"), []
+    for fails in (True, True, False, False):
+        batch = wait_until(lambda: consumer.receive(most=3), PATIENCE, "a batch", 0)
+        rounds.append("".join(bodies(batch)))
+        for record in reversed(batch[1:] if fails else batch):
+            consumer.ack(record)
+        if fails:
+            consumer.call("change", delivery=batch[0]["delivery"], invisible=1)
+    check(rounds == ["012", "012", "012", "345"], f"the batches are {rounds}")
+
+
+@scenario("grpc", "push")
+def fifo_and_normal(s: Session) -> None:
+    """In a group that was created for a FIFO topic, a failing normal message blocks no other."""
+    normal = s.named("normal")
+    s.create_topic("FIFO")
+    normal.create_topic("NORMAL")
+    first = s.consumer("push")
+    first.consume([s.producer().send("fifo", group="g")])
+    first.call("close")
+    producer = normal.producer()
+    producer.send("always", properties={"failures": "99"})
+    sent = [producer.send(f"m{n}") for n in range(8 * len(s.leaders()))]
+    consumer = s.consumer("push", normal.name)
+    consumer.consume(sent)
+
+
 @scenario()
 def delay(s: Session) -> None:
     """A delayed message is not early, and has its time."""
@@ -164,6 +200,20 @@ def priority(s: Session) -> None:
     require_exactly(sent, consumer.got)
     order = "".join(record["priority"] for record in consumer.got)
     check(order == "333222111", f"the priorities arrived as {order}")
+
+
+@scenario("priority", "change")
+def priority_retry(s: Session) -> None:
+    """A retry comes after the new messages, whatever its priority."""
+    s.create_topic("PRIORITY", max(s.leaders()))
+    producer, consumer = s.producer(), s.consumer("simple")
+    producer.send("failed", priority=3)
+    failed = receive_one(consumer, PATIENCE)
+    producer.send("new", priority=1)
+    consumer.call("change", delivery=failed["delivery"], invisible=1)
+    time.sleep(1)
+    order = [receive_one(consumer, PATIENCE)["body"] for _ in range(2)]
+    check(order == ["new", "failed"], f"the messages arrived as {order}")
 
 
 @scenario("grpc")
