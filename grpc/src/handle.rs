@@ -10,6 +10,9 @@ use raftmq_proto::message::receipt::ReceiptHandle;
 use crate::status::{Result, quoted};
 use crate::v2::Code;
 
+/// Marks the receipt handles of push consumers, in the otherwise unused field `revive_qid`.
+pub(crate) const RENEWED: i32 = 1;
+
 fn checksum(scope: &[&str], text: &str) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     for part in scope.iter().chain([&text]) {

@@ -19,6 +19,7 @@ mod handle;
 mod limits;
 mod member;
 mod message;
+mod phrases;
 mod rpc;
 mod status;
 mod time;

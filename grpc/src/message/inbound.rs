@@ -83,9 +83,13 @@ impl Inbound {
         let key_bytes = system.keys.iter().map(String::len);
         let bytes = user_bytes.chain(key_bytes).sum::<usize>() + system.tag().len();
         if user.len() > USER_PROPERTIES_MAX || bytes > USER_BYTES_MAX {
+            let phrase = match user.len() > USER_PROPERTIES_MAX {
+                true => "too many user properties",
+                false => "the total size of user property is too large",
+            };
             return Err(Code::MessagePropertiesTooLarge.because(format!(
-                "the message has {} user properties, and {bytes} bytes with tag and keys; the \
-                 limits are {USER_PROPERTIES_MAX} and {USER_BYTES_MAX}",
+                "{phrase}: the message has {} user properties, and {bytes} bytes with tag and \
+                 keys; the limits are {USER_PROPERTIES_MAX} and {USER_BYTES_MAX}",
                 user.len()
             )));
         }

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use raftmq_proto::code::request;
-use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::{
     AckMessageRequestHeader, ChangeInvisibleTimeRequestHeader, ChangeInvisibleTimeResponseHeader,
     Header as _,
@@ -12,14 +12,14 @@ use raftmq_proto::message::receipt::ReceiptHandle;
 use super::names;
 use super::receive::check_invisible_time;
 use crate::call::Call;
-use crate::handle::Receipt;
+use crate::handle::{RENEWED, Receipt};
 use crate::status::{Result, malformed, ok};
 use crate::time::millis;
 use crate::transport::Encoded;
 use crate::v2::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
     ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
-    ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse,
+    ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse, Status,
 };
 
 const ENTRIES_MAX: usize = 1024;
@@ -47,10 +47,14 @@ pub(super) async fn ack(call: &Call, request: Encoded) -> Result<AckMessageRespo
         }
     };
     let code = |entry: &AckMessageResultEntry| entry.status.as_ref().map(|status| status.code);
-    let status = match entries.iter().all(|entry| code(entry) == code(&entries[0])) {
+    let mut status = match entries.iter().all(|entry| code(entry) == code(&entries[0])) {
         true => entries[0].status.clone(),
         false => Some(Code::MultipleResults.because("the entries have different results")),
     };
+    // RocketMQ's text is the name of the code.
+    if let Some(status) = status.as_mut().filter(|it| it.code() != Code::Ok) {
+        status.message = format!("{}: {}", status.code().as_str_name(), status.message);
+    }
     Ok(AckMessageResponse { status, entries })
 }
 
@@ -70,7 +74,7 @@ async fn ack_entry(
     AckMessageResultEntry {
         message_id: entry.message_id,
         receipt_handle: entry.receipt_handle,
-        status: Some(outcome.unwrap_or_else(ok)),
+        status: Some(outcome.map_or_else(ok, Status::phrased)),
     }
 }
 
@@ -96,7 +100,7 @@ pub(super) async fn change_invisible_duration(
     // Java's simple consumer stores the returned handle before it checks the status.
     let (status, receipt_handle) = match change(call, &request).await {
         Ok(handle) => (ok(), handle),
-        Err(status) => (status, request.receipt_handle),
+        Err(status) => (status.phrased(), request.receipt_handle),
     };
     Ok(ChangeInvisibleDurationResponse {
         status: Some(status),
@@ -110,7 +114,14 @@ async fn change(call: &Call, request: &ChangeInvisibleDurationRequest) -> Result
     let receipt = Receipt::parse(group, topic, &request.receipt_handle)?;
     let suspend = request.suspend();
     let command = change_request(group, topic, &receipt.handle, invisible_ms, suspend);
-    let response = settle(call, topic, &receipt, command).await?;
+    // Go's push consumer repeats this call until it succeeds, and keeps the message in its cache.
+    let never_gives_up = call.language == LanguageCode::GO && receipt.handle.revive_qid == RENEWED;
+    let response = match settle(call, topic, &receipt, command).await {
+        Err(status) if never_gives_up && status.code() == Code::InvalidReceiptHandle => {
+            return Ok(receipt.sealed());
+        }
+        outcome => outcome?,
+    };
     let changed = ChangeInvisibleTimeResponseHeader::decode(&response.ext_fields);
     let changed = changed.map_err(malformed)?;
     let handle = ReceiptHandle {

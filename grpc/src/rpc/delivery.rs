@@ -15,7 +15,7 @@ use super::change_request;
 use crate::caller::Caller;
 use crate::clients::Client;
 use crate::front::Shared;
-use crate::handle::Receipt;
+use crate::handle::{RENEWED, Receipt};
 use crate::limits::MIB;
 use crate::message::outbound;
 use crate::status::{Result, malformed};
@@ -33,6 +33,7 @@ pub(crate) struct Origin {
     pub(crate) pop_time: i64,
     pub(crate) invisible_time: i64,
     pub(crate) popped: Instant,
+    is_renewed: bool,
     pub(crate) caller: Caller,
 }
 
@@ -42,6 +43,7 @@ impl Origin {
             start_offset: offset,
             pop_time: self.pop_time,
             invisible_time: self.invisible_time,
+            revive_qid: if self.is_renewed { RENEWED } else { 0 },
             broker_name: self.broker.to_string(),
             queue_id,
             offset,
@@ -64,6 +66,7 @@ impl Delivery {
     pub(super) fn new(
         front: Arc<Shared>,
         (group, topic, broker): (String, String, Arc<str>),
+        is_renewed: bool,
         caller: Caller,
         attempt: Option<Attempt>,
         response: RemotingCommand,
@@ -76,6 +79,7 @@ impl Delivery {
             pop_time: header.pop_time,
             invisible_time: header.invisible_time,
             popped: Instant::now(),
+            is_renewed,
             caller,
         });
         let bytes = response.body.into_bytes();

@@ -142,6 +142,7 @@ async fn respond(method: Method, call: Result<Call>, mut stream: RequestStream) 
 }
 
 fn rejection(method: Method, status: Status) -> Frames {
+    let status = status.phrased();
     match method {
         Method::Receive => receive::frames(status, Vec::new()),
         // Every response has its status in field 1.
@@ -160,5 +161,5 @@ fn transport_status(status: Status) -> tonic::Status {
         _ if status.code < Code::InternalError.into() => tonic::Code::InvalidArgument,
         _ => tonic::Code::Internal,
     };
-    tonic::Status::new(code, status.message)
+    tonic::Status::new(code, status.phrased().message)
 }

@@ -4,16 +4,31 @@ use std::sync::Arc;
 
 use raftmq_proto::body::{EXPRESSION_SQL92, EXPRESSION_TAG};
 use raftmq_proto::filter::TagFilter;
-use raftmq_proto::message::name;
+use raftmq_proto::message::name::{self, NameError};
 
 use crate::status::Result;
 use crate::v2::{Code, FilterExpression, FilterType, Resource};
 
+/// RocketMQ's wording, which applications match. It capitalizes the `article` for topics only.
+fn text(error: &NameError, article: &str) -> String {
+    match error {
+        NameError::Blank { what } => format!("{article} specified {what} is blank"),
+        NameError::TooLong { what, len, max } => format!(
+            "{article} specified {what} is longer than {what} max length {max}. It has {len} \
+             characters"
+        ),
+        NameError::IllegalCharacter { what, name } => format!(
+            "{article} specified {what}[{name}] contains illegal characters, allowing only \
+             ^[%|a-zA-Z0-9_-]+$"
+        ),
+    }
+}
+
 pub(super) fn topic(resource: &Option<Resource>) -> Result<&str> {
     let topic = resource.as_ref().map_or("", |it| &it.name);
-    name::check_topic(topic).map_err(|error| Code::IllegalTopic.because(error.to_string()))?;
+    name::check_topic(topic).map_err(|error| Code::IllegalTopic.because(text(&error, "The")))?;
     if name::is_system_topic(topic) {
-        return Err(Code::IllegalTopic.because(format!("{topic} is a system topic")));
+        return Err(Code::IllegalTopic.because(format!("cannot access system topic: {topic}")));
     }
     Ok(topic)
 }
@@ -23,9 +38,9 @@ pub(super) fn group(resource: &Option<Resource>) -> Result<&str> {
         resource.as_ref().map_or("", |it| &it.name),
         Code::IllegalConsumerGroup,
     );
-    name::check_group(group).map_err(|error| code.because(error.to_string()))?;
+    name::check_group(group).map_err(|error| code.because(text(&error, "the")))?;
     if group.starts_with(name::SYSTEM_GROUP_PREFIX) {
-        return Err(code.because(format!("{group} is a system consumer group")));
+        return Err(code.because(format!("cannot use system consumer group: {group}")));
     }
     Ok(group)
 }

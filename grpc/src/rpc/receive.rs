@@ -101,12 +101,15 @@ pub(super) fn frames(status: Status, messages: Vec<Message>) -> Frames {
 
 /// The invisible time in ms.
 pub(super) fn check_invisible_time(duration: Option<v2::Duration>, min_ms: i64) -> Result<i64> {
-    match duration.map_or(0, duration_ms) {
-        ms if (min_ms..=INVISIBLE_MAX_MS).contains(&ms) => Ok(ms),
-        ms => Err(Code::IllegalInvisibleTime.because(format!(
-            "the invisible duration is {ms} ms; {min_ms} to {INVISIBLE_MAX_MS} ms are allowed"
-        ))),
-    }
+    let ms = duration.map_or(0, duration_ms);
+    let fault = match ms {
+        _ if ms < min_ms => format!("too small. min is {min_ms}"),
+        _ if ms > INVISIBLE_MAX_MS => format!("too large. max is {INVISIBLE_MAX_MS}"),
+        _ => return Ok(ms),
+    };
+    Err(Code::IllegalInvisibleTime.because(format!(
+        "the invisibleTime is {fault}: it is {ms} ms; {min_ms} to {INVISIBLE_MAX_MS} ms are allowed"
+    )))
 }
 
 impl<'a> Receive<'a> {
@@ -281,7 +284,7 @@ impl<'a> Receive<'a> {
         let request = self.pop_request(poll_time);
         let broker = Arc::clone(&share.broker);
         let origin = (self.group.clone(), self.topic.clone(), Arc::clone(&broker));
-        let caller = self.call.caller.detached();
+        let (caller, is_renewed) = (self.call.caller.detached(), self.auto_renew);
         let session = caller.session.clone();
         let attempt = self
             .attempt_id
@@ -314,7 +317,7 @@ impl<'a> Receive<'a> {
                 }
                 let found = Some(status::check(response)?).filter(|it| !it.body.is_empty());
                 found
-                    .map(|it| Delivery::new(front, origin, caller.clone(), attempt, it))
+                    .map(|it| Delivery::new(front, origin, is_renewed, caller.clone(), attempt, it))
                     .transpose()
             });
             drop((sender.send(outcome), slot));

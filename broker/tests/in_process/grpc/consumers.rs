@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use raftmq_grpc::v2::*;
+use raftmq_proto::code::request;
 
 use super::client::{code, message, plain, poll, resource, system};
 use super::nodes::{Node, RENEWED_INVISIBLE, until};
+use crate::calls::command;
 
 fn renewed(ms: i64) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
@@ -115,4 +117,56 @@ async fn a_cancelled_receive_costs_no_message_and_no_attempt() {
     let received = client.receive_all(1).await;
     assert_eq!(system(&received[0]).delivery_attempt(), 1);
     until("no long poll", async || node.used("pops") == 0).await;
+}
+
+#[tokio::test]
+async fn only_a_go_push_consumer_is_not_told_that_its_handle_is_outdated() {
+    let node = Node::single("").await;
+    let client = node.client("id").await;
+    for (receive, language, expected) in [
+        (renewed(20_000), "GO", Code::Ok),
+        (renewed(20_000), "JAVA", Code::InvalidReceiptHandle),
+        (poll(20_000), "GO", Code::InvalidReceiptHandle),
+    ] {
+        client.send(plain("m")).await;
+        let skipped = client.receive(receive).await.remove(0);
+        let fields = [("group", "g"), ("topic", "T"), ("queueId", "-1")];
+        let reset = command(request::INVOKE_BROKER_TO_RESET_OFFSET, &fields);
+        let reset = reset.with_field("timestamp", "-1");
+        assert_eq!(
+            node.remoting(reset.with_field("isForce", "true"))
+                .await
+                .code,
+            0
+        );
+        let mut change = client.request(ChangeInvisibleDurationRequest {
+            group: resource("g"),
+            topic: resource("T"),
+            receipt_handle: system(&skipped).receipt_handle().to_owned(),
+            ..ChangeInvisibleDurationRequest::default()
+        });
+        let metadata = change.metadata_mut();
+        metadata.insert("x-mq-language", language.parse().unwrap());
+        let response = client.api().change_invisible_duration(change).await;
+        assert_eq!(code(&response.unwrap().get_ref().status), expected);
+        assert!(client.receive(poll(0)).await.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_group_created_for_a_fifo_topic_orders_no_other() {
+    let node = Node::single("").await;
+    node.create_topic("F", "+message.type=FIFO").await;
+    node.create_topic("T", "").await;
+    let (client, mut of_fifo) = (node.client("id").await, poll(0));
+    of_fifo.message_queue.as_mut().unwrap().topic = resource("F");
+    assert!(client.receive(of_fifo).await.is_empty());
+    let state = &node.broker.group().store().state;
+    assert!(state.group("g").unwrap().consume_message_orderly);
+    for body in ["0", "1", "2"] {
+        client.send(plain(body)).await;
+    }
+    // A push consumer would work through a larger response serially.
+    assert_eq!(client.receive(renewed(20_000)).await.len(), 1);
+    assert_eq!(client.receive(poll(0)).await.len(), 2);
 }
