@@ -13,12 +13,21 @@ class Rule(NamedTuple):
     path: str
     rocketmq: str = ".*"
     raftmq: str = ".*"
+    # RaftMQ's text must contain RocketMQ's phrase.
+    keeps_phrase: bool = False
 
 
 _PRESENT = f"(?!{ABSENT}).*"
 _DEPLOYMENT = (
     r"\w*[pP]ort|\w*ThreadPoolNums|storePath\w+|rocketmqHome|bitMapLengthConsumeQueueExt"
     r"|flushDiskType|metricsExporterType|metricsPromExporterHost"
+)
+
+# What RocketMQ puts around a phrase: Java's classes and frames, addresses, links, and values.
+_BEFORE_PHRASE = r"^([\w.]+Exception: |CODE: \d+ +DESC: |the broker\[.*?\] )"
+_AFTER_PHRASE = (
+    r"(\. \w+Exception\.|, org\.| consumer:\[|,? +See https:|, the expected type|, max is"
+    r"|(?<=the max)( size)? \d|(?<=for the topic): |(?<=by system): ).*"
 )
 
 Entries = dict[str, list[Rule]]
@@ -80,6 +89,16 @@ _POP: Entries = {
     "Outdated receipt handles are rejected": [
         Rule(r"pop(Expiry|Orderly)\.outdated\..*", raftmq=_rejected(208)),
         Rule(r"badAck\.(ack\.forged|change\.acked)\b.*", raftmq=_rejected(208)),
+        Rule(r"popLate\.outdated\.b", raftmq=_rejected(208)),
+    ],
+    "A repeated attempt ID returns the same messages": [
+        Rule(r"popAttempt\.afterFirstAck", raftmq=r"\[c#0\]"),
+        Rule(r"popAttempt\.expired", raftmq=r"\[a#1\]"),
+        Rule(r"popAttempt\.unordered", raftmq=r"\[a#0\]"),
+    ],
+    "Attempts never decrease": [Rule(r"popSmaller\.rest", raftmq=r"\[b#1, c#1, d#0\]")],
+    "Only the failing message becomes a dead letter": [
+        Rule(r"popPoison\.third", raftmq=r"\[b#2, c#2\]"),
     ],
     "Invalid requests are rejected": [
         Rule(r"bad(Pop|Ack)\.range\..*\[remark\]"),
@@ -98,18 +117,38 @@ _POP: Entries = {
         Rule(rf"{_POP_ERRORS}\.response\[0\]\[\w+\]", "0|false|<revive queue>", ABSENT),
         Rule(r"popFilter\.\w+\.response\[0\]\[startOffsetInfo\]", "0 0 0", r"0 0 \d"),
     ],
-    "Error texts": _REMOTING["Error texts"],
+    "Error texts": [
+        Rule(r".*\[remark\]", r".*[a-z].*", keeps_phrase=True),
+        Rule(r".*\[remark\]", "not set any response code|", ABSENT),
+        Rule(r".*\[remark\]", "not set any response code|offset is illegal.*", "the receipt .*"),
+        Rule(r".*\[remark\]", r"java\.lang\.(?!Runtime)\w+Exception.*", _PRESENT),
+        Rule(r".*\[remark\]", ABSENT, "the (receipt handle|batch has) .*|.* not exist, .*"),
+        Rule(r"assignment\.badStrategy\..*\[remark\]"),
+    ],
 }
 
 _ECHO = "<as in the request>"
 _CLIENT_ERROR = r"BAD_REQUEST|FORBIDDEN|INVALID_RECEIPT_HANDLE|INVALID_TRANSACTION_ID|ILLEGAL_\w+"
+_OUTDATED = r"(badHandle\.(acked|foreign)|\w+\.outdated)"
 _GRPC: Entries = {
     "A POP retry is the same record": [
         Rule(r"retry\.second\[1\]\..*\.queue_offset", "0", "1"),
         Rule(r"exhausted\.dead\..*(bornHost|\[(1ST_POP_TIME|ORIGIN_GROUP|RETRY_TOPIC)\])"),
     ],
     "Outdated receipt handles are rejected": [
-        Rule(r"badHandle\.(acked|foreign)\..*\.code", "OK", "INVALID_RECEIPT_HANDLE"),
+        Rule(rf"{_OUTDATED}\..*\.code", "OK", "INVALID_RECEIPT_HANDLE"),
+        Rule(rf"{_OUTDATED}\..*\.message", "OK", ".*receipt handle.*"),
+        Rule(r"\w+\.outdated\.change\.receipt_handle", raftmq=_ECHO),
+    ],
+    "A repeated attempt ID returns the same messages": [
+        Rule(r"attempt\.afterFirstAck", raftmq="OK c#1 time"),
+    ],
+    "Only the failing message becomes a dead letter": [
+        Rule(r"poison\.third", raftmq="OK b#3 c#3 d#1 time"),
+    ],
+    "Invalid requests are rejected": [
+        Rule(r"badReceive\.(longAttemptId|negativePoll)", raftmq=f"({_CLIENT_ERROR}) time"),
+        Rule(r"badReceive\.(longAttemptId|negativePoll)\.status\.message", ABSENT),
     ],
     "Routes repeat the client's endpoints": [
         Rule(r"route\.mapped\..*\.port", "<port>", "1"),
@@ -138,9 +177,12 @@ _GRPC: Entries = {
     ],
     "Short polls and long delays": [
         Rule(r"badReceive\.shortDeadline", raftmq="OK a#1 time"),
+        Rule(r"badReceive\.shortDeadline\.status\.message", raftmq=ABSENT),
         Rule(r"badSend\.delay25h\.status\.code", raftmq="OK"),
     ],
-    "FIFO order is per message group": [Rule(r"ordered\.otherGroup", raftmq="OK b1#1 time")],
+    "FIFO order is per message group": [
+        Rule(r"ordered\.otherGroup(\.status\.message)?", raftmq=f"OK b1#1 time|{ABSENT}"),
+    ],
     "Bodies are delivered uncompressed": [Rule(r"\w+\.compressed\.\w+", raftmq="IDENTITY|true")],
     "Dead letters keep their type and origin": [
         Rule(r"\w+\.dead\..*(\[DLQ_ORIGIN_\w+\]|\.dead_letter_queue\.\w+)", ABSENT),
@@ -163,7 +205,14 @@ _GRPC: Entries = {
         Rule(r"badSend\.liteTopic\.status\.code", raftmq="UNSUPPORTED"),
         Rule(r"settings\..*\.(lite_subscription_quota|max_lite_topic_size)", raftmq=ABSENT),
     ],
-    "Error texts": [Rule(r".*\.status\.message", _PRESENT, _PRESENT)],
+    "Error texts": [
+        Rule(r".*\.status\.message", _PRESENT, keeps_phrase=True),
+        # RocketMQ names an internal failure, or the codes differ, which has a rule of its own.
+        Rule(r".*\.status\.message", r"INTERNAL_SERVER_ERROR|(Parse failed|java\.).*", _PRESENT),
+        Rule(r".*\.status\.message", _PRESENT, "OK"),
+        Rule(r"(badHandle\.forged|badReceive\.batch0|badSend\.liteTopic)\..*\.message"),
+        Rule(r"(client\.noSettings\.receive|badReceive\.unknownTopic)\.status\.message"),
+    ],
 }
 
 # The recordings in which each of their entries must occur. The others show a part of the first's.
@@ -179,7 +228,10 @@ NEWER_DECLARATIONS = {
 def entry_for(recording: str, difference: Difference) -> str | None:
     """The entry that allows a difference."""
     values = (difference.path, difference.rocketmq, difference.raftmq)
+    phrase = re.sub(_AFTER_PHRASE, "", re.sub(_BEFORE_PHRASE, "", difference.rocketmq))
+    has_phrase = bool(phrase) and phrase in difference.raftmq
     for entry, rules in ENTRIES.get(recording, _REMOTING).items():
-        if any(all(map(re.fullmatch, rule, values)) for rule in rules):
-            return entry
+        for rule in rules:
+            if all(map(re.fullmatch, rule[:3], values)) and (has_phrase or not rule.keeps_phrase):
+                return entry
     return None

@@ -26,8 +26,8 @@ SETTINGS = (
 )
 SUITES = ["TransactionSuite", "PathSuite", "OffsetSuite", "SendSuite"]
 NEWEST_SUITES = ["RecallSuite", *SUITES, "AdminSuite"]
-POP_SUITES = ["PopSuite", "PopQuerySuite", "PopErrorSuite"]
-GRPC_SUITES = ["GrpcMessageSuite", "GrpcReceiveSuite", "GrpcSendSuite", "GrpcClientSuite"]
+POP_SUITES = ["PopPrioritySuite", "PopSuite", "PopBatchSuite", "PopQuerySuite", "PopErrorSuite"]
+GRPC_SUITES = [f"Grpc{name}Suite" for name in ("Batch", "Message", "Receive", "Send", "Client")]
 GRPC_SETTINGS = (*SETTINGS, "enableMixedMessageType=true")
 CREATE_TOPIC = 17
 # With several clusters of RocketMQ on one machine, clients time out and send again.

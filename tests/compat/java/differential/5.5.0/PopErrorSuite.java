@@ -20,6 +20,8 @@ final class PopErrorSuite implements Differential.Suite {
         p.brief("negativeQueue", header -> header.setQueueId(-2));
         p.brief("batch33", header -> header.setMaxMsgNums(33));
         p.brief("range.batch0", header -> header.setMaxMsgNums(0));
+        p.brief("range.batchNegative", header -> header.setMaxMsgNums(-1));
+        p.brief("range.invisibleMax", header -> header.setInvisibleTime(Long.MAX_VALUE));
         p.brief("range.invisible0", header -> header.setInvisibleTime(0));
         p.brief("range.invisibleNegative", header -> header.setInvisibleTime(-1));
         p.brief("range.invisible13h", header -> header.setInvisibleTime(TOO_LONG));

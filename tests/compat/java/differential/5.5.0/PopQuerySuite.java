@@ -87,7 +87,7 @@ final class PopQuerySuite implements Differential.Suite {
         sent.get();
     }
 
-    private static RemotingCommand notification(
+    static RemotingCommand notification(
         Scenario s, Popper p, Consumer<NotificationRequestHeader> edit) throws Exception {
         NotificationRequestHeader header = new NotificationRequestHeader();
         header.setConsumerGroup(s.name);

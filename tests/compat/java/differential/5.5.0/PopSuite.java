@@ -50,7 +50,7 @@ final class PopSuite implements Differential.Suite {
         s.see("progress", progress(s));
     }
 
-    private static OffsetWrapper progress(Scenario s) throws Exception {
+    static OffsetWrapper progress(Scenario s) throws Exception {
         return s.admin.examineConsumeStats(s.leader, s.name, s.name, Popper.TIMEOUT)
             .getOffsetTable().get(Scenario.queue(s.name, 0));
     }

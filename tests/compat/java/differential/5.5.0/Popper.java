@@ -24,6 +24,7 @@ import org.apache.rocketmq.remoting.protocol.header.AckMessageRequestHeader;
 import org.apache.rocketmq.remoting.protocol.header.ChangeInvisibleTimeRequestHeader;
 import org.apache.rocketmq.remoting.protocol.header.ExtraInfoUtil;
 import org.apache.rocketmq.remoting.protocol.header.PopMessageRequestHeader;
+import org.apache.rocketmq.remoting.protocol.subscription.SubscriptionGroupConfig;
 
 /** The client's POP calls, made synchronous. Topic and consumer group have the scenario's name. */
 final class Popper {
@@ -50,6 +51,14 @@ final class Popper {
             popper.send(Scenario.message(s.name, key), 0);
         }
         return popper;
+    }
+
+    /** Creates or changes the scenario's consumer group. */
+    void group(Consumer<SubscriptionGroupConfig> edit) throws Exception {
+        SubscriptionGroupConfig config = new SubscriptionGroupConfig();
+        config.setGroupName(s.name);
+        edit.accept(config);
+        s.admin.createAndUpdateSubscriptionGroupConfig(s.leader, config);
     }
 
     void send(Message message, int queueId) throws Exception {

@@ -162,6 +162,11 @@ final class GrpcReceiveSuite implements Differential.Suite {
                 request -> request.setInvisibleDuration(Durations.fromMillis(millis)));
         }
         edits.put("noPollTime", request -> request.clearLongPollingTimeout());
+        edits.put("negativePoll",
+            request -> request.setLongPollingTimeout(Durations.fromSeconds(-1)));
+        edits.put("longAttemptId", request -> request.setAttemptId("x".repeat(256)));
+        edits.put("batchMax", request -> request.setBatchSize(Integer.MAX_VALUE));
+        edits.put("invisibleMax", request -> request.setInvisibleDuration(Durations.MAX_VALUE));
         edits.put("longPoll", request -> request.setLongPollingTimeout(Durations.fromHours(1)));
         // With a consumer group of its own, each request that is accepted gets the message.
         edits.forEach((label, edit) -> rpc.brief(label, rpc.receive(

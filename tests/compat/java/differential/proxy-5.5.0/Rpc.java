@@ -273,8 +273,10 @@ final class Rpc {
         return await(request -> { });
     }
 
-    /** Observes the order of a stream, and of its messages only keys and attempts. */
+    /** Observes the order of a stream, an error's text, and the keys and attempts of messages. */
     List<Message> brief(String label, List<ReceiveMessageResponse> stream) {
+        stream.stream().filter(part -> part.hasStatus() && part.getStatus().getCode() != Code.OK)
+            .forEach(part -> s.see(label + ".status.message", part.getStatus().getMessage()));
         s.see(label, stream.stream().map(part -> {
             SystemProperties system = part.getMessage().getSystemProperties();
             return part.hasMessage() ? system.getKeys(0) + "#" + system.getDeliveryAttempt()
