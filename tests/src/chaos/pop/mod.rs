@@ -19,7 +19,7 @@ use crate::calls::{self, request};
 use crate::clock::Nanos;
 use crate::figures::say;
 use crate::subject::Subject;
-use crate::wait::wait_ok;
+use crate::wait::{pause, wait_ok};
 use crate::wire::{Connection, Request};
 use checker::{History, Time};
 use clients::Consumer;
@@ -28,8 +28,9 @@ const TOPIC: &str = "ChaosPop";
 const QUEUES: i32 = 2;
 /// Consumers in each group.
 const CONSUMERS: usize = 2;
-/// How long the consumers may take to acknowledge everything after the faults have ended.
-const DRAINED_WITHIN: Duration = Duration::from_secs(30);
+/// How long the consumers may go without progress after the faults have ended. Their backlog grows
+/// with the length of the run, so the whole drain has no fixed limit.
+const PROGRESS_WITHIN: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,8 +136,7 @@ impl Pop {
     /// Stops the producer, waits until everything is acknowledged, and checks the histories.
     pub fn finish(mut self, clocks: &ClockHistory, findings: &mut Findings) {
         self.stop_producer();
-        let drained = wait_ok("all acks", DRAINED_WITHIN, STEP, || self.require_drained());
-        findings.note("pop", drained);
+        findings.note("pop", self.wait_drained());
         self.stop();
         let wrong_time = clocks
             .wrong
@@ -157,19 +157,32 @@ impl Pop {
         }
     }
 
-    fn require_drained(&self) -> Result<()> {
+    fn wait_drained(&self) -> Result<()> {
+        let mut least = usize::MAX;
+        while least > 0 {
+            least = wait_ok("more acks", PROGRESS_WITHIN, STEP, || {
+                let open = self.open()?;
+                let total: usize = open.iter().sum();
+                ensure!(total < least, "{open:?} are open in {:?}", Mode::ALL);
+                Ok(total)
+            })?;
+            pause(STEP);
+        }
+        Ok(())
+    }
+
+    /// The number of unacknowledged messages of each mode.
+    fn open(&self) -> Result<[usize; 3]> {
         let mut connection = Connection::open(&self.shared.addresses[0])?;
         let mut retained_from = BTreeMap::new();
         for queue in 0..QUEUES {
             retained_from.insert(queue, calls::min_offset(&mut connection, TOPIC, queue)?);
         }
-        let open = Mode::ALL.map(|mode| {
+        Ok(Mode::ALL.map(|mode| {
             let mut history = self.shared.history(mode);
             history.retained_from.clone_from(&retained_from);
             history.open().count()
-        });
-        ensure!(open == [0; 3], "{open:?} are open in {:?}", Mode::ALL);
-        Ok(())
+        }))
     }
 
     fn stop_producer(&mut self) {
