@@ -83,6 +83,8 @@ fn what_was_found_stays_mended() {
         "70 --outages",
         // A group forgot that it had been formed.
         "395 --outages",
+        // A member adopted the group time that another had guessed from one slow clock.
+        "2318",
     ];
     for words in seeds {
         let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
