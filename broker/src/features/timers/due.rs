@@ -9,11 +9,15 @@ use raftmq_proto::table;
 use crate::base::request::Refusal;
 use crate::config::later::DelayConfig;
 
+/// The delivery time in ms that ons-client and RocketMQ's OpenMessaging client send.
+const START_DELIVER_TIME: &str = "__STARTDELIVERTIME";
+
 /// The properties that ask for a delivery time. If a message has several, the first in this order counts.
-pub(super) const TIMES: [&str; 3] = [
+pub(super) const TIMES: [&str; 4] = [
     properties::TIMER_DELAY_SEC,
     properties::TIMER_DELAY_MS,
     properties::TIMER_DELIVER_MS,
+    START_DELIVER_TIME,
 ];
 
 /// When a delayed message is due.
@@ -133,7 +137,7 @@ pub(crate) fn key_hash(unique_key: &str) -> u32 {
 pub(crate) fn refuse_any(properties: &str, what: &str, now_ms: i64) -> Result<(), Refusal> {
     let is_set = |name: &&str| {
         let value = properties::get(properties, name);
-        let at_once = if *name == properties::TIMER_DELIVER_MS {
+        let at_once = if [properties::TIMER_DELIVER_MS, START_DELIVER_TIME].contains(name) {
             now_ms
         } else {
             0
@@ -198,6 +202,10 @@ mod tests {
                 "TIMER_DELIVER_MS=5;TIMER_DELAY_MS=9",
                 Ok(Some((1_000_009, 0))),
             ),
+            ("__STARTDELIVERTIME=1000001", Ok(Some((1_000_001, 0)))),
+            ("__STARTDELIVERTIME=0", Ok(None)),
+            ("__STARTDELIVERTIME=1000001;TIMER_OUT_MS=1000001", Ok(None)),
+            ("__STARTDELIVERTIME=1100001", illegal),
             ("TIMER_DELAY_SEC=-3", Ok(None)),
             ("TIMER_DELAY_SEC=7;TIMER_OUT_MS=5", Ok(None)),
             ("DELAY=2;TIMER_OUT_MS=5", Ok(Some((1_005_000, 2)))),
@@ -209,6 +217,15 @@ mod tests {
             ("TIMER_DELIVER_MS=1000001;TIMER_DEL_UNIQKEY=T+K", illegal),
         ] {
             assert_eq!(due(text), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_batch_may_have_a_delivery_time_only_in_the_past() {
+        for name in [properties::TIMER_DELIVER_MS, START_DELIVER_TIME] {
+            let text = format!("{name}\u{1}1000\u{2}");
+            assert!(refuse_any(&text, "a batch", 999).is_err(), "{name}");
+            assert!(refuse_any(&text, "a batch", 1000).is_ok(), "{name}");
         }
     }
 

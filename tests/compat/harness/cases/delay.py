@@ -3,8 +3,10 @@
 from .. import golang, python
 from ..checks import all_of
 from ..clusters import DELAYS
+from ..java import SOURCES
 from ..process import Child, check
 from ..registry import JAVA, Context, java_case, plain_case
+from ..sdk import SdkJars
 from .go import GO, new_topic
 from .retry import of, python_topic
 from .send import topic_of
@@ -52,6 +54,20 @@ def python_delay(ctx: Context) -> None:
     python_topic(ctx, options["topic"])
     with python.start(ctx.work, ctx.namesrv, "python-delay", bodies=",".join(bodies), **options) as client:
         delayed(client, {f"{level}-0": delay_of(level) for level in LEVELS})
+
+
+@plain_case("ons/delay", JAVA, only="ours", waits=6, is_long=True)
+def ons_delay(ctx: Context) -> None:
+    """`setStartDeliverTime`, in the past and in the future."""
+    jars, topic = SdkJars([SOURCES / "ons" / "Ons.java"], "1.8.8.8", "ons-"), "compat-delay-ons"
+    jars.fetch()
+    new_topic(ctx, topic)
+    bodies = ["-5000", "6000"]
+    options = ["--namesrv", ctx.namesrv, "--topic", topic, "--bodies", ",".join(bodies)]
+    with jars.start("Ons", options, ctx.work, "") as client:
+        client.wait_for(*all_of(bodies, 120))
+    for record in (of(client, "got", body)[0] for body in bodies):
+        check(0 < int(record["due"]) <= int(record["at"]), f"delivered early: {record}")
 
 
 @plain_case("java-5.5.0/timers", JAVA, waits=6)
