@@ -255,7 +255,7 @@ fn ask_while_frozen(cluster: &mut Cluster) -> Result<Duration> {
 fn wait_held(leader: &mut Connection) -> Result<()> {
     let step = Duration::from_millis(10);
     wait_ok("the leader to hold a pull", PATIENCE, step, || {
-        let held = calls::runtime_info(leader, "pullThreadPoolQueueSize")?;
+        let held = calls::runtime_info(leader, "pullsHeld")?;
         ensure!(held == "1", "{held} are held");
         Ok(())
     })

@@ -88,9 +88,7 @@ async fn any_member_takes_any_request() {
     };
     let (woken, sent) = tokio::join!(pull(follower, &waiting), async {
         leader
-            .until("a pull is held", |info| {
-                info["pullThreadPoolQueueSize"] == "1"
-            })
+            .until("a pull is held", |info| info["pullsHeld"] == "1")
             .await;
         send(&others[1], "T", 0, vec![3]).await
     });

@@ -139,6 +139,27 @@ fn damage(member: &Member, body: &[u8]) {
     file.write_all_at(b"\0", at.unwrap() as u64).unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_runtime_information_counts_delayed_messages() {
+    let member = Member::start("").await;
+    let in_an_hour = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 3_600_000;
+    let ons = format!("__STARTDELIVERTIME\u{1}{in_an_hour}");
+    for properties in ["DELAY\u{1}18", "TIMER_DELAY_SEC\u{1}3600", &ons] {
+        let mut command = RemotingCommand::request(request::SEND_MESSAGE_V2).with_body("m");
+        SendMessageRequestHeader {
+            properties: Some(properties.to_owned()),
+            ..send_header("T", 0)
+        }
+        .encode_v2(&mut command.ext_fields);
+        assert_eq!(member.ask(command).await.code, response::SUCCESS);
+    }
+    let is_counted = |info: &std::collections::BTreeMap<String, String>| {
+        info["timerCongestNum"] == "2" && info["scheduleMessageOffset_18"] == "0,1"
+    };
+    member.until("two timers and a level", is_counted).await;
+    member.stop().await;
+}
+
 /// A message that cannot be read may be repaired and delivered, so its recall does not succeed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_message_is_not_recalled() {

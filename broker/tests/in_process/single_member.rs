@@ -202,9 +202,7 @@ async fn pulls_wait_for_messages() {
     let start = Instant::now();
     let (woken, ()) = tokio::join!(pull(&member, &waiting), async {
         member
-            .until("a pull is held", |info| {
-                info["pullThreadPoolQueueSize"] == "1"
-            })
+            .until("a pull is held", |info| info["pullsHeld"] == "1")
             .await;
         assert_eq!(send(&member, "T", 1, vec![2]).await.code, response::SUCCESS);
         assert_eq!(send(&member, "T", 0, vec![3]).await.code, response::SUCCESS);

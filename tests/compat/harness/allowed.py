@@ -215,8 +215,20 @@ _GRPC: Entries = {
     ],
 }
 
+_STATUS: Entries = {
+    "Runtime statistics": [
+        Rule(r"status\.\w+\[(raft|store|retention|pending)[A-Z]\w+\]", rocketmq=ABSENT),
+        Rule(r"status\.\w+\[(pullsHeld|brokerVersion|remainHowManyDataToCommit)\]", ABSENT),
+        Rule(r"status\..*\bgetTransferedTps\]?", rocketmq=ABSENT),
+        Rule(r"status\.\w+\[brokerVersionDesc\]", raftmq="V5_3_3"),
+        Rule(r"status\.leader\[putMessageTimesTotal\]", "16", "9"),
+        Rule(r"status\.follower\[putMessageTimesTotal\]", "16", "0"),
+        Rule(r"status\.follower\[putMessageDistributeTime\]", "null", r"\[<=0ms\].*"),
+    ],
+}
+
 # The recordings in which each of their entries must occur. The others show a part of the first's.
-ENTRIES = {f"java-{SERVER_VERSION}": _REMOTING, "pop": _POP, "grpc": _GRPC}
+ENTRIES = {f"java-{SERVER_VERSION}": _REMOTING, "pop": _POP, "grpc": _GRPC, "status": _STATUS}
 
 # Declarations of RocketMQ's API that are newer than the artifact rocketmq-proto.
 NEWER_DECLARATIONS = {

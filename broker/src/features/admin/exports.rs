@@ -76,7 +76,7 @@ fn version(state: &State) -> DataVersion {
 }
 
 /// For each delay level the queue offset of the first message that may still wait to be delivered.
-fn delay_offsets(
+pub(super) fn delay_offsets(
     state: &State,
     delays: &DelayConfig,
 ) -> raftmq_store::Result<DelayOffsetSerializeWrapper> {

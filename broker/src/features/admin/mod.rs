@@ -4,6 +4,7 @@
 mod ask;
 mod cleaning;
 pub(crate) mod connections;
+mod delay_status;
 mod drain;
 mod exports;
 pub(crate) mod groups;

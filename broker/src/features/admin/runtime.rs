@@ -5,15 +5,18 @@ use std::time::Instant;
 
 use raftmq_proto::body::KvTable;
 use raftmq_proto::frame::{CURRENT_VERSION, RemotingCommand};
+use raftmq_proto::message::name::TIMER_TOPIC;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_store::durations::BOUNDS_US;
 use raftmq_store::{CommitLog, DurationCounts, StoredEntry};
 
-use super::Admin;
 use super::size::size_text;
+use super::{Admin, delay_status};
 use crate::base::counters::Timed;
-use crate::base::request::{Outcome, PendingRequest};
+use crate::base::request::PendingRequest;
+use crate::base::runtime::Runtime;
 use crate::base::time::{local_hour, now_ms};
+use crate::config::later::DelayConfig;
 use crate::config::running::Live;
 use crate::features::stats::{Key, Totals};
 
@@ -22,9 +25,28 @@ const VERSION_TEXT: &str = "V5_3_3";
 
 impl Admin {
     /// Answers `GET_BROKER_RUNTIME_INFO` (28). Tools parse nearly all values as numbers, so none may be missing.
-    pub(crate) fn runtime_info(&self, pending: &PendingRequest) -> Outcome {
+    pub(crate) fn runtime_info(
+        &self,
+        runtime: &Runtime,
+        delays: &DelayConfig,
+        pending: PendingRequest,
+    ) {
+        let mut table = self.runtime_table(pending.via_endpoint);
+        let (state, now_ms) = (
+            self.group.store().state.clone(),
+            self.group.clock().now_ms(),
+        );
+        let delayed = delay_status::read(state, delays.clone(), now_ms);
+        runtime.spawn(async move {
+            table.extend(delayed.await);
+            let body = KvTable { table }.to_json();
+            pending.finish(Ok(RemotingCommand::success().with_body(body)));
+        });
+    }
+
+    fn runtime_table(&self, via_endpoint: bool) -> BTreeMap<String, String> {
         let mut table = BTreeMap::new();
-        let as_follower = self.addresses.is_counted_already(pending.via_endpoint);
+        let as_follower = self.addresses.is_counted_already(via_endpoint);
         self.add_counters(&mut table, as_follower);
         self.add_latencies(&mut table);
         self.add_store(&mut table);
@@ -42,7 +64,7 @@ impl Admin {
             format!("commitLogDiskRatio_{log}"),
             ratio.unwrap_or_default(),
         );
-        Ok(RemotingCommand::success().with_body(KvTable { table }.to_json()))
+        table
     }
 
     /// Counters of messages stored and delivered. The leader reports those of the whole group, which all members count, so that a new
@@ -240,8 +262,8 @@ impl Admin {
         })
     }
 
-    /// Sizes of RocketMQ's thread pool queues. Here only sends wait (until they are proposed) and pulls (for messages): the other
-    /// queues are reported as empty.
+    /// Sizes of RocketMQ's thread pool queues. Here only sends wait, until they are proposed. A
+    /// long poll is in no such queue, and alerts take a pull in one for overload.
     fn add_queues(&self, table: &mut BTreeMap<&'static str, String>) {
         let zero = || "0".to_owned();
         for key in [
@@ -249,6 +271,7 @@ impl Admin {
             "timerOffsetBehind",
             "timerCongestNum",
             "sendThreadPoolQueueHeadWaitTimeMills",
+            "pullThreadPoolQueueSize",
             "pullThreadPoolQueueHeadWaitTimeMills",
             "litePullThreadPoolQueueSize",
             "litePullThreadPoolQueueHeadWaitTimeMills",
@@ -260,11 +283,12 @@ impl Admin {
         ] {
             table.insert(key, zero());
         }
-        table.insert("timerEnqueueTps", "0.0".to_owned());
+        let timers_stored = self.stats.topic_put_tps(TIMER_TOPIC);
+        table.insert("timerEnqueueTps", format!("{timers_stored:.4}"));
         table.insert("timerDequeueTps", "0.0".to_owned());
         let waiting = self.group.proposer_load().submissions;
         table.insert("sendThreadPoolQueueSize", waiting.to_string());
-        table.insert("pullThreadPoolQueueSize", self.pulls.held().to_string());
+        table.insert("pullsHeld", self.pulls.held().to_string());
         for setting in [
             "sendThreadPoolQueueCapacity",
             "pullThreadPoolQueueCapacity",

@@ -121,7 +121,7 @@ impl Member {
                 let info = RemotingCommand::request(request::GET_BROKER_RUNTIME_INFO);
                 let info = self.ask(info).await.body.into_bytes();
                 let info = raftmq_proto::body::KvTable::from_json(&info).unwrap();
-                if info.table["pullThreadPoolQueueSize"] == "1" {
+                if info.table["pullsHeld"] == "1" {
                     return;
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;

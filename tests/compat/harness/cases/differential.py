@@ -115,6 +115,7 @@ for _version in JAVA_VERSIONS:
 register("go", go, (*JAVA, "go"), is_long=False)
 register("pop", java(Jars(SERVER_VERSION), POP_SUITES), JAVA, is_long=False)
 register("grpc", java(proxy.JARS, GRPC_SUITES), JAVA, is_long=False)
+register("status", java(Jars(SERVER_VERSION), ["StatusSuite"]), JAVA, is_long=True)
 
 
 @plain_case("differential/schema", JAVA, shared=False, only="ours")

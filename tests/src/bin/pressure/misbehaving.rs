@@ -113,7 +113,7 @@ impl Stage {
 }
 
 fn held(member: &mut Connection) -> Result<usize> {
-    Ok(calls::runtime_info(member, "pullThreadPoolQueueSize")?.parse()?)
+    Ok(calls::runtime_info(member, "pullsHeld")?.parse()?)
 }
 
 async fn expect_messages(mut stream: TcpStream) -> Result<()> {
