@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftmq_proto::body::TopicConfig;
+use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_remoting::Session;
 
@@ -28,6 +28,12 @@ pub trait Member: Send + Sync + 'static {
 
     /// A topic, as far as this member has applied the log.
     fn topic(&self, name: &str) -> Option<Arc<TopicConfig>>;
+
+    /// A consumer group, likewise.
+    fn consumer_group(&self, name: &str) -> Option<Arc<SubscriptionGroupConfig>>;
+
+    /// Whether a send creates a missing topic.
+    fn creates_topics(&self) -> bool;
 
     /// Whether it reaches neither a leader nor enough members to elect one.
     fn is_partitioned(&self) -> bool;

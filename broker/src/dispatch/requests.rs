@@ -186,7 +186,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.admin.query_messages(r)))),
         VIEW_MESSAGE_BY_ID                  => VIEW,
 
-        RAFT_ENSURE_TOPIC                   => row(Route, topic, Leader(Idempotent),
+        RAFT_ENSURE_TOPIC                   => row(Pub, topic, Leader(Idempotent),
             Later(|d, r| Box::pin(d.sends.ensure_topic(r)))),
 
         // POP

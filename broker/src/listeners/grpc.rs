@@ -5,8 +5,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use raftmq_grpc::{Acceptor, Front, Member, Options, Reply};
-use raftmq_proto::body::TopicConfig;
+use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig, perm};
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name::AUTO_CREATE_TOPIC;
 use raftmq_raft::QuorumState;
 use raftmq_remoting::{ServerOptions, Session, listen};
 
@@ -53,6 +54,16 @@ impl Member for FrontMember {
 
     fn topic(&self, name: &str) -> Option<Arc<TopicConfig>> {
         self.dispatch.group.store().state.topic(name)
+    }
+
+    fn consumer_group(&self, name: &str) -> Option<Arc<SubscriptionGroupConfig>> {
+        self.dispatch.group.store().state.group(name)
+    }
+
+    fn creates_topics(&self) -> bool {
+        let template = self.topic(AUTO_CREATE_TOPIC);
+        self.dispatch.sends.rules.topics.get().auto_create
+            && template.is_none_or(|it| perm::is_inherited(it.perm))
     }
 
     fn is_partitioned(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Registers a client with each broker group of its topics, by heartbeats on its behalf.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -9,7 +9,9 @@ use futures::future::join_all;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_remoting::{Session, log_limited};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::push::Translator;
 use super::{Client, Roles};
@@ -25,6 +27,17 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Bounds the rate of heartbeats for a client that keeps changing.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Routes that one client looks up at a time.
+const LOOKUPS_MAX: usize = 16;
+
+/// What a broker group should know of a client, and on whose behalf it is told.
+type Wanted = (Arc<Roles>, Caller);
+
+/// Each registration has a task, so that a silent broker group delays no other.
+struct Running {
+    wanted: watch::Sender<Wanted>,
+    _task: AbortOnDropHandle<()>,
+}
 
 /// A client's registration with one broker group. Dropping it unregisters the client.
 struct Registration {
@@ -35,7 +48,7 @@ struct Registration {
     pool: raftmq_remoting::Client,
     is_disconnected: Arc<AtomicBool>,
     _remote_slot: Option<Lease>,
-    roles: Roles,
+    roles: Arc<Roles>,
     /// When `roles` last changed, in ms.
     version: i64,
     confirmed: Option<Instant>,
@@ -43,7 +56,7 @@ struct Registration {
 
 /// Keeps the registrations current. Returns when the client is gone.
 pub(super) async fn maintain(client: &Arc<Client>, front: &Shared) {
-    let mut registrations = HashMap::<Arc<str>, Registration>::new();
+    let mut registrations = HashMap::<Arc<str>, Running>::new();
     while !front.clients.remove_if_gone(client) {
         let (mut roles, caller) = {
             let state = client.state.lock();
@@ -56,26 +69,30 @@ pub(super) async fn maintain(client: &Arc<Client>, front: &Shared) {
         };
         let session = &caller.session;
         let wanted = by_broker(&front.cluster, roles.get_or_insert_default()).await;
-        registrations
-            .retain(|broker, old| wanted.get(broker).is_some_and(|it| it.covers(&old.roles)));
-        for broker in wanted.keys() {
-            if !registrations.contains_key(broker) {
-                let new = Registration::new(client, front, broker, session);
-                registrations.extend(new.map(|new| (Arc::clone(broker), new)));
+        drop(roles);
+        registrations.retain(|broker, old| {
+            (wanted.get(broker)).is_some_and(|it| it.covers(&old.wanted.borrow().0))
+        });
+        for (broker, roles) in wanted {
+            if let Some(running) = registrations.get(&broker) {
+                running.wanted.send_modify(|(old_roles, old_caller)| {
+                    old_caller.clone_from(&caller);
+                    // Unchanged roles stay shared with the task.
+                    if **old_roles != roles {
+                        *old_roles = Arc::new(roles);
+                    }
+                });
+            } else if let Some(new) = Registration::new(client, front, &broker, session) {
+                let (wanted, receiver) = watch::channel((Arc::new(roles), caller.clone()));
+                let task = tokio::spawn(new.run(Arc::clone(client), receiver));
+                let _task = AbortOnDropHandle::new(task);
+                registrations.insert(broker, Running { wanted, _task });
             }
         }
-        let updates = registrations.iter_mut();
-        let updates = updates.map(|(broker, it)| it.update(client, &caller, &wanted[broker]));
-        let outcomes = join_all(updates.collect::<Vec<_>>()).await;
-        drop((roles, wanted));
-        let pause = match outcomes.iter().all(Result::is_ok) {
-            true => HEARTBEAT_PERIOD / 3,
-            false => RETRY_PAUSE,
-        };
         let is_open = session.is_open();
         sleep(PAUSE_MIN).await;
         tokio::select! {
-            () = sleep(pause) => {}
+            () = sleep(HEARTBEAT_PERIOD / 3) => {}
             () = client.changed.notified() => {}
             () = session.closed(), if is_open => {}
         }
@@ -84,22 +101,31 @@ pub(super) async fn maintain(client: &Arc<Client>, front: &Shared) {
 
 /// The roles that concern each broker group.
 async fn by_broker(cluster: &Arc<Cluster>, roles: &Roles) -> BTreeMap<Arc<str>, Roles> {
+    let subscribed = roles.subscribed.values().flat_map(BTreeMap::keys);
+    let topics = BTreeSet::from_iter(roles.published.iter().chain(subscribed));
+    let (topics, mut routes) = (Vec::from_iter(topics), HashMap::new());
+    for topics in topics.chunks(LOOKUPS_MAX) {
+        let mut lookups = Vec::new();
+        for topic in topics {
+            lookups.push(cluster.route_or_provisional(topic, Lookup::Cached));
+        }
+        for (topic, route) in topics.iter().zip(join_all(lookups).await) {
+            routes.extend(route.ok().map(|route| (*topic, route)));
+        }
+    }
     let mut wanted = BTreeMap::<_, Roles>::new();
-    let brokers = async |topic: &str| {
-        let route = cluster.route(topic, Lookup::Cached).await;
-        let shares = route.iter().flat_map(|route| &route.shares);
-        Vec::from_iter(shares.map(|share| Arc::clone(&share.broker)))
-    };
     for topic in &roles.published {
-        for broker in brokers(topic).await {
-            let roles = wanted.entry(broker).or_default();
+        for share in routes.get(topic).into_iter().flat_map(|it| &it.shares) {
+            let roles = wanted.entry(Arc::clone(&share.broker)).or_default();
             roles.published.insert(topic.clone());
         }
     }
     for (group, filters) in &roles.subscribed {
         for (topic, filter) in filters {
-            for broker in brokers(topic).await {
-                let roles = wanted.entry(broker).or_default();
+            // A heartbeat would create the consumer group before its topic's type is known.
+            let route = routes.get(topic).filter(|route| !route.is_provisional);
+            for share in route.into_iter().flat_map(|it| &it.shares) {
+                let roles = wanted.entry(Arc::clone(&share.broker)).or_default();
                 let filters = roles.subscribed.entry(group.clone()).or_default();
                 filters.insert(topic.clone(), filter.clone());
             }
@@ -135,17 +161,28 @@ impl Registration {
                 .with_handler(Arc::new(translator.clone())),
             session: Session::translated(peer, of.source(), translator),
             _remote_slot: remote_slot,
-            roles: Roles::default(),
+            roles: Arc::default(),
             version: 0,
             confirmed: None,
         })
     }
 
-    async fn update(&mut self, client: &Client, caller: &Caller, roles: &Roles) -> Result<()> {
+    async fn run(mut self, client: Arc<Client>, mut wanted: watch::Receiver<Wanted>) {
+        loop {
+            let (roles, caller) = wanted.borrow_and_update().clone();
+            let has_failed = self.update(&client, &caller, roles).await.is_err();
+            tokio::select! {
+                changed = wanted.changed() => if changed.is_err() { return },
+                () = sleep(RETRY_PAUSE), if has_failed => {}
+            }
+        }
+    }
+
+    async fn update(&mut self, client: &Client, caller: &Caller, roles: Arc<Roles>) -> Result<()> {
         let caller = caller.in_session(self.session.clone());
-        if *roles != self.roles {
-            self.create_groups(roles, &caller).await?;
-            (self.roles, self.version, self.confirmed) = (roles.clone(), now_ms(), None);
+        if roles != self.roles {
+            self.create_groups(&roles, &caller).await?;
+            (self.roles, self.version, self.confirmed) = (roles, now_ms(), None);
         }
         let is_current = self
             .confirmed

@@ -1,13 +1,16 @@
 //! Builds a route from what the nameservers and the broker groups say, and creates missing topics.
+//!
+//! Invariant: only a send creates a topic. Otherwise an idle client would undo its deletion.
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_proto::body::{TopicConfig, TopicRouteData};
+use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig, TopicRouteData};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    EnsureTopicRequestHeader, GetRouteInfoRequestHeader, GetTopicConfigRequestHeader,
+    EnsureTopicRequestHeader, GetRouteInfoRequestHeader, GetSubscriptionGroupConfigRequestHeader,
+    GetTopicConfigRequestHeader,
 };
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
@@ -16,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::{Cluster, Route, Share, first_success};
 use crate::caller::Caller;
 use crate::status::{self, Result, malformed};
-use crate::v2::{Code, MessageType};
+use crate::v2::{Code, MessageType, Status};
 
 const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
 /// For a broker group that is down. Every route query waits for it.
@@ -66,22 +69,26 @@ impl Cluster {
                 "the route of topic {topic} is unknown: no nameserver responds"
             )));
         }
-        if let Some(creator) = creator
-            && shares.is_empty()
-            && name::group_of(topic).is_none()
-        {
+        if shares.is_empty() && name::group_of(topic).is_none() {
             if previous.is_some() {
                 template = self
                     .listed(name::AUTO_CREATE_TOPIC)
                     .await
                     .unwrap_or_default();
             }
-            shares = self.create(topic, &template, creator).await?;
+            let members = self.members();
+            let remote = template.iter().map(|share| &*share.broker);
+            let mut brokers = Vec::from_iter(remote.filter(|it| self.member(it).is_none()));
+            let local = members.iter().filter(|member| member.creates_topics());
+            brokers.extend(local.map(|member| member.broker_name()));
+            match creator {
+                Some(creator) => shares = self.create(topic, &brokers, creator).await?,
+                None if brokers.is_empty() => {}
+                None => return Ok(Route::provisional(&brokers)),
+            }
         }
         if shares.is_empty() {
-            return Err(Code::TopicNotFound.because(format!(
-                "topic {topic} does not exist; create it with mqadmin updateTopic"
-            )));
+            return Err(no_topic(topic));
         }
         let message_type = match self.any_config(topic, &shares).await {
             Some(config) => message_type(&config),
@@ -145,18 +152,8 @@ impl Cluster {
         listed
     }
 
-    /// Creates a topic in every broker group that allows it.
-    async fn create(
-        &self,
-        topic: &str,
-        template: &[Share],
-        creator: &Caller,
-    ) -> Result<Vec<Share>> {
-        let members = self.members();
-        let mut brokers: Vec<&str> = template.iter().map(|share| &*share.broker).collect();
-        brokers.extend(members.iter().map(|member| member.broker_name()));
-        brokers.sort_unstable();
-        brokers.dedup();
+    /// Creates a topic in those of the broker groups that allow it.
+    async fn create(&self, topic: &str, brokers: &[&str], creator: &Caller) -> Result<Vec<Share>> {
         let header = EnsureTopicRequestHeader {
             topic: topic.to_owned(),
         };
@@ -212,6 +209,46 @@ impl Cluster {
         let response = self.directory.invoke(&self.own, broker, request, deadline);
         decode_config(status::check(response.await?)?)
     }
+
+    /// A consumer group's configuration, if a broker group of the route has it. Creates nothing.
+    pub(crate) async fn existing_group(
+        &self,
+        group: &str,
+        route: &Route,
+    ) -> Option<SubscriptionGroupConfig> {
+        let local = self
+            .members()
+            .iter()
+            .find_map(|it| it.consumer_group(group));
+        if let Some(config) = local {
+            return Some(SubscriptionGroupConfig::clone(&config));
+        }
+        let header = GetSubscriptionGroupConfigRequestHeader {
+            group: group.to_owned(),
+        };
+        let request =
+            &RemotingCommand::request(request::GET_SUBSCRIPTIONGROUP_CONFIG).with_header(&header);
+        let mut attempts = Vec::new();
+        for Share { broker, .. } in &route.shares {
+            if self.member(broker).is_none() {
+                attempts.push(async move {
+                    let deadline = Instant::now() + RESPONSE_WITHIN;
+                    let sent = self
+                        .directory
+                        .invoke(&self.own, broker, request.clone(), deadline);
+                    let body = status::check(sent.await?)?.body.into_bytes();
+                    SubscriptionGroupConfig::from_json(&body).map_err(malformed)
+                });
+            }
+        }
+        first_success(attempts).await.ok()
+    }
+}
+
+pub(super) fn no_topic(topic: &str) -> Status {
+    Code::TopicNotFound.because(format!(
+        "topic {topic} does not exist; create it with mqadmin updateTopic"
+    ))
 }
 
 fn decode_config(response: RemotingCommand) -> Result<TopicConfig> {

@@ -23,6 +23,8 @@ pub(crate) struct Route {
     pub(crate) message_type: Option<MessageType>,
     /// False if no nameserver has responded yet, so that broker groups may be missing.
     pub(crate) is_complete: bool,
+    /// The topic does not exist. Its first send would create it in these broker groups.
+    pub(crate) is_provisional: bool,
     turn: AtomicUsize,
 }
 
@@ -87,7 +89,18 @@ impl Route {
             shares,
             message_type,
             is_complete,
+            is_provisional: false,
             turn: AtomicUsize::new(previous.map_or(0, |route| route.turn.load(Relaxed))),
+        }
+    }
+
+    /// One queue for each broker group is enough: the front chooses the queues of sends and
+    /// receives.
+    pub(super) fn provisional(brokers: &[&str]) -> Self {
+        let share = |broker: &&str| Share::new(broker, perm::READ | perm::WRITE, 1, 1);
+        Self {
+            is_provisional: true,
+            ..Self::new(brokers.iter().map(share).collect(), None, true, None)
         }
     }
 

@@ -166,7 +166,9 @@ impl<'a> Receive<'a> {
 
     async fn run(&self) -> Result<Option<Delivery>> {
         let (cluster, named) = (&self.call.front.cluster, self.named.as_str());
-        let mut route = cluster.route(&self.topic, Lookup::Cached).await?;
+        let Some(mut route) = cluster.await_route(&self.topic, self.poll_end).await? else {
+            return Ok(None);
+        };
         if route.share(named).is_none() && !named.is_empty() {
             route = cluster.route(&self.topic, Lookup::Fresh).await?;
         }

@@ -34,9 +34,7 @@ pub(super) async fn query_route(
     let mut queues = Queues::new(&request.topic, request.endpoints)?;
     let cluster = &call.front.cluster;
     call.check_access(&[("topic", topic)])?;
-    let route = cluster
-        .route(topic, Lookup::FreshOrCreate(&call.caller))
-        .await?;
+    let route = cluster.route_or_provisional(topic, Lookup::Fresh).await?;
     queues.template.accept_message_types = match route.message_type {
         Some(MessageType::Lite) => return Err(lite_topics()),
         Some(only) => vec![only.into()],
@@ -62,7 +60,7 @@ pub(super) async fn query_assignment(
     let mut queues = Queues::new(&request.topic, request.endpoints)?;
     let cluster = &call.front.cluster;
     call.check_subscription(group, topic)?;
-    let route = cluster.route(topic, Lookup::Cached).await?;
+    let route = cluster.route_or_provisional(topic, Lookup::Cached).await?;
     let config = settings::group_config(call, group, topic, &route).await?;
     for share in route.shares.iter().filter(|share| share.readable > 0) {
         // A receive covers all queues. The number of assignments only sets how many receives a

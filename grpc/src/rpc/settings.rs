@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftmq_proto::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use raftmq_proto::code::request;
-use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::PollingInfoRequestHeader;
 
 use super::{Filter, names};
@@ -71,7 +71,9 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
                 None => SubscriptionGroupConfig::new(&group),
             };
             subscription.fifo = Some(config.consume_message_orderly);
-            subscription.receive_batch_size = Some(RECEIVE_BATCH);
+            // The Go SDK continues with a batch while a failed message waits for its retry.
+            let is_single = config.consume_message_orderly && call.language == LanguageCode::GO;
+            subscription.receive_batch_size = Some(if is_single { 1 } else { RECEIVE_BATCH });
             subscription.long_polling_timeout = Some(duration(POLL_MS));
             settings.backoff_policy = Some(retry_policy(config, is_node));
             roles.subscribed.insert(group, filters);
@@ -85,14 +87,15 @@ pub(super) async fn complete(call: &Call, settings: &mut Settings) -> Result<Rol
 }
 
 /// The subscribed topic for which a missing consumer group is created. A FIFO topic comes first,
-/// because it makes the group orderly.
+/// because it makes the group orderly. A topic with a provisional route comes last.
 pub(crate) async fn defining_topic<'a>(
     cluster: &Arc<Cluster>,
     filters: &'a BTreeMap<String, Filter>,
 ) -> Result<Option<(&'a String, Arc<Route>)>> {
-    let mut chosen = None;
+    let (mut chosen, mut missing) = (None, None);
     for topic in filters.keys() {
-        match cluster.route(topic, Lookup::Cached).await {
+        match cluster.route_or_provisional(topic, Lookup::Cached).await {
+            Ok(route) if route.is_provisional => missing = Some((topic, route)),
             Ok(route) if chosen.is_none() || route.message_type == Some(MessageType::Fifo) => {
                 chosen = Some((topic, route));
             }
@@ -100,7 +103,7 @@ pub(crate) async fn defining_topic<'a>(
             _ => {}
         }
     }
-    Ok(chosen)
+    Ok(chosen.or(missing))
 }
 
 /// A consumer group's configuration, from the first broker group that responds. If that rejects
@@ -111,6 +114,10 @@ pub(super) async fn group_config(
     topic: &str,
     route: &Route,
 ) -> Result<SubscriptionGroupConfig> {
+    if route.is_provisional {
+        let existing = call.front.cluster.existing_group(group, route).await;
+        return Ok(existing.unwrap_or_else(|| SubscriptionGroupConfig::new(group)));
+    }
     let mut shares: Vec<_> = route.shares.iter().collect();
     shares.sort_by_cached_key(|share| !share.is_up());
     let (cluster, mut attempts) = (&call.front.cluster, Vec::new());

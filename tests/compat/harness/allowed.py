@@ -162,6 +162,8 @@ _GRPC: Entries = {
     ],
     "gRPC clients create topics": [
         Rule(r"(route\.unknownTopic|badTopic\.unknownTopic\.status)\.(code|message)", raftmq="OK"),
+        Rule(r"assignment\.unknownTopic\..*", f"{ABSENT}|TOPIC_NOT_FOUND|CODE: 17 .*"),
+        Rule(r"badReceive\.unknownTopic", "TOPIC_NOT_FOUND time", "MESSAGE_NOT_FOUND time"),
     ],
     "A topic without a type accepts all": [
         Rule(r"types\.untyped\.\w+", raftmq="OK"),

@@ -27,17 +27,19 @@ use offset_queries::DeniedQueries;
 use rejections::Rejections;
 
 /// The requests that an RPC is translated to. White lists name RPCs by their request message.
-const RPCS: [(&str, &[i32]); 9] = {
+const RPCS: [(&str, &[i32]); 8] = {
     use request::*;
     [
-        ("SendMessage", &[SEND_MESSAGE_V2, SEND_BATCH_MESSAGE]),
+        (
+            "SendMessage",
+            &[SEND_MESSAGE_V2, SEND_BATCH_MESSAGE, RAFT_ENSURE_TOPIC],
+        ),
         ("ReceiveMessage", &[POP_MESSAGE, NOTIFICATION]),
         ("AckMessage", &[ACK_MESSAGE]),
         ("ForwardMessageToDeadLetterQueue", &[ACK_MESSAGE]),
         ("ChangeInvisibleDuration", &[CHANGE_MESSAGE_INVISIBLETIME]),
         ("EndTransaction", &[END_TRANSACTION]),
         ("RecallMessage", &[RECALL_MESSAGE]),
-        ("QueryRoute", &[RAFT_ENSURE_TOPIC]),
         ("Telemetry", &[HEART_BEAT, POLLING_INFO]),
     ]
 };

@@ -46,10 +46,11 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     const UPDATE: Needs = Each(&[(T, "Update"), (G, "Update")]);
     const GET: Needs = Each(&[(T, "Get"), (G, "Get")]);
 
-    add(&[SEND_MESSAGE, SEND_REPLY_MESSAGE, RECALL_MESSAGE], topic.clone(), Each(&[(T, "Pub")]));
+    add(&[SEND_MESSAGE, SEND_REPLY_MESSAGE, RECALL_MESSAGE, RAFT_ENSURE_TOPIC], topic.clone(),
+        Each(&[(T, "Pub")]));
     add(&[SEND_MESSAGE_V2, SEND_BATCH_MESSAGE, SEND_REPLY_MESSAGE_V2], with(&[("b", "X")]),
         Each(&[(T, "Pub")]));
-    add(&[RAFT_ENSURE_TOPIC, RAFT_CHECK_ACCESS], topic.clone(), Each(&[(T, "Pub,Sub")]));
+    add(&[RAFT_CHECK_ACCESS], topic.clone(), Each(&[(T, "Pub,Sub")]));
     add(&[END_TRANSACTION], commit(half), Each(&[(STORED, "Pub")]));
     add(&[CONSUMER_SEND_MSG_BACK], send_back(message), Each(&[(STORED, "Sub"), (G, "Sub")]));
     add(&[VIEW_MESSAGE_BY_ID], view(&message.position, "X"), Each(&[(STORED, "Sub,Get")]));

@@ -214,7 +214,7 @@ async fn another_user_cannot_end_the_calls_of_a_client_id() {
         client(&node, "app").await,
         client(&node, "eve").await,
     ];
-    root.route("T").await;
+    node.remoting(signed("root", create_topics(["T"], 1))).await;
     let interfere = async {
         until("a long poll", async || node.used("pops") > 0).await;
         let terminate = eve.request(NotifyClientTerminationRequest::default());

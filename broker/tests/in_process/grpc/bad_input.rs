@@ -260,7 +260,7 @@ async fn requests_are_limited_by_their_decoded_size() {
 async fn a_long_poll_is_charged_for_what_it_keeps() {
     let node = Node::single("").await;
     let client = node.client("c").await;
-    client.route("T").await;
+    node.create_topic("T", "").await;
     let (mut padded, mut filtered) = (poll(60_000), poll(60_000));
     let queue = padded.message_queue.as_mut().unwrap();
     queue.broker.as_mut().unwrap().endpoints = empty_addresses(20_000);

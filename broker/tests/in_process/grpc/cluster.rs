@@ -3,10 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use raftmq_grpc::v2::settings::PubSub;
+use raftmq_grpc::v2::telemetry_command::Command;
 use raftmq_grpc::v2::*;
+use raftmq_proto::body::{ConsumerConnection, SubscriptionGroupConfig};
+use raftmq_proto::code::request;
 
-use super::client::{code, mapped_endpoints, message, plain, poll, resource, system};
+use super::client::{
+    code, consumer_settings, mapped_endpoints, message, plain, poll, resource, system,
+};
 use super::nodes::{Cluster, Node, until};
+use crate::calls::command;
 use crate::support::{silent_port, within};
 
 fn keyed(key: u32) -> Message {
@@ -20,9 +27,10 @@ fn broker_of(message: &Message) -> &str {
 }
 
 #[tokio::test]
-async fn a_route_query_creates_the_topic_in_all_groups_and_repeats_the_endpoints() {
+async fn a_send_creates_the_topic_in_all_groups_and_routes_repeat_the_endpoints() {
     let cluster = Cluster::start(1, "").await;
     let client = cluster.a.client("c").await;
+    client.send(plain("m")).await;
     let queues = client.route("T").await.message_queues;
     let brokers = Vec::from_iter(queues.iter().map(|it| it.broker.clone().unwrap()));
     let names = Vec::from_iter(brokers.iter().map(|broker| &*broker.name));
@@ -47,6 +55,96 @@ async fn a_route_query_creates_the_topic_in_all_groups_and_repeats_the_endpoints
 }
 
 #[tokio::test]
+async fn only_a_send_creates_a_topic_and_a_waiting_consumer_gets_the_message() {
+    let cluster = Cluster::start(1, "").await;
+    let nodes = [&cluster.a, &cluster.b[0]];
+    let (consumer, producer) = (nodes[0].client("c").await, nodes[1].client("p").await);
+    let orderly = SubscriptionGroupConfig {
+        consume_message_orderly: true,
+        ..SubscriptionGroupConfig::new("g")
+    };
+    let create = command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]);
+    assert_eq!(
+        nodes[1]
+            .remoting(create.with_body(orderly.to_json()))
+            .await
+            .code,
+        0
+    );
+    assert_eq!(consumer.route("T").await.message_queues.len(), 2);
+    // SDKs decide at their start whether they consume in order.
+    let settings = consumer
+        .telemetry(consumer_settings())
+        .await
+        .settings()
+        .await;
+    assert!(matches!(settings.pub_sub, Some(PubSub::Subscription(it)) if it.fifo()));
+    assert_eq!(consumer.receive(poll(0)).await, []);
+    let exists = |node: &&Node| node.broker.group().store().state.topic("T").is_some();
+    assert!(!nodes.iter().any(exists));
+
+    let send = async {
+        until("a receive", async || cluster.a.used("calls") > 0).await;
+        producer.send(plain("m")).await
+    };
+    let (received, _) = tokio::join!(consumer.receive(poll(60_000)), send);
+    assert_eq!(received[0].body, "m");
+    assert!(nodes.iter().all(exists));
+}
+
+#[tokio::test]
+async fn a_route_query_does_not_restore_a_deleted_topic() {
+    let node = Node::single("").await;
+    let client = node.client("c").await;
+    client.send(plain("m")).await;
+    let delete = command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]);
+    assert_eq!(node.remoting(delete).await.code, 0);
+    assert_eq!(code(&client.route("T").await.status), Code::Ok);
+    assert_eq!(client.receive(poll(0)).await, []);
+    assert!(node.broker.group().store().state.topic("T").is_none());
+    client.send(plain("again")).await;
+}
+
+#[tokio::test]
+async fn a_silent_group_delays_no_registration_with_another() {
+    let mut cluster = Cluster::start(1, "").await;
+    let client = cluster.a.client("c").await;
+    client.send(plain("m")).await;
+    let b = cluster.b.remove(0);
+    let port = b.broker.address().port();
+    within("a failure", b.broker.abandon()).await;
+    let _silent = silent_port(port).await;
+    let mut telemetry = client.telemetry(consumer_settings()).await;
+    telemetry.settings().await;
+    let filter = async || {
+        let list = command(
+            request::GET_CONSUMER_CONNECTION_LIST,
+            &[("consumerGroup", "g")],
+        );
+        let list = cluster.a.remoting(list).await.body.into_bytes();
+        let mut list = ConsumerConnection::from_json(&list).unwrap_or_default();
+        list.subscription_table.remove("T").map(|it| it.sub_string)
+    };
+    // A timeout for each of these changes would add up to more than the deadline.
+    let changes = async {
+        for tag in (0..25).map(|n| format!("tag{n}")) {
+            let mut settings = consumer_settings();
+            if let Some(PubSub::Subscription(it)) = &mut settings.pub_sub {
+                it.subscriptions[0]
+                    .expression
+                    .get_or_insert_default()
+                    .expression
+                    .clone_from(&tag);
+            }
+            telemetry.send(Command::Settings(settings));
+            telemetry.settings().await;
+            until("the filter", async || filter().await.as_ref() == Some(&tag)).await;
+        }
+    };
+    within("all changes", changes).await;
+}
+
+#[tokio::test]
 async fn topics_are_not_created_without_auto_create() {
     let node = Node::single("autoCreateTopicEnable=false").await;
     let client = node.client("c").await;
@@ -61,9 +159,11 @@ async fn topics_are_not_created_without_auto_create() {
 async fn a_simple_consumer_waits_on_all_groups() {
     let cluster = Cluster::start(1, "").await;
     let client = cluster.a.client("c").await;
-    client.route("T").await;
+    cluster.a.create_topic("T", "").await;
+    cluster.b[0].create_topic("T", "").await;
+    cluster.nameserver.until_listed("T", 2).await;
     let mut brokers = Vec::new();
-    // Plain sends rotate over the four queues, while every receive names group a.
+    // Plain sends rotate over the two queues, while every receive names group a.
     for n in 0..4 {
         let send = async {
             until("two notifications", async || cluster.a.used("pops") >= 2).await;
@@ -73,7 +173,7 @@ async fn a_simple_consumer_waits_on_all_groups() {
         assert_eq!(client.ack(&received[0]).await, Code::Ok);
         brokers.push(broker_of(&received[0]).to_owned());
     }
-    assert_eq!(brokers, ["a", "a", "b", "b"]);
+    assert_eq!(brokers, ["a", "b", "a", "b"]);
     // Tools find a consumer group's lag by this route.
     cluster.nameserver.until_listed("%RETRY%g", 2).await;
 }

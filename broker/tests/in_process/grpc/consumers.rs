@@ -44,7 +44,7 @@ async fn no_call_needs_an_earlier_one() {
 async fn polls_may_be_short_and_end_before_the_deadline() {
     let node = Node::single("").await;
     let client = node.client("c").await;
-    client.route("T").await;
+    node.create_topic("T", "").await;
     for ms in [0, 300] {
         let began = Instant::now();
         assert_eq!(client.receive(poll(ms)).await, []);
@@ -107,7 +107,7 @@ async fn a_repeated_attempt_gets_the_same_messages() {
 async fn a_cancelled_receive_costs_no_message_and_no_attempt() {
     let node = Node::single("").await;
     let client = node.client("c").await;
-    client.route("T").await;
+    node.create_topic("T", "").await;
     assert_eq!(client.receive(poll(0)).await, []);
     tokio::select! {
         received = client.receive(poll(60_000)) => panic!("{received:?}"),

@@ -94,7 +94,7 @@ async fn tls_behind_a_proxy_header_shares_the_port_with_plaintext() {
 async fn a_stop_completes_long_polls_and_ends_telemetry() {
     let node = Node::single("").await;
     let client = node.client("c").await;
-    client.route("T").await;
+    node.create_topic("T", "").await;
     let mut telemetry = client.telemetry(producer_settings()).await;
     telemetry.settings().await;
     let stop = async {

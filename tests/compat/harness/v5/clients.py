@@ -83,6 +83,12 @@ def _rust(_home: Path, _namesrv: str) -> tuple[list[str], dict[str, str]]:
     return [str(cached(target.with_name(f"driver-{digest(files)}"), build))], {}
 
 
+def _go(_home: Path, _namesrv: str) -> tuple[list[str], dict[str, str]]:
+    source = COMPAT / "go-sdk"
+    build = partial(_must, "go", "build", "-C", source, "-mod=readonly", "-buildvcs=false", "-o")
+    return [str(cached(CACHE / "go" / f"sdk-{digest(sorted(source.iterdir()))}", build))], {}
+
+
 def _java_sdk(version: str, main: str = "SdkDriver") -> Launcher:
     return partial(launch_java, f"sdk-{version}", ("Views", main))
 
@@ -99,6 +105,7 @@ SDKS = (
     Sdk("sdk-java-5.0.4", JAVA, _java_sdk("5.0.4"), ("plaintext", "priority", "recall")),
     Sdk("sdk-spring", JAVA, _java_sdk("spring-2.3.1", "SpringDriver"), ("priority", "recall")),
     PYTHON_SDK,
+    Sdk("sdk-go", ("go",), _go, ("plaintext", "priority")),
     Sdk("sdk-node", ("node", "npm"), _node, ("plaintext", "list", "backoff"), MAX_BODY - 4096),
     Sdk(
         "sdk-rust",

@@ -5,6 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
+from ..clusters import CLUSTER
 from ..forwarder import forward
 from ..process import check, wait_until
 from .clients import MAX_BODY, PYTHON_SDK, REMOTING
@@ -75,6 +76,25 @@ def normal(s: Session) -> None:
         s.wait_until_acknowledged(consumer.kind)
         consumer.call("close")
     producer.call("close")
+
+
+@scenario("grpc")
+def missing_topic(s: Session) -> None:
+    """Idle clients neither create their topic nor restore it, and work once a send creates it."""
+    producer, consumers = s.producer(), [s.consumer(kind) for kind in s.kinds]
+
+    def require_missing() -> None:
+        # The start of a client queries the route, which the others repeat only every 30 s.
+        s.consumer(s.kinds[-1], group=s.group("late")).idle(now() + QUIET_MS)
+        check(not s.route(s.name), f"{s.name} exists without a send")
+
+    require_missing()
+    sent = [producer.send("m")]
+    for consumer in consumers:
+        require_exactly(sent, consumer.consume(sent))
+    s.admin("deleteTopic", "-c", CLUSTER, "-t", s.name)
+    wait_until(lambda: not s.route(s.name), PATIENCE, "the route to go")
+    require_missing()
 
 
 @scenario("simple")
