@@ -6,6 +6,7 @@ use raftmq_proto::code::response;
 use raftmq_remoting::ClientError;
 
 use crate::command::one_line;
+use crate::command::rollout::Incomplete;
 use crate::security;
 
 /// Checks a list of nameserver addresses before anything is asked, so that a slip is not taken for a server that is down.
@@ -37,7 +38,10 @@ pub fn explain(error: &anyhow::Error, name_servers: &str, security: &Security) -
     let cause = one_line(error);
     match error
         .chain()
-        .find_map(|cause| cause.downcast_ref::<Error>())
+        .find_map(|cause| match cause.downcast_ref::<Incomplete>() {
+            Some(incomplete) => incomplete.cause.as_ref(),
+            None => cause.downcast_ref::<Error>(),
+        })
         .and_then(|error| {
             security::remedy(error, security).or_else(|| advice(error, name_servers, security))
         }) {

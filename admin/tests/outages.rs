@@ -5,14 +5,15 @@
     reason = "a test says what is wrong by failing here"
 )]
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use raftmq_admin::{command, options};
 use raftmq_client::Admin;
 use raftmq_proto::body::{
-    BrokerData, ClusterInfo, GroupList, GroupMembers, TopicConfig, TopicConfigSerializeWrapper,
-    TopicList, TopicRouteData, to_json,
+    BrokerData, ClusterInfo, GroupList, GroupMembers, KvTable, TopicConfig,
+    TopicConfigSerializeWrapper, TopicList, TopicRouteData, to_json,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -32,6 +33,8 @@ struct HalfCluster {
     changes: Mutex<Vec<i32>>,
     /// Whether the next response shows the first group without its leader.
     electing: Mutex<bool>,
+    /// Requests with these codes are rejected with these remarks.
+    rejected: Mutex<BTreeMap<i32, &'static str>>,
 }
 
 impl HalfCluster {
@@ -54,6 +57,9 @@ impl HalfCluster {
     }
 
     fn answer(&self, request: &RemotingCommand) -> RemotingCommand {
+        if let Some(remark) = self.rejected.lock().unwrap().get(&request.code) {
+            return RemotingCommand::failure(response::NO_PERMISSION, *remark);
+        }
         let groups = ["led", "without", "other", "failing over"]
             .map(|name| (name.to_owned(), self.group(name)));
         let body = match request.code {
@@ -78,13 +84,13 @@ impl HalfCluster {
             }),
             request::GET_ROUTEINFO_BY_TOPIC => {
                 let header = GetRouteInfoRequestHeader::decode(&request.ext_fields).unwrap();
-                let name = if header.topic == "%RETRY%g" {
-                    "without"
-                } else {
-                    "led"
+                let names = match header.topic.as_str() {
+                    "%RETRY%g" => &["without"][..],
+                    "Spread" => &["led", "other"],
+                    _ => &["led"],
                 };
                 to_json(&TopicRouteData {
-                    broker_datas: vec![self.group(name)],
+                    broker_datas: names.iter().map(|name| self.group(name)).collect(),
                     ..TopicRouteData::default()
                 })
             }
@@ -107,7 +113,9 @@ impl HalfCluster {
             request::GET_BROKER_CONFIG => b"brokerName=led\n".to_vec(),
             request::GET_ALL_TOPIC_CONFIG => to_json(&TopicConfigSerializeWrapper::default()),
             request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => to_json(&TopicList::default()),
+            request::RAFT_CHECK_ACCESS | request::GET_NAMESRV_CONFIG => Vec::new(),
             request::UPDATE_BROKER_CONFIG
+            | request::DELETE_SUBSCRIPTIONGROUP
             | request::UPDATE_AND_CREATE_TOPIC
             | request::DELETE_TOPIC_IN_BROKER
             | request::DELETE_TOPIC_IN_NAMESRV
@@ -157,6 +165,10 @@ impl Tools {
         let outcome = command.run(&given, &self.admin, &mut out).await;
         let error = outcome.err().map(|error| command::one_line(&error));
         (String::from_utf8(out).unwrap(), error)
+    }
+
+    fn reject(&self, code: i32, remark: &'static str) {
+        self.cluster.rejected.lock().unwrap().insert(code, remark);
     }
 
     fn changes(&self) -> Vec<i32> {
@@ -307,4 +319,135 @@ async fn a_command_waits_out_an_election() {
     assert_eq!(error, None);
     let changes = tools.cluster.changes.lock().unwrap();
     assert!(changes.contains(&request::DELETE_TOPIC_IN_BROKER));
+}
+
+/// The cluster `Two`: the nameserver with one broker group, and the other group.
+fn two_groups() -> (Tools, Tools) {
+    let (tools, other) = (tools(), tools());
+    let address = other.cluster.address.get().unwrap();
+    tools.cluster.other.set(address.clone()).unwrap();
+    (tools, other)
+}
+
+#[tokio::test]
+async fn nothing_is_changed_if_one_broker_group_would_deny_it() {
+    let (tools, other) = two_groups();
+    other.reject(
+        request::RAFT_CHECK_ACCESS,
+        "User:u has no permission to access it",
+    );
+    let mut list = tempfile::NamedTempFile::new().unwrap();
+    std::io::Write::write_all(&mut list, br#"[{"topicName":"T","groupName":"g"}]"#).unwrap();
+    let list = list.path().display();
+    for line in [
+        "deleteTopic -c Two -t T",
+        "updateTopic -c Two -t T",
+        "updateTopicPerm -c Two -t T -p 4",
+        &format!("updateTopicList -c Two -f {list}"),
+        "deleteSubGroup -c Two -g g",
+        "updateSubGroup -c Two -g g",
+        &format!("updateSubGroupList -c Two -f {list}"),
+        "setConsumeMode -c Two -t T -g g -m POP",
+        "resetOffsetByTime -t Spread -g g -s now",
+        "skipAccumulatedMessage -t Spread -g g",
+        "cloneGroupOffset -t Spread -s g -d h",
+        "updateBrokerConfig -c Two -k fileReservedTime -v 72",
+        "cleanExpiredCQ -c Two",
+        "deleteUser -c Two -u u",
+    ] {
+        let (said, error) = tools.run(line).await;
+        let error = error.unwrap();
+        assert!(error.starts_with("nothing was changed"), "{line}: {error}");
+        assert!(
+            error.contains(other.cluster.address.get().unwrap()),
+            "{error}"
+        );
+        assert_eq!(
+            (said.as_str(), tools.changes(), other.changes()),
+            ("", vec![], vec![]),
+            "{line}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_message_is_deleted_if_the_nameserver_would_keep_the_route() {
+    let tools = tools();
+    tools.reject(request::GET_NAMESRV_CONFIG, "Check signature failed");
+    for line in [
+        "deleteTopic -c Whole -t T",
+        "deleteSubGroup -c Whole -g g",
+        "updateTopic -c Whole -t T -o true",
+    ] {
+        let error = tools.run(line).await.1.unwrap();
+        assert!(error.contains("has its own accounts"), "{line}: {error}");
+        assert!(tools.changes().is_empty(), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_failure_midway_stops_no_other_server_and_says_what_was_done() {
+    let (tools, other) = two_groups();
+    other.reject(request::DELETE_TOPIC_IN_BROKER, "disk full");
+    let error = tools.run("deleteTopic -c Two -t T").await.1.unwrap();
+    let [good, bad] = [&tools, &other].map(|it| it.cluster.address.get().unwrap());
+    assert_eq!(
+        error,
+        format!(
+            "deletion of topic T and its messages failed at {bad}: CODE: 16 DESC: disk full; \
+             already done: deletion of topic T and its messages at {good}; deletion of the route \
+             of T at {good}"
+        )
+    );
+}
+
+/// A nameserver and three members. None reports its full disk before all have been asked.
+#[derive(Default)]
+struct Barrier {
+    addresses: OnceLock<Vec<String>>,
+    waiting: Mutex<Vec<Responder>>,
+}
+
+impl Handler for Barrier {
+    fn handle(&self, request: RemotingCommand, responder: Responder) {
+        let body = match request.code {
+            request::GET_BROKER_CLUSTER_INFO => {
+                let group = BrokerData {
+                    broker_addrs: (0..).zip(self.addresses.get().unwrap().clone()).collect(),
+                    ..BrokerData::default()
+                };
+                to_json(&ClusterInfo {
+                    broker_addr_table: [("g".to_owned(), group)].into(),
+                    ..ClusterInfo::default()
+                })
+            }
+            request::RAFT_MEMBER_STATUS => to_json(&GroupMembers::default()),
+            request::GET_BROKER_RUNTIME_INFO => {
+                let mut waiting = self.waiting.lock().unwrap();
+                waiting.push(responder);
+                let table = [("storeFull".to_owned(), "no space".to_owned())].into();
+                let response = RemotingCommand::success().with_body(to_json(&KvTable { table }));
+                if waiting.len() == 3 {
+                    waiting.drain(..).for_each(|it| it.reply(response.clone()));
+                }
+                return;
+            }
+            _ => return responder.reply(RemotingCommand::failure(3, "not supported")),
+        };
+        responder.reply(RemotingCommand::success().with_body(body));
+    }
+}
+
+#[tokio::test]
+async fn doctor_asks_all_members_at_once() {
+    let barrier = Arc::new(Barrier::default());
+    let servers = [(); 3].map(|()| {
+        let options = ServerOptions::new((Ipv4Addr::LOCALHOST, 0).into());
+        Server::bind(options, Arc::clone(&barrier) as _).unwrap()
+    });
+    let addresses = Vec::from_iter(servers.iter().map(|it| it.local_addr().to_string()));
+    let admin = Admin::start(&addresses[0]).unwrap();
+    barrier.addresses.set(addresses).unwrap();
+    let (said, _) = Tools { admin, ..tools() }.run("doctor").await;
+    assert_eq!(said.matches("no space").count(), 3, "{said}");
 }

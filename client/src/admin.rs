@@ -288,15 +288,23 @@ impl Admin {
     /// See [`Error`].
     pub async fn topic_consumers(&self, topic: &str) -> Result<GroupList> {
         let route = self.topic_route(topic).await?;
-        let Some(address) = serving_addresses(&route).into_iter().next() else {
-            return Ok(GroupList::default());
-        };
         let header = QueryTopicConsumeByWhoRequestHeader {
             topic: topic.to_owned(),
         };
         let request =
             RemotingCommand::request(request::QUERY_TOPIC_CONSUME_BY_WHO).with_header(&header);
-        self.ask(&address, request).await
+        let addresses = serving_addresses(&route);
+        let mut attempts = Vec::new();
+        for address in &addresses {
+            attempts.push(self.ask(address, request.clone()));
+        }
+        match hedge::first_ok(attempts).await {
+            Ok(groups) => Ok(groups),
+            Err(errors) => errors
+                .into_iter()
+                .next()
+                .map_or_else(|| Ok(GroupList::default()), Err),
+        }
     }
 
     /// Runtime numbers of the broker with this address.

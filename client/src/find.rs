@@ -85,7 +85,7 @@ impl Admin {
             begin_timestamp: query.begin_ms,
             end_timestamp: query.end_ms,
         };
-        let mut found = Vec::new();
+        let (mut found, mut requests) = (Vec::new(), Vec::new());
         for broker in &route.broker_datas {
             let others = query
                 .cluster
@@ -100,8 +100,17 @@ impl Admin {
             if query.is_unique {
                 request = request.with_field(UNIQUE_KEY_QUERY, "true");
             }
+            requests.push(async move {
+                (
+                    broker,
+                    address,
+                    self.invoke(address, request, TIMEOUT * 3).await,
+                )
+            });
+        }
+        for (broker, address, outcome) in futures::future::join_all(requests).await {
             // As in RocketMQ, a broker that fails is left out and is no error.
-            match self.invoke(address, request, TIMEOUT * 3).await {
+            match outcome {
                 Ok(reply) => {
                     let body = reply.body.into_bytes();
                     found.extend(decode_records(&broker.broker_name, &body)?);

@@ -5,6 +5,7 @@ use http_body_util::Full;
 use hyper::header::{AsHeaderName, CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, StatusCode};
 use raftmq_admin::command::one_line;
+use raftmq_admin::command::rollout::Incomplete;
 use raftmq_client::Error;
 use raftmq_proto::code::response;
 use serde_json::{Value, json};
@@ -90,6 +91,13 @@ impl From<Error> for Failure {
 
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Failure {
+        if let Some(incomplete) = error.downcast_ref::<Incomplete>() {
+            let status = match incomplete.cause.clone().map(|it| Failure::from(it).status) {
+                _ if incomplete.is_denied_by_name_server => StatusCode::FORBIDDEN,
+                status => status.unwrap_or(StatusCode::BAD_GATEWAY),
+            };
+            return Failure::new(status, one_line(&error));
+        }
         match error.downcast_ref::<Error>() {
             Some(cause) => cause.clone().into(),
             None => Failure::upstream(one_line(&error)),

@@ -6,15 +6,18 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use raftmq_client::{Admin, Security};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::signature::Credentials;
+use tokio::time::timeout;
 
 use crate::Options;
-use crate::brokers::{BrokerGroup, Brokers};
+use crate::brokers::{BrokerGroup, Brokers, TIMEOUT};
 use crate::http::{Failure, Result};
 use crate::monitor::Monitor;
 
@@ -25,6 +28,9 @@ const USERS_MAX: usize = 64;
 const SESSIONS_PER_USER_MAX: usize = 32;
 /// Logins run one at a time, so this limits password guesses.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+/// Once a broker group has rejected a login, the others have this long to accept it. A silent one
+/// would otherwise hold up the next logins after every typo.
+const OTHERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The cluster as one user sees it.
 pub(crate) struct Account {
@@ -52,10 +58,13 @@ impl Account {
         self.credentials.as_ref().map(|it| it.access_key.as_str())
     }
 
-    /// Succeeds for valid credentials, whatever their permissions.
-    async fn authenticate(&self, group: &BrokerGroup) -> Result<()> {
+    /// Succeeds for valid credentials, whatever their permissions. Returns whether the member that
+    /// accepted them rejects those of `wrong`.
+    async fn authenticate(&self, wrong: &Account, group: &BrokerGroup) -> Result<bool> {
         let request = RemotingCommand::request(request::RAFT_CHECK_ACCESS);
-        self.brokers.call(group, &request).await.map(drop)
+        let (address, _) = self.brokers.call_any(group, &request).await?;
+        let outcome = wrong.brokers.admin.invoke(address, request, TIMEOUT).await;
+        Ok(outcome.is_err_and(|it| it.is_access_denied()))
     }
 }
 
@@ -145,17 +154,21 @@ impl Sessions {
 async fn verify(account: &Account, wrong: &Account) -> Result<()> {
     let text = "the brokers do not check passwords from this host, so there is no login";
     let mut failure = Failure::new(StatusCode::CONFLICT, text);
-    for group in account.brokers.groups().await? {
-        match account.authenticate(&group).await {
-            Ok(())
-                if wrong
-                    .authenticate(&group)
-                    .await
-                    .is_err_and(|it| it.is_denied()) =>
-            {
-                return Ok(());
-            }
-            Ok(()) => {}
+    let (groups, mut checks) = (account.brokers.groups().await?, FuturesUnordered::new());
+    for group in &groups {
+        checks.push(account.authenticate(wrong, group));
+    }
+    loop {
+        let next = match failure.is_denied() {
+            true => timeout(OTHERS_WITHIN, checks.next()).await.ok().flatten(),
+            false => checks.next().await,
+        };
+        let Some(outcome) = next else {
+            break;
+        };
+        match outcome {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
             Err(error) if error.is_denied() => {
                 let text = "the user name or the password is wrong, or the user is disabled";
                 failure = Failure::new(StatusCode::UNAUTHORIZED, text);

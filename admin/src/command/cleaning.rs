@@ -1,6 +1,6 @@
 //! Commands that have brokers delete at once what they would delete later.
 
-use raftmq_client::Admin;
+use raftmq_proto::code::request;
 
 use super::{Command, Running, clusters};
 use crate::options::{Need, Opt};
@@ -15,7 +15,10 @@ pub(super) const EXPIRED_CQ: Command = Command {
     description: "Clean expired ConsumeQueue on broker.",
     own_options: &[BROKER, CLUSTER],
     run: |call| -> Running<'_> {
-        Box::pin(clusters::on_brokers(call, Admin::clean_expired_queues))
+        Box::pin(clusters::on_brokers(
+            call,
+            request::CLEAN_EXPIRED_CONSUMEQUEUE,
+        ))
     },
 };
 
@@ -28,7 +31,9 @@ pub(super) const UNUSED_TOPIC: Command = Command {
         BROKER,
         Opt::value("c", "cluster", Need::Optional, "cluster name"),
     ],
-    run: |call| -> Running<'_> { Box::pin(clusters::on_brokers(call, Admin::clean_unused_topics)) },
+    run: |call| -> Running<'_> {
+        Box::pin(clusters::on_brokers(call, request::CLEAN_UNUSED_TOPIC))
+    },
 };
 
 /// Expired files of the commit log, whatever the hour.
@@ -37,5 +42,10 @@ pub(super) const EXPIRED_LOG: Command = Command {
     class: "DeleteExpiredCommitLogSubCommand",
     description: "Delete expired CommitLog files.",
     own_options: &[BROKER, CLUSTER],
-    run: |call| -> Running<'_> { Box::pin(clusters::on_brokers(call, Admin::delete_expired_log)) },
+    run: |call| -> Running<'_> {
+        Box::pin(clusters::on_brokers(
+            call,
+            request::DELETE_EXPIRED_COMMITLOG,
+        ))
+    },
 };

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use futures::future::{join_all, select_ok};
+use futures::future::select_ok;
 use raftmq_client::{Admin, Error};
 use raftmq_proto::body::{BrokerData, ClusterInfo};
+use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
+use super::rollout::{Rollout, invoke, servers};
 use super::{Call, one_line};
 use crate::options::{Given, Need, Opt};
 
@@ -171,30 +173,26 @@ pub(crate) async fn group_of(admin: &Admin, address: &str) -> anyhow::Result<Str
     }
 }
 
-/// At which of several brokers something was done. One that is down does not keep the others from it.
+/// For each broker group of a topic its leader, or any member while it has none.
+pub(crate) async fn serving(admin: &Admin, topic: &str) -> anyhow::Result<BTreeSet<String>> {
+    let groups = admin.topic_route(topic).await?.broker_datas.into_iter();
+    Ok(groups
+        .filter_map(|it| it.broker_addrs.into_values().next())
+        .collect())
+}
+
+/// The failures of a query at several brokers. One that is down does not hide the others.
 #[derive(Default)]
 pub(crate) struct Done {
-    pub(crate) at: Vec<String>,
     failures: Vec<anyhow::Error>,
 }
 
 impl Done {
     /// Notes the outcome at a broker. Returns what it answered, unless it failed.
-    pub(crate) fn note<T>(
-        &mut self,
-        address: &str,
-        outcome: raftmq_client::Result<T>,
-    ) -> Option<T> {
-        match outcome {
-            Ok(answer) => {
-                self.at.push(address.to_owned());
-                Some(answer)
-            }
-            Err(error) => {
-                self.failures.push(error.into());
-                None
-            }
-        }
+    pub(crate) fn note<T>(&mut self, outcome: raftmq_client::Result<T>) -> Option<T> {
+        outcome
+            .map_err(|error| self.failures.push(error.into()))
+            .ok()
     }
 
     /// Fails if a broker has. To be called at the end.
@@ -208,7 +206,7 @@ impl Done {
             if self.failures.iter().all(is_denied) {
                 let count = causes.len();
                 let context = format!(
-                    "{count} brokers denied access, the first with {}",
+                    "{count} servers denied access, the first with {}",
                     self.failures[0]
                 );
                 return Err(self.failures.swap_remove(0).context(context));
@@ -219,21 +217,15 @@ impl Done {
     }
 }
 
-/// Calls `ask` for each of [`brokers`]. Prints `success`, or `false` if there is no broker.
-pub(crate) async fn on_brokers(
-    mut call: Call<'_>,
-    ask: impl AsyncFn(&Admin, &str) -> raftmq_client::Result<()>,
-) -> anyhow::Result<()> {
-    let brokers = brokers(call.admin, call.given).await?;
-    let mut done = Done::default();
-    let mut requests = Vec::new();
-    for address in &brokers {
-        requests.push(ask(call.admin, address));
-    }
-    for (address, outcome) in brokers.iter().zip(join_all(requests).await) {
-        done.note(address, outcome);
-    }
-    if !call.json(|| json!({"brokers": done.at}))? && done.at.len() == brokers.len() {
+/// Sends a request without fields to each of [`brokers`]. Prints `success`, or `false` if there is
+/// no broker.
+pub(crate) async fn on_brokers(mut call: Call<'_>, code: i32) -> anyhow::Result<()> {
+    let (admin, brokers) = (call.admin, brokers(call.admin, call.given).await?);
+    let requests = [RemotingCommand::request(code)];
+    let mut rollout = Rollout::begin(admin, &brokers, &requests, &[]).await?;
+    let clean = |address| invoke(admin, address, requests[0].clone());
+    let done = servers(rollout.each("cleanup", &brokers, clean).await);
+    if !call.json(|| json!({"brokers": done}))? && done.len() == brokers.len() {
         let text = if brokers.is_empty() {
             "false"
         } else {
@@ -241,7 +233,7 @@ pub(crate) async fn on_brokers(
         };
         writeln!(call.out, "{text}")?;
     }
-    done.everywhere()
+    rollout.finish()
 }
 
 /// The broker given by `-b`, or the leaders of the cluster given by `-c`.

@@ -107,8 +107,13 @@ async fn client_addresses(admin: &Admin, group: &str) -> Clients {
     let Ok(connection) = admin.consumer_connection(group).await else {
         return clients;
     };
-    for member in connection.connection_set {
-        let Ok(info) = admin.consumer_running_info(group, &member.client_id).await else {
+    let mut queries = Vec::new();
+    for member in &connection.connection_set {
+        queries.push(admin.consumer_running_info(group, &member.client_id));
+    }
+    let infos = super::concurrently(queries).await;
+    for (member, info) in connection.connection_set.iter().zip(infos) {
+        let Ok(info) = info else {
             continue;
         };
         let address = member.client_id.split('@').next().unwrap_or_default();
@@ -267,27 +272,32 @@ impl Group {
 }
 
 async fn run_all(mut call: Call<'_>) -> anyhow::Result<()> {
-    let mut groups = Vec::new();
-    for topic in call.admin.topic_list().await?.topic_list {
-        if !name::is_retry_topic(&topic) {
-            continue;
-        }
-        let Some(group) = name::group_of(&topic) else {
+    let topics = call.admin.topic_list().await?.topic_list;
+    let (admin, mut queries) = (call.admin, Vec::new());
+    for topic in &topics {
+        let Some(group) = name::group_of(topic).filter(|_| name::is_retry_topic(topic)) else {
             continue;
         };
-        let (stats, failure) = match call.admin.consume_stats(None, group, None).await {
-            Ok(stats) => (Some(stats), None),
-            // It has neither offsets nor members.
-            Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => (None, None),
-            Err(error) => (None, Some(one_line(&error.into()))),
-        };
-        groups.push(Group {
-            name: group.to_owned(),
-            stats,
-            failure,
-            connection: call.admin.consumer_connection(group).await.ok(),
+        queries.push(async move {
+            let (stats, connection) = tokio::join!(
+                admin.consume_stats(None, group, None),
+                admin.consumer_connection(group)
+            );
+            let (stats, failure) = match stats {
+                Ok(stats) => (Some(stats), None),
+                // It has neither offsets nor members.
+                Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => (None, None),
+                Err(error) => (None, Some(one_line(&error.into()))),
+            };
+            Group {
+                name: group.to_owned(),
+                stats,
+                failure,
+                connection: connection.ok(),
+            }
         });
     }
+    let groups = super::concurrently(queries).await;
     let as_json = || {
         let rows = groups.iter().map(|group| {
             json!({

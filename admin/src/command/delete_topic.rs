@@ -1,8 +1,13 @@
 //! `deleteTopic`: deletes a topic at a cluster's brokers and in the nameservers.
 
+use raftmq_client::Admin;
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::DeleteTopicFromNamesrvRequestHeader;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
+use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::{Need, Opt};
 
 pub(crate) const COMMAND: Command = Command {
@@ -24,22 +29,46 @@ pub(crate) const COMMAND: Command = Command {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let topic = call.given.value("t").unwrap_or_default();
     let cluster = call.given.value("c").unwrap_or_default();
-    let json = call.given.has("json");
-    let leaders = clusters::leaders(call.admin, cluster).await?;
-    for address in &leaders.addresses {
-        call.admin.delete_topic_at(address, topic).await?;
+    let (admin, json) = (call.admin, call.given.has("json"));
+    let leaders = clusters::leaders(admin, cluster).await?;
+    let (brokers, name_servers) = (
+        &leaders.addresses,
+        admin.instance().name_servers().addresses(),
+    );
+    let changes = [naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic)];
+    let mut rollout = Rollout::begin(admin, brokers, &changes, name_servers).await?;
+    let what = format!("deletion of topic {topic} and its messages");
+    let delete = |address| admin.delete_topic_at(address, topic);
+    let done = servers(rollout.each(&what, brokers, delete).await);
+    if done.is_empty() {
+        return rollout.finish_at(&leaders);
     }
-    if !json {
+    let is_unrouted = delete_route(&mut rollout, admin, cluster, topic).await;
+    if !json && done.len() == brokers.len() {
         writeln!(
             call.out,
             "delete topic [{topic}] from cluster [{cluster}] success."
         )?;
     }
-    call.admin
-        .delete_topic_in_name_servers(cluster, topic)
-        .await?;
-    if !call.json(|| json!({"topic": topic, "cluster": cluster, "brokers": leaders.addresses}))? {
+    if !call.json(|| json!({"topic": topic, "cluster": cluster, "brokers": done}))? && is_unrouted {
         writeln!(call.out, "delete topic [{topic}] from NameServer success.")?;
     }
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
+}
+
+/// Returns whether every nameserver has deleted the route.
+pub(super) async fn delete_route(
+    rollout: &mut Rollout,
+    admin: &Admin,
+    cluster: &str,
+    topic: &str,
+) -> bool {
+    let header = DeleteTopicFromNamesrvRequestHeader {
+        topic: topic.to_owned(),
+        cluster_name: Some(cluster.to_owned()),
+    };
+    let request = RemotingCommand::request(request::DELETE_TOPIC_IN_NAMESRV).with_header(&header);
+    let what = format!("deletion of the route of {topic}");
+    let name_servers = admin.instance().name_servers().addresses();
+    rollout.send(admin, &what, name_servers, &request).await
 }

@@ -20,6 +20,7 @@ mod query_msg_by_id;
 mod query_msg_by_key;
 mod query_msg_by_offset;
 mod query_msg_by_unique_key;
+pub mod rollout;
 mod servers;
 mod topic_list;
 mod topic_route;
@@ -34,6 +35,8 @@ use std::future::Future;
 use std::io::Write;
 use std::pin::Pin;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use raftmq_client::{Admin, Error};
 
 use crate::options::{COMMON, Given, Need, Opt};
@@ -193,6 +196,25 @@ pub fn overview() -> String {
     }
     text.push_str("\nSee 'mqadmin help <command>' for more information on a specific command.\n");
     text
+}
+
+/// Runs a query for each of many topics or groups, so that those of a silent broker group wait
+/// together. The results keep their order.
+pub(crate) async fn concurrently<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
+    /// Bounds the load on the brokers.
+    const AT_ONCE: usize = 32;
+    let (mut running, mut results) = (FuturesUnordered::new(), Vec::new());
+    for (nth, query) in queries.into_iter().enumerate() {
+        if running.len() == AT_ONCE {
+            results.extend(running.next().await);
+        }
+        running.push(async move { (nth, query.await) });
+    }
+    while let Some(result) = running.next().await {
+        results.push(result);
+    }
+    results.sort_by_key(|(nth, _)| *nth);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 /// A member's id as confs spell it, `n1`, or the number alone.

@@ -3,9 +3,25 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::join_all;
 use raftmq_client::{Admin, Error};
 
+use super::rollout::Rollout;
+use super::servers::kv_config;
 use super::servers::name_server_settings::addresses;
+
+/// Namespace of the nameservers' key-value configuration that has these lists.
+const NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
+
+/// Sets or deletes the list. Returns whether every nameserver has done so.
+pub(crate) async fn set(
+    rollout: &mut Rollout,
+    admin: &Admin,
+    topic: &str,
+    list: Option<&str>,
+) -> bool {
+    kv_config::set(rollout, admin, NAMESPACE, topic, list).await
+}
 
 /// The list that the nameservers have, if any. Those that do not answer are left out as long as one does.
 pub(crate) async fn get(admin: &Admin, topic: &str) -> anyhow::Result<Option<String>> {
@@ -29,10 +45,16 @@ async fn lists(admin: &Admin, topic: &str) -> anyhow::Result<Vec<(String, String
     let mut lists = Vec::new();
     let mut silent: Option<Error> = None;
     let mut answers = 0;
+    let mut requests = Vec::new();
     for address in addresses(admin)? {
         let one = Admin::start_secure(address, admin.instance().security())?;
-        let list = one.order_conf(topic).await;
-        one.shutdown().await;
+        requests.push(async move {
+            let list = one.order_conf(topic).await;
+            one.shutdown().await;
+            (address, list)
+        });
+    }
+    for (address, list) in join_all(requests).await {
         match list {
             Ok(list) => {
                 answers += 1;

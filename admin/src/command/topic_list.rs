@@ -34,32 +34,35 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         return Ok(());
     }
     let clusters = call.admin.cluster_info().await?;
-    let mut rows = Vec::new();
+    let (admin, clusters, mut lookups) = (call.admin, &clusters, Vec::new());
     for topic in call.admin.topic_list().await?.topic_list {
         if name::is_retry_topic(&topic) || name::is_dlq_topic(&topic) {
             continue;
         }
         // A topic that is not served right now is listed all the same, as in RocketMQ.
-        let (cluster, groups) = match call.admin.topic_route(&topic).await {
-            Ok(route) => {
-                let broker = route
-                    .broker_datas
-                    .first()
-                    .map(|broker| broker.broker_name.as_str());
-                let groups = call.admin.topic_consumers(&topic).await.unwrap_or_default();
-                (
-                    cluster_of(&clusters, broker),
-                    groups.group_list.into_iter().collect(),
-                )
+        lookups.push(async move {
+            let (cluster, groups) = match admin.topic_route(&topic).await {
+                Ok(route) => {
+                    let broker = route
+                        .broker_datas
+                        .first()
+                        .map(|broker| broker.broker_name.as_str());
+                    let groups = admin.topic_consumers(&topic).await.unwrap_or_default();
+                    (
+                        cluster_of(clusters, broker),
+                        groups.group_list.into_iter().collect(),
+                    )
+                }
+                Err(_) => (String::new(), Vec::new()),
+            };
+            Row {
+                cluster,
+                topic,
+                groups,
             }
-            Err(_) => (String::new(), Vec::new()),
-        };
-        rows.push(Row {
-            cluster,
-            topic,
-            groups,
         });
     }
+    let rows = super::concurrently(lookups).await;
     let as_json = || {
         let rows = rows.iter().map(
             |row| json!({"cluster": row.cluster, "topic": row.topic, "consumerGroups": row.groups}),

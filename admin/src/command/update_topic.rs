@@ -1,9 +1,11 @@
 //! `updateTopic`: creates or changes a topic at one broker or in a cluster.
 
 use raftmq_proto::body::{TopicConfig, perm, to_json};
+use raftmq_proto::code::request;
 use std::collections::BTreeMap;
 
 use super::{Call, Command, Running, clusters, order_conf};
+use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::{Given, Need, Opt};
 
 pub(crate) const COMMAND: Command = Command {
@@ -51,14 +53,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let to_one = call.given.value("b").map(ToOwned::to_owned);
     let cluster = call.given.value("c").unwrap_or_default().to_owned();
     let leaders = clusters::chosen(admin, call.given).await?;
-    let addresses = &leaders.addresses;
-    let mut order_line = None;
-    for address in addresses {
-        admin.update_topic(address, &config).await?;
-        if !json && to_one.is_none() {
-            writeln!(call.out, "create topic to {address} success.")?;
-        }
-    }
+    let topic = &config.topic_name;
+    let (mut order, mut name_servers) = (None, &[][..]);
     if config.order {
         let names = match &to_one {
             Some(address) => vec![clusters::group_of(admin, address).await?],
@@ -76,25 +72,40 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .map(|name| format!("{name}:{}", config.write_queue_nums))
             .collect();
         let conf = parts.join(";");
-        let topic = &config.topic_name;
         let whole = match to_one {
             Some(_) => order_conf::with_part(admin, topic, &conf).await?,
             None => conf.clone(),
         };
-        admin.update_order_conf(topic, &whole, true).await?;
+        name_servers = admin.instance().name_servers().addresses();
         let of = if to_one.is_some() {
             "broker"
         } else {
             "cluster"
         };
-        order_line = Some(format!(
-            "set {of} orderConf. isOrder=true, orderConf=[{conf}]"
-        ));
+        let line = format!("set {of} orderConf. isOrder=true, orderConf=[{conf}]");
+        order = Some((whole, line));
+    }
+    let changes = [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", topic)];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, name_servers).await?;
+    let what = format!("update of topic {topic}");
+    let update = |address| admin.update_topic(address, &config);
+    let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);
+    if addresses.is_empty() {
+        return rollout.finish_at(&leaders);
+    }
+    let mut order_line = None;
+    if let Some((whole, line)) = order
+        && order_conf::set(&mut rollout, admin, topic, Some(&whole)).await
+    {
+        order_line = Some(line);
     }
     if json {
         let config: serde_json::Value = serde_json::from_slice(&to_json(&config))?;
         call.json(|| serde_json::json!({"brokers": addresses, "topicConfig": config}))?;
-        return leaders.of_all_groups();
+        return rollout.finish_at(&leaders);
+    }
+    for address in addresses.iter().filter(|_| to_one.is_none()) {
+        writeln!(call.out, "create topic to {address} success.")?;
     }
     if let Some(line) = order_line {
         writeln!(call.out, "{line}")?;
@@ -103,7 +114,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         writeln!(call.out, "create topic to {address} success.")?;
     }
     writeln!(call.out, "{}", describe(&config))?;
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
 }
 
 fn config(given: &Given) -> anyhow::Result<TopicConfig> {

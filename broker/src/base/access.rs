@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use raftmq_proto::code::request::RAFT_CHECK_ACCESS;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::IS_PROGRESS_FIELD;
 
@@ -48,6 +49,17 @@ pub(crate) enum Resource<'a> {
     Unreadable,
 }
 
+impl Resource<'_> {
+    pub(crate) fn into_owned(self) -> Resource<'static> {
+        match self {
+            Resource::Topic(name) => Resource::Topic(name.into_owned().into()),
+            Resource::Group(name) => Resource::Group(name.into_owned().into()),
+            Resource::Cluster => Resource::Cluster,
+            Resource::Unreadable => Resource::Unreadable,
+        }
+    }
+}
+
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -57,6 +69,24 @@ impl fmt::Display for Resource<'_> {
             Resource::Unreadable => f.write_str("?"),
         }
     }
+}
+
+/// The code of the change that a tool's `RAFT_CHECK_ACCESS` asks about.
+pub(crate) fn checked_code(check: &RemotingCommand) -> Option<i32> {
+    let check = Some(check).filter(|it| it.code == RAFT_CHECK_ACCESS)?;
+    check.ext_fields.get("checkedCode")?.parse().ok()
+}
+
+/// That change. Its fields arrive with a prefix, because an older broker would take a plain `topic`
+/// for a question about sending or receiving.
+pub(crate) fn checked_request(check: &RemotingCommand) -> RemotingCommand {
+    let mut change = RemotingCommand::request(checked_code(check).unwrap_or_default());
+    for (name, value) in check.ext_fields.iter() {
+        if let Some(name) = name.strip_prefix("checked.") {
+            change.ext_fields.insert(name, value);
+        }
+    }
+    change.with_body(check.body.clone())
 }
 
 /// Finds the resources that a request names. Called only when they are needed.
@@ -73,6 +103,7 @@ impl Access {
     /// The resources that an operator changes by this request, for the audit log.
     pub(crate) fn changed(self, request: &RemotingCommand) -> Option<String> {
         let is_change = match self.action {
+            _ if request.code == RAFT_CHECK_ACCESS => false,
             Action::Create | Action::Update | Action::Delete => true,
             Action::Redeliver | Action::Grant => true,
             // Tools are Java clients that wait for the response and do not consume in the group.

@@ -21,7 +21,7 @@ use crate::base::access::Action::{
     self, Commit, Create, Delete, Get, Grant, Internal, List, Pub, Query, Read, Receive, Redeliver,
     Register, Reply, Route, Sub, Update,
 };
-use crate::base::access::{Access, Resources};
+use crate::base::access::{Access, Resource, Resources, checked_code, checked_request};
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::dispatch::Dispatch;
 use crate::features::admin::settings;
@@ -133,6 +133,12 @@ pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
     if census::is_requested(request) {
         let report = Now(|d, _| d.clients.report_census());
         return Some(row(Internal, cluster, Here, report));
+    }
+    if let Some(code) = checked_code(request) {
+        let action = find(code)?.access.action;
+        let allow = Now(|_, _| Ok(RemotingCommand::success()));
+        let is_change = matches!(action, Create | Update | Delete | Grant);
+        return is_change.then(|| row(action, checked, Here, allow));
     }
     if request.code == request::RAFT_CHECK_ACCESS {
         let has = |field| request.ext_fields.get(field).is_some();
@@ -459,6 +465,16 @@ const RULES: Row = row(
     Here,
     Now(|d, r| d.guard.rules.query(&r.request)),
 );
+
+/// The resources of the change that a `RAFT_CHECK_ACCESS` asks about.
+fn checked(check: &RemotingCommand) -> Vec<Resource<'_>> {
+    let change = checked_request(check);
+    let Some(row) = find(change.code) else {
+        return vec![Resource::Unreadable];
+    };
+    let resources = (row.access.resources)(&change);
+    resources.into_iter().map(Resource::into_owned).collect()
+}
 
 /// For the gRPC calls that need a permission, but no request to a broker group.
 const fn check_access(action: Action) -> Row {

@@ -10,6 +10,7 @@ use raftmq_client::local_time::now_ms;
 use raftmq_proto::body::{
     Connection, ConsumeStats, ConsumerConnection, ConsumerRunningInfo, MessageModel, MessageQueue,
     OffsetWrapper, PopStats, QueryConsumeTimeSpanBody, SubscriptionGroupConfig, TopicStatsTable,
+    to_json,
 };
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -17,8 +18,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::Named;
 use super::topic::about;
+use super::{Named, mqadmin};
 use crate::brokers::{BrokerGroup, Brokers, Responses, noted};
 use crate::http::{Failure, Result};
 
@@ -93,9 +94,18 @@ pub(super) async fn show(brokers: &Brokers, Named { name }: Named) -> Result<Val
         failures: configs.failures,
         ..Report::default()
     };
+    let mut parts = Vec::new();
     for (broker, _) in &configs.found {
-        let added = report.add_broker(brokers, broker, &name).await;
-        noted(&mut report.failures, &broker.name, added);
+        let name = name.as_str();
+        parts.push(async move {
+            let mut part = Report::default();
+            let added = part.add_broker(brokers, broker, name).await;
+            noted(&mut part.failures, &broker.name, added);
+            part
+        });
+    }
+    for part in join_all(parts).await {
+        report.merge(part);
     }
     report.ask_clients(brokers, &name).await;
     let is_enabled = configs.found.iter().all(|it| it.1.consume_enable);
@@ -140,6 +150,16 @@ pub(super) async fn show(brokers: &Brokers, Named { name }: Named) -> Result<Val
 }
 
 impl Report {
+    fn merge(&mut self, part: Report) {
+        self.queues.extend(part.queues);
+        self.consume_tps += part.consume_tps;
+        self.pops.extend(part.pops);
+        self.popped_topics.extend(part.popped_topics);
+        self.connection = part.connection.or_else(|| self.connection.take());
+        self.clients.extend(part.clients);
+        self.failures.extend(part.failures);
+    }
+
     async fn add_broker(&mut self, brokers: &Brokers, at: &BrokerGroup, name: &str) -> Result<()> {
         let stats = of_group(request::GET_CONSUME_STATS, name);
         let stats: ConsumeStats = brokers.fetch(at, &stats).await?;
@@ -275,6 +295,7 @@ pub(super) async fn stack(brokers: &Brokers, query: ClientQuery) -> Result<Value
 pub(super) async fn update(brokers: &Brokers, new: Settings) -> Result<Value> {
     let configs: Responses<SubscriptionGroupConfig> =
         brokers.fetch_all(&config_request(&new.name)).await?;
+    let (mut groups, mut changed) = (Vec::new(), BTreeMap::new());
     for (broker, old) in configs.complete()? {
         let config = SubscriptionGroupConfig {
             consume_enable: new.consume_enable.unwrap_or(old.consume_enable),
@@ -287,9 +308,20 @@ pub(super) async fn update(brokers: &Brokers, new: Settings) -> Result<Value> {
             attributes: BTreeMap::new(),
             ..old
         };
-        if let Some(leader) = broker.addresses.first() {
-            brokers.admin.update_group(leader, &config).await?;
-        }
+        changed.extend(
+            broker
+                .addresses
+                .first()
+                .map(|leader| (leader.clone(), config)),
+        );
+        groups.push(broker);
     }
+    let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
+        .with_body(to_json(&SubscriptionGroupConfig::new(&new.name)));
+    let mut rollout = mqadmin::check(brokers, &groups, change).await?;
+    let what = format!("update of consumer group {}", new.name);
+    let update = |leader| brokers.admin.update_group(leader, &changed[leader]);
+    rollout.each(&what, changed.keys(), update).await;
+    rollout.finish()?;
     Ok(json!({"commands": []}))
 }

@@ -1,5 +1,8 @@
 //! Redelivers dead letters to their consumer group, and to no other.
 
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
 use raftmq_proto::body::SubscriptionGroupConfig;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -29,15 +32,26 @@ pub(super) async fn resend(brokers: &Brokers, resend: Resend) -> Result<Value> {
         return Err(Failure::invalid(text));
     }
     let groups = brokers.groups().await?;
-    let mut results = Vec::new();
+    // Broker groups are served concurrently, and the messages of each in the order given.
+    let mut turns = BTreeMap::new();
     for at in &resend.messages {
-        let outcome = match groups.iter().find(|it| it.name == at.broker) {
-            Some(group) => resend_one(brokers, group, &resend.group, &at.position).await,
-            None => Err(Failure::not_found("there is no such broker group")),
-        };
-        let error = outcome.err().map(|it| it.text);
-        results.push(json!({"broker": at.broker, "position": at.position, "error": error}));
+        turns
+            .entry(&at.broker)
+            .or_insert_with(|| tokio::sync::Mutex::new(()));
     }
+    let (groups, turns, consumers, mut calls) = (&groups, &turns, &resend.group, Vec::new());
+    for at in &resend.messages {
+        calls.push(async move {
+            let _turn = turns[&at.broker].lock().await;
+            let outcome = match groups.iter().find(|it| it.name == at.broker) {
+                Some(group) => resend_one(brokers, group, consumers, &at.position).await,
+                None => Err(Failure::not_found("there is no such broker group")),
+            };
+            let error = outcome.err().map(|it| it.text);
+            json!({"broker": at.broker, "position": at.position, "error": error})
+        });
+    }
+    let results = join_all(calls).await;
     Ok(json!({"results": results}))
 }
 

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::join_all;
+use raftmq_admin::command::rollout::Rollout;
 use raftmq_admin::{command, options};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use serde_json::{Value, json};
 
-use crate::brokers::Brokers;
+use crate::brokers::{BrokerGroup, Brokers};
 use crate::http::{Failure, Result};
 
 /// A command and its options, by their long names.
@@ -68,18 +72,72 @@ impl Line {
     }
 }
 
-/// Stops at the first failure. The response names the commands, for use in scripts.
+/// A failure does not stop the other commands. The response names them, for use in scripts.
 pub(super) async fn run(brokers: &Brokers, lines: Vec<Line>) -> Result<Value> {
-    for line in &lines {
-        line.output(brokers).await.1?;
+    // Each command for an ordered topic reads and rewrites the nameservers' list of its queues.
+    let is_ordered = lines
+        .iter()
+        .any(|line| line.options.iter().any(|it| it.0 == "order"));
+    let at_once = if is_ordered { 1 } else { lines.len().max(1) };
+    let mut outcomes = Vec::new();
+    for lines in lines.chunks(at_once) {
+        let mut running = Vec::new();
+        for line in lines {
+            running.push(line.output(brokers));
+        }
+        outcomes.extend(join_all(running).await.into_iter().map(|it| it.1));
     }
-    Ok(json!({"commands": lines.iter().map(Line::shown).collect::<Value>()}))
+    summary(lines.iter().map(Line::shown).zip(outcomes).collect())
 }
 
-/// Runs a command once for each cluster.
+fn summary(outcomes: Vec<(String, Result<()>)>) -> Result<Value> {
+    let is_single = outcomes.len() == 1;
+    let (mut done, mut failed, mut status) = (Vec::new(), Vec::new(), None);
+    for (shown, outcome) in outcomes {
+        match outcome {
+            Ok(()) => done.push(shown),
+            Err(failure) if is_single => return Err(failure),
+            Err(failure) => {
+                failed.push(format!("{shown} failed: {}", failure.text));
+                status.get_or_insert(failure.status);
+            }
+        }
+    }
+    let Some(status) = status else {
+        return Ok(json!({"commands": done}));
+    };
+    if !done.is_empty() {
+        failed.push(format!("already done: {}", done.join("; ")));
+    }
+    Err(Failure::new(status, failed.join("; ")))
+}
+
+/// Fails if one of the broker groups would deny a change. Each command checks only its own servers.
+pub(super) async fn check(
+    brokers: &Brokers,
+    groups: &[BrokerGroup],
+    change: RemotingCommand,
+) -> Result<Rollout> {
+    let leaders = groups
+        .iter()
+        .filter_map(|it| it.addresses.first().cloned())
+        .collect();
+    Ok(Rollout::begin(&brokers.admin, &leaders, &[change], &[]).await?)
+}
+
+/// Runs a command about users or policies once for each cluster.
 pub(super) async fn run_everywhere(brokers: &Brokers, line: Line) -> Result<Value> {
     let groups = brokers.groups().await?;
     let clusters: BTreeSet<&str> = groups.iter().map(|it| it.cluster.as_str()).collect();
+    if clusters.len() > 1 {
+        // All these commands need a super user.
+        check(
+            brokers,
+            &groups,
+            RemotingCommand::request(request::AUTH_UPDATE_USER),
+        )
+        .await?;
+    }
     let of_cluster = |cluster| {
         let options = line.options.clone();
         Line { options, ..line }.with("clusterName", cluster)
@@ -91,6 +149,13 @@ pub(super) async fn run_everywhere(brokers: &Brokers, line: Line) -> Result<Valu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_midway_says_what_was_done() {
+        let failure = Err(Failure::upstream("timeout"));
+        let failure = summary(vec![("a".into(), failure), ("b".into(), Ok(()))]).unwrap_err();
+        assert_eq!(failure.text, "a failed: timeout; already done: b");
+    }
 
     #[test]
     fn values_stay_values() {

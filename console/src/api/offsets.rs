@@ -1,5 +1,6 @@
 //! Offset resets, and their effect beforehand.
 
+use futures::future::try_join_all;
 use raftmq_client::local_time::now_ms;
 use raftmq_proto::body::ConsumeStats;
 use raftmq_proto::code::request;
@@ -39,8 +40,12 @@ pub(super) async fn preview(brokers: &Brokers, reset: Reset) -> Result<Value> {
     let stats = about(request::GET_CONSUME_STATS, &reset.topic);
     let stats = stats.with_field("consumerGroup", &reset.name);
     let (mut rows, mut redelivered, mut skipped) = (Vec::new(), 0, 0);
-    for (broker, queues) in all.complete()? {
-        let stats: ConsumeStats = brokers.fetch(&broker, &stats).await?;
+    let (all, mut calls) = (all.complete()?, Vec::new());
+    for (broker, _) in &all {
+        calls.push(brokers.fetch::<ConsumeStats>(broker, &stats));
+    }
+    let stats = try_join_all(calls).await?;
+    for ((broker, queues), stats) in all.into_iter().zip(stats) {
         for queue in queues {
             let mut offsets = stats.offset_table.iter();
             let found = offsets.find(|(it, _)| it.queue_id == queue.id);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::{join, join_all};
 use hyper::StatusCode;
 use raftmq_client::{Message, Producer, ProducerOptions};
 use raftmq_proto::body::{
@@ -68,10 +69,14 @@ pub(super) async fn show(brokers: &Brokers, Named { name }: Named) -> Result<Val
     let (mut groups, mut queues, mut consumers) = (Vec::new(), Vec::new(), BTreeSet::new());
     let stats = about(request::GET_TOPIC_STATS_INFO, &name);
     let who = about(request::QUERY_TOPIC_CONSUME_BY_WHO, &name);
-    for (group, config) in found {
-        let stats = brokers.fetch::<TopicStatsTable>(&group, &stats).await;
+    let mut calls = Vec::new();
+    for (group, _) in &found {
+        let stats = brokers.fetch::<TopicStatsTable>(group, &stats);
+        calls.push(join(stats, brokers.fetch::<GroupList>(group, &who)));
+    }
+    let responses = join_all(calls).await;
+    for ((group, config), (stats, who)) in found.iter().zip(responses) {
         let stats = noted(&mut failures, &group.name, stats);
-        let who = brokers.fetch::<GroupList>(&group, &who).await;
         let who = noted(&mut failures, &group.name, who);
         consumers.extend(who.unwrap_or_default().group_list);
         let put_tps = stats.as_ref().map(|it| it.topic_put_tps);
@@ -153,6 +158,9 @@ pub(super) async fn create(brokers: &Brokers, topic: NewTopic) -> Result<Value> 
 /// Changes only the broker groups that have the topic, and keeps their other settings.
 pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
     let configs = configs(brokers, &update.name).await?.complete()?;
+    let groups: Vec<_> = configs.iter().map(|it| it.0.clone()).collect();
+    let change = about(request::UPDATE_AND_CREATE_TOPIC, &update.name);
+    mqadmin::check(brokers, &groups, change).await?;
     let mut lines = Vec::new();
     for (group, config) in configs {
         let has = |flag| (config.topic_sys_flag & flag != 0).then_some(true);
@@ -173,6 +181,16 @@ pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
 pub(super) async fn delete(brokers: &Brokers, Named { name }: Named) -> Result<Value> {
     let configs = configs(brokers, &name).await?.complete()?;
     let clusters: BTreeSet<String> = configs.into_iter().map(|it| it.0.cluster).collect();
+    if clusters.len() > 1 {
+        let mut groups = brokers.known();
+        groups.retain(|it| clusters.contains(&it.cluster));
+        mqadmin::check(
+            brokers,
+            &groups,
+            about(request::DELETE_TOPIC_IN_BROKER, &name),
+        )
+        .await?;
+    }
     let line = |cluster| {
         let line = Line::new("deleteTopic").with("clusterName", cluster);
         line.with("topic", &name)

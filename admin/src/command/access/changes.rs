@@ -12,6 +12,7 @@ use serde_json::json;
 use super::{
     BROKER, CLUSTER, Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, list, request_of,
 };
+use crate::command::rollout::{Rollout, servers};
 use crate::options::Need::{Optional, Required};
 use crate::options::{Given, Opt};
 
@@ -105,29 +106,25 @@ async fn run(
 ) -> anyhow::Result<()> {
     let change = build(code, call.given)?;
     let leaders = clusters::chosen(call.admin, call.given).await?;
-    let mut done = clusters::Done::default();
-    let (admin, requests, mut sends) = (call.admin, &change.requests, Vec::new());
-    for address in &leaders.addresses {
-        sends.push(async move {
-            for request in requests {
-                admin.invoke(address, request.clone(), TIMEOUT).await?;
-            }
-            Ok(())
-        });
-    }
-    let outcomes = futures::future::join_all(sends).await;
-    for (address, outcome) in leaders.addresses.iter().zip(outcomes) {
-        if done.note(address, outcome).is_some() && !call.given.has("json") {
+    let (admin, requests) = (call.admin, &change.requests);
+    let changes = [RemotingCommand::request(code)];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let send = |address| async move {
+        for request in requests {
+            admin.invoke(address, request.clone(), TIMEOUT).await?;
+        }
+        Ok(())
+    };
+    let done = servers(rollout.each("the change", &leaders.addresses, send).await);
+    if !call.json(|| json!({"brokers": done}))? {
+        for address in &done {
             writeln!(call.out, "{done_text} {address} success.")?;
         }
+        if let Some(summary) = change.summary.filter(|_| !done.is_empty()) {
+            writeln!(call.out, "{summary}")?;
+        }
     }
-    if !call.json(|| json!({"brokers": done.at}))?
-        && let Some(summary) = change.summary.filter(|_| !done.at.is_empty())
-    {
-        writeln!(call.out, "{summary}")?;
-    }
-    done.everywhere()?;
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
 }
 
 /// The value of a password option. `-` keeps it out of the process list and the shell's history.

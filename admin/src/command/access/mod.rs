@@ -82,13 +82,16 @@ fn list(given: &Given, option: &str) -> anyhow::Result<Vec<String>> {
     Ok(items)
 }
 
-/// The objects in a response, whose body is empty, one object, or an array.
 async fn fetch<T: DeserializeOwned>(
     admin: &Admin,
     address: &str,
     request: RemotingCommand,
 ) -> anyhow::Result<Vec<T>> {
-    let response = admin.invoke(address, request, TIMEOUT).await?;
+    objects(admin.invoke(address, request, TIMEOUT).await?)
+}
+
+/// The objects in a response, whose body is empty, one object, or an array.
+fn objects<T: DeserializeOwned>(response: RemotingCommand) -> anyhow::Result<Vec<T>> {
     let body = response.body.into_bytes();
     Ok(match body.trim_ascii_start().first() {
         None => Vec::new(),

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::join_all;
+use raftmq_client::Admin;
 use raftmq_client::local_time::LocalTime;
 use raftmq_proto::body::{AclInfo, DataVersion, UserInfo, from_json};
 use raftmq_proto::code::request;
@@ -9,9 +11,10 @@ use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::{
-    BROKER, CLUSTER, Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, fetch,
+    BROKER, CLUSTER, Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, objects,
     request_of,
 };
+use crate::command::clusters::{Done, Leaders};
 use crate::command::message_text::visible;
 use crate::options::Need::Optional;
 use crate::options::Opt;
@@ -66,13 +69,30 @@ fn note(call: &mut Call<'_>, line: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The responses of the leaders, and the failures of those that have none.
+async fn ask_all<'l>(
+    admin: &Admin,
+    leaders: &'l Leaders,
+    request: &RemotingCommand,
+) -> (Vec<(&'l String, RemotingCommand)>, Done) {
+    let mut requests = Vec::new();
+    for address in &leaders.addresses {
+        requests.push(admin.invoke(address, request.clone(), TIMEOUT));
+    }
+    let (outcomes, mut done) = (join_all(requests).await, Done::default());
+    let outcomes = leaders.addresses.iter().zip(outcomes);
+    let responses = outcomes.filter_map(|(address, outcome)| Some((address, done.note(outcome)?)));
+    (responses.collect(), done)
+}
+
 /// As in RocketMQ, the table has the users of the first broker group that has any.
 async fn users(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()> {
     const WIDTHS: &[usize] = &[16, 22, 22, 22];
     let leaders = clusters::chosen(call.admin, call.given).await?;
     let mut all = BTreeMap::new();
-    for address in &leaders.addresses {
-        let mut users: Vec<UserInfo> = fetch(call.admin, address, request.clone()).await?;
+    let (responses, done) = ask_all(call.admin, &leaders, &request).await;
+    for (address, response) in responses {
+        let mut users: Vec<UserInfo> = objects(response)?;
         // RocketMQ's brokers send them.
         users.iter_mut().for_each(|user| user.password = None);
         all.insert(address, users);
@@ -90,6 +110,7 @@ async fn users(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<(
         }
     }
     call.json(|| json!(all))?;
+    done.everywhere()?;
     leaders.of_all_groups()
 }
 
@@ -105,8 +126,9 @@ async fn acls(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()
     ];
     let leaders = clusters::chosen(call.admin, call.given).await?;
     let mut all = BTreeMap::new();
-    for address in &leaders.addresses {
-        let acls: Vec<AclInfo> = fetch(call.admin, address, request.clone()).await?;
+    let (responses, done) = ask_all(call.admin, &leaders, &request).await;
+    for (address, response) in responses {
+        let acls: Vec<AclInfo> = objects(response)?;
         if !acls.is_empty() {
             row(&mut call, WIDTHS, &HEAD)?;
         }
@@ -128,6 +150,7 @@ async fn acls(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Result<()
         all.insert(address, acls);
     }
     call.json(|| json!(all))?;
+    done.everywhere()?;
     leaders.of_all_groups()
 }
 
@@ -147,8 +170,8 @@ async fn versions(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Resul
         row(&mut call, WIDTHS, &HEAD)?;
     }
     let mut all = BTreeMap::new();
-    for address in &leaders.addresses {
-        let response = call.admin.invoke(address, request.clone(), TIMEOUT).await?;
+    let (responses, done) = ask_all(call.admin, &leaders, &request).await;
+    for (address, response) in responses {
         let field = |name| response.ext_fields.get(name).unwrap_or_default();
         let files: BTreeMap<String, DataVersion> = match field("allAclFileVersion") {
             "" => BTreeMap::new(),
@@ -168,6 +191,7 @@ async fn versions(mut call: Call<'_>, request: RemotingCommand) -> anyhow::Resul
         all.insert(address, files);
     }
     call.json(|| json!(all))?;
+    done.everywhere()?;
     leaders.of_all_groups()?;
     let whose = if of_cluster { "cluster" } else { "broker" };
     let done = format!("get {whose}'s plain access config version success.");

@@ -43,7 +43,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let requests = Vec::from_iter(titles.iter().map(|it| call.admin.broker_settings(&it.0)));
     let outcomes = join_all(requests).await;
     for ((address, title), outcome) in titles.into_iter().zip(outcomes) {
-        let Some(settings) = done.note(&address, outcome) else {
+        let Some(settings) = done.note(outcome) else {
             continue;
         };
         if !call.given.has("json") {

@@ -1,10 +1,12 @@
 //! `updateBrokerConfig`: changes a setting of running brokers, and in their conf files.
 
-use futures::future::join_all;
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
 use crate::command::message_text::visible;
+use crate::command::rollout::{Rollout, servers};
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -37,15 +39,18 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         Some(address) => [address.to_owned()].into(),
         None => clusters::members(call.admin, call.given.required("c")).await?,
     };
-    let mut done = clusters::Done::default();
-    let updates = addresses.iter();
-    let updates =
-        Vec::from_iter(updates.map(|it| call.admin.update_broker_setting(it, key, value)));
-    for (address, outcome) in addresses.iter().zip(join_all(updates).await) {
-        if done.note(address, outcome).is_some() && !call.given.has("json") {
+    let (admin, changes) = (
+        call.admin,
+        [RemotingCommand::request(request::UPDATE_BROKER_CONFIG)],
+    );
+    let mut rollout = Rollout::begin(admin, &addresses, &changes, &[]).await?;
+    let what = format!("update of {}", visible(key));
+    let update = |address| admin.update_broker_setting(address, key, value);
+    let done = servers(rollout.each(&what, &addresses, update).await);
+    if !call.json(|| json!({"brokers": done, "key": visible(key), "value": visible(value)}))? {
+        for address in done {
             writeln!(call.out, "update broker config success, {address}")?;
         }
     }
-    call.json(|| json!({"brokers": done.at, "key": visible(key), "value": visible(value)}))?;
-    done.everywhere()
+    rollout.finish()
 }

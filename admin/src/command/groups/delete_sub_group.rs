@@ -1,9 +1,12 @@
 //! `deleteSubGroup`: deletes a consumer group.
 
+use raftmq_proto::code::request;
 use raftmq_proto::message::name;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
+use crate::command::delete_topic::delete_route;
+use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -33,39 +36,53 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let group = call.given.required("g");
     let with_offsets = call.given.boolean("r", false)?;
     let cluster = call.given.value("c");
-    let leaders = clusters::chosen(call.admin, call.given).await?;
-    let addresses = &leaders.addresses;
-    for address in addresses {
-        call.admin
-            .delete_group(address, group, with_offsets)
-            .await?;
-        if !call.given.has("json") {
-            let of_cluster =
-                cluster.map_or_else(String::new, |name| format!(" in cluster [{name}]"));
-            writeln!(
-                call.out,
-                "delete subscription group [{group}] from broker [{address}]{of_cluster} success."
-            )?;
-        }
-    }
-    if let Some(cluster) = cluster {
+    let (admin, is_text) = (call.admin, !call.given.has("json"));
+    let leaders = clusters::chosen(admin, call.given).await?;
+    let mut changes = vec![naming(
+        request::DELETE_SUBSCRIPTIONGROUP,
+        "groupName",
+        group,
+    )];
+    let (mut topics, mut name_servers) = (Vec::new(), &[][..]);
+    if cluster.is_some() {
         // The group's retry and dead-letter topics are deleted too, as in RocketMQ.
-        for topic in [name::retry_topic(group), name::dlq_topic(group)] {
-            for address in addresses {
-                call.admin.delete_topic_at(address, &topic).await?;
-            }
-            call.admin
-                .delete_topic_in_name_servers(cluster, &topic)
-                .await?;
-            if !call.given.has("json") {
-                writeln!(
-                    call.out,
-                    "delete topic [{topic}] from cluster [{cluster}] success.\n\
-                     delete topic [{topic}] from NameServer success."
-                )?;
-            }
+        topics = vec![name::retry_topic(group), name::dlq_topic(group)];
+        name_servers = admin.instance().name_servers().addresses();
+    }
+    for topic in &topics {
+        changes.push(naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic));
+    }
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, name_servers).await?;
+    let what = format!("deletion of consumer group {group}");
+    let delete = |address| admin.delete_group(address, group, with_offsets);
+    let done = servers(rollout.each(&what, &leaders.addresses, delete).await);
+    let mut lines = Vec::new();
+    for address in &done {
+        let of_cluster = cluster.map_or_else(String::new, |name| format!(" in cluster [{name}]"));
+        lines.push(format!(
+            "delete subscription group [{group}] from broker [{address}]{of_cluster} success."
+        ));
+    }
+    let mut deleted = Vec::new();
+    for topic in &topics {
+        let what = format!("deletion of topic {topic}");
+        let delete = |address| admin.delete_topic_at(address, topic);
+        deleted.push((topic, rollout.each(&what, done.clone(), delete).await.len()));
+    }
+    let cluster = cluster.unwrap_or_default();
+    for (topic, count) in deleted {
+        if count == leaders.addresses.len() {
+            lines.push(format!(
+                "delete topic [{topic}] from cluster [{cluster}] success."
+            ));
+        }
+        if count > 0 && delete_route(&mut rollout, admin, cluster, topic).await {
+            lines.push(format!("delete topic [{topic}] from NameServer success."));
         }
     }
-    call.json(|| json!({"group": group, "brokers": addresses}))?;
-    leaders.of_all_groups()
+    for line in lines.iter().filter(|_| is_text) {
+        writeln!(call.out, "{line}")?;
+    }
+    call.json(|| json!({"group": group, "brokers": done}))?;
+    rollout.finish_at(&leaders)
 }

@@ -1,9 +1,11 @@
 //! `getConsumerConfig`: a consumer group's settings at each broker group.
 
+use futures::future::join_all;
 use raftmq_proto::body::{SubscriptionGroupConfig, to_json};
 use serde_json::{Value, json};
 
 use super::{Call, Command, Running, config};
+use crate::command::clusters::Done;
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -28,21 +30,28 @@ struct Found {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let group = call.given.required("g");
     let info = call.admin.cluster_info().await?;
-    let mut all = Vec::new();
+    let (admin, mut requests) = (call.admin, Vec::new());
     for (broker, data) in info.broker_addr_table {
-        let addresses = &data.broker_addrs;
-        let address = addresses.get(&0).or_else(|| addresses.values().next());
-        if let Some(address) = address
-            && let Some(config) = call.admin.group_config(address, group).await?
-        {
-            all.push(Found {
-                cluster: data.cluster,
+        requests.push(async move {
+            // The leader, if there is one.
+            let Some(address) = data.broker_addrs.values().next() else {
+                return Ok(None);
+            };
+            let config = admin.group_config(address, group).await?;
+            let cluster = data.cluster;
+            Ok(config.map(|config| Found {
+                cluster,
                 broker,
                 config,
-            });
-        }
+            }))
+        });
+    }
+    let (mut all, mut done) = (Vec::new(), Done::default());
+    for outcome in join_all(requests).await {
+        all.extend(done.note(outcome).flatten());
     }
     if all.is_empty() {
+        done.everywhere()?;
         anyhow::bail!(
             "no broker has a consumer group {group}; 'mqadmin consumerProgress' shows all groups"
         );
@@ -55,7 +64,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         rows.collect()
     };
     if call.json(as_json)? {
-        return Ok(());
+        return done.everywhere();
     }
     for found in &all {
         let line = "=".repeat(29);
@@ -64,5 +73,5 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             writeln!(call.out, "{name:<40}=  {value}")?;
         }
     }
-    Ok(())
+    done.everywhere()
 }

@@ -3,11 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_client::MessageQueue;
+use raftmq_client::{Admin, MessageQueue};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::ResetOffsetRequestHeader;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running};
+use super::{Call, Command, Running, clusters};
+use crate::command::rollout::Rollout;
 use crate::moment;
 use crate::options::{Need, Opt};
 use crate::text::front;
@@ -97,8 +100,7 @@ async fn by_time(mut call: Call<'_>) -> anyhow::Result<()> {
             call.admin.reset_offsets_at(address, &header).await?
         }
         (None, false) if !given.has("o") => {
-            let reset = call.admin.reset_offsets(group, topic, timestamp, force);
-            reset.await?
+            reset_all(call.admin, group, topic, timestamp, force).await?
         }
         _ => anyhow::bail!("for one queue give both -b and -q, and -o for an offset in it"),
     };
@@ -118,12 +120,40 @@ async fn to_the_end(mut call: Call<'_>) -> anyhow::Result<()> {
     let given = call.given;
     let (group, topic) = (given.required("g"), given.required("t"));
     let force = given.boolean("f", true)?;
-    let reset = call.admin.reset_offsets(group, topic, TO_THE_END_MS, force);
-    let offsets = reset.await?;
+    let offsets = reset_all(call.admin, group, topic, TO_THE_END_MS, force).await?;
     if !call.json(|| as_json(&offsets))? {
         write!(call.out, "{}", table(&offsets))?;
     }
     Ok(())
+}
+
+/// Resets all queues of the topic, and returns their new offsets.
+async fn reset_all(
+    admin: &Admin,
+    group: &str,
+    topic: &str,
+    timestamp: i64,
+    is_force: bool,
+) -> anyhow::Result<BTreeMap<MessageQueue, i64>> {
+    let header = ResetOffsetRequestHeader {
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: -1,
+        offset: None,
+        timestamp,
+        is_force,
+    };
+    let change = RemotingCommand::request(request::INVOKE_BROKER_TO_RESET_OFFSET);
+    let (brokers, changes) = (
+        clusters::serving(admin, topic).await?,
+        [change.with_header(&header)],
+    );
+    let mut rollout = Rollout::begin(admin, &brokers, &changes, &[]).await?;
+    let what = format!("reset of consumer group {group}");
+    let reset = |address| admin.reset_offsets_at(address, &header);
+    let done = rollout.each(&what, &brokers, reset).await;
+    rollout.finish()?;
+    Ok(done.into_iter().flat_map(|(_, offsets)| offsets).collect())
 }
 
 fn as_json(offsets: &BTreeMap<MessageQueue, i64>) -> Value {

@@ -1,11 +1,14 @@
 //! `setConsumeMode`: sets whether a group's push consumers pull or pop a topic.
 
 use anyhow::Context;
-use raftmq_proto::body::{MessageRequestMode, SetMessageRequestModeRequestBody};
+use raftmq_proto::body::{MessageRequestMode, SetMessageRequestModeRequestBody, to_json};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::update_sub_group::{BROKER, CLUSTER};
 use super::{Call, Command, Running, clusters};
+use crate::command::rollout::{Rollout, servers};
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -40,26 +43,35 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         pop_share_queue_num: shared,
     };
     let leaders = clusters::chosen(call.admin, call.given).await?;
-    for address in &leaders.addresses {
-        call.admin.set_request_mode(address, &wanted).await?;
+    let admin = call.admin;
+    let change = RemotingCommand::request(request::SET_MESSAGE_REQUEST_MODE);
+    let changes = [change.with_body(to_json(&wanted))];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let set = |address| admin.set_request_mode(address, &wanted);
+    let done = servers(
+        rollout
+            .each("change of the mode", &leaders.addresses, set)
+            .await,
+    );
+    for address in &done {
         if !call.given.has("json") {
             writeln!(call.out, "set consume mode to {address} success.")?;
         }
     }
     let as_json = || {
         json!({
-            "brokers": leaders.addresses,
+            "brokers": done,
             "topic": topic,
             "group": group,
             "mode": mode,
             "popShareQueueNum": shared,
         })
     };
-    if !call.json(as_json)? {
+    if !call.json(as_json)? && !done.is_empty() {
         writeln!(
             call.out,
             "topic[{topic}] group[{group}] consume mode[{mode}] popShareQueueNum[{shared}]"
         )?;
     }
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
 }

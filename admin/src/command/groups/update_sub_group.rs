@@ -3,12 +3,17 @@
 use std::collections::BTreeMap;
 
 use raftmq_client::Admin;
-use raftmq_proto::body::{GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig, to_json};
+use raftmq_proto::body::{
+    GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupList, TopicConfig, to_json,
+};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use serde_json::{Value, json};
 
 use super::{Call, Command, Running, clusters, config};
 use crate::command::list_file;
+use crate::command::rollout::{Rollout, servers};
 use crate::command::update_topic::attributes;
 use crate::options::{Given, Need, Opt};
 
@@ -103,12 +108,23 @@ pub(super) const SEVERAL: Command = Command {
 async fn one(mut call: Call<'_>) -> anyhow::Result<()> {
     let wanted = wanted(call.given)?;
     let leaders = clusters::chosen(call.admin, call.given).await?;
-    let addresses = &leaders.addresses;
-    for address in addresses {
-        call.admin.update_group(address, &wanted).await?;
-        if wanted.retry_queue_nums != SubscriptionGroupConfig::default().retry_queue_nums {
-            fit_retry_topic(call.admin, address, &wanted).await?;
-        }
+    let admin = call.admin;
+    let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
+    let changes = [change.with_body(to_json(&wanted))];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let what = format!("update of consumer group {}", wanted.group_name);
+    let update = |address| admin.update_group(address, &wanted);
+    let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);
+    if addresses.is_empty() {
+        return rollout.finish_at(&leaders);
+    }
+    if wanted.retry_queue_nums != SubscriptionGroupConfig::default().retry_queue_nums {
+        let fit = |address| fit_retry_topic(admin, address, &wanted);
+        rollout
+            .each("update of its retry topic", addresses.clone(), fit)
+            .await;
+    }
+    for address in &addresses {
         if !call.given.has("json") {
             writeln!(call.out, "create subscription group to {address} success.")?;
         }
@@ -117,7 +133,7 @@ async fn one(mut call: Call<'_>) -> anyhow::Result<()> {
     if !call.json(|| json!({"brokers": addresses, "subscriptionGroupConfig": shown}))? {
         writeln!(call.out, "{}", config::line(&wanted))?;
     }
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
 }
 
 fn wanted(given: &Given) -> anyhow::Result<SubscriptionGroupConfig> {
@@ -161,7 +177,7 @@ async fn fit_retry_topic(
     admin: &Admin,
     address: &str,
     wanted: &SubscriptionGroupConfig,
-) -> anyhow::Result<()> {
+) -> raftmq_client::Result<()> {
     if wanted.retry_queue_nums <= 0 {
         // The group wants no retries. The broker sees to that, and consumers get those that wait already.
         return Ok(());
@@ -187,9 +203,17 @@ async fn fit_retry_topic(
 async fn several(mut call: Call<'_>) -> anyhow::Result<()> {
     let configs: Vec<SubscriptionGroupConfig> = list_file::read(call.given.required("f"))?;
     let leaders = clusters::chosen(call.admin, call.given).await?;
-    let addresses = &leaders.addresses;
-    for address in addresses {
-        call.admin.update_groups(address, &configs).await?;
+    let (admin, group_config_list) = (call.admin, configs.clone());
+    let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST);
+    let changes = [change.with_body(to_json(&SubscriptionGroupList { group_config_list }))];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let update = |address| admin.update_groups(address, &configs);
+    let addresses = servers(
+        rollout
+            .each("update of the groups", &leaders.addresses, update)
+            .await,
+    );
+    for address in &addresses {
         if !call.given.has("json") {
             writeln!(
                 call.out,
@@ -199,7 +223,7 @@ async fn several(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let names: Vec<&String> = configs.iter().map(|config| &config.group_name).collect();
     call.json(|| json!({"brokers": addresses, "groups": names}))?;
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
 }
 
 #[cfg(test)]

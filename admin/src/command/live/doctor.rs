@@ -7,8 +7,8 @@ use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_client::local_time::now_ms;
 use raftmq_proto::address::is_loopback;
-use raftmq_proto::body::{ClusterInfo, GroupMember, GroupMembers, SecurityStatus};
-use raftmq_proto::code::request;
+use raftmq_proto::body::{ClusterInfo, GroupMember, GroupMembers, KvTable, SecurityStatus};
+use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
@@ -17,7 +17,7 @@ use super::lag::Sample;
 use super::trouble::Troubles;
 use super::{Call, Command, Running, absent_groups};
 use crate::command::message_text::visible;
-use crate::command::one_line;
+use crate::command::{concurrently, one_line};
 use crate::known_groups::Survey;
 use crate::security;
 
@@ -76,9 +76,27 @@ pub(super) fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Fin
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let info = call.admin.cluster_info().await?;
-    let (servers, locked_out) = security_status(call.admin, &info).await;
-    let (mut findings, survey) =
-        tokio::join!(nameservers(call.admin, &locked_out), Survey::of(call.admin));
+    let (admin, mut groups) = (call.admin, Vec::new());
+    for group in info.broker_addr_table.values() {
+        let mut members = Vec::new();
+        for address in group.broker_addrs.values() {
+            members.push(Responses::of(admin, address));
+        }
+        groups.push(join_all(members));
+    }
+    // All at once, so that silent servers cost one timeout together.
+    let (access, silent, survey, groups, unconsumed) = tokio::join!(
+        Box::pin(security_status(admin, &info)),
+        Box::pin(nameservers(admin)),
+        Box::pin(Survey::of(admin)),
+        join_all(groups),
+        Box::pin(consumers(admin))
+    );
+    let (servers, locked_out, without_account) = access;
+    let silent = silent
+        .into_iter()
+        .filter(|(address, _)| !locked_out.contains_key(*address));
+    let mut findings: Vec<_> = silent.map(|(_, found)| found).collect();
     findings.extend(absent_groups::findings(&survey));
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
@@ -87,21 +105,31 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         ));
     }
     let mut without_endpoint = Vec::new();
-    for (name, group) in &info.broker_addr_table {
+    for ((name, group), members) in info.broker_addr_table.iter().zip(&groups) {
         let addresses: Vec<&String> = group.broker_addrs.values().collect();
         if addresses.iter().any(|it| locked_out.contains_key(*it))
             && !servers.iter().any(|it| addresses.contains(&&it.address))
         {
             continue;
         }
-        findings.extend(broker_group(call.admin, name, &addresses).await);
-        if lacks_endpoint(call.admin, &addresses).await {
+        findings.extend(broker_group(name, members));
+        if lacks_endpoint(members) {
             without_endpoint.push(name.as_str());
         }
     }
-    findings.extend(consumers(call.admin).await);
+    findings.extend(unconsumed);
     findings.extend(not_checked(&locked_out));
-    let exposure = exposure::assess(&servers, now_ms());
+    let mut exposure = exposure::assess(&servers, now_ms());
+    if !without_account.is_empty() {
+        exposure.advice.push(finding(
+            format!(
+                "the security of nameserver {} was not checked: it has its own accounts, and does \
+                 not accept this user",
+                without_account.join(", ")
+            ),
+            "to check it too, run doctor with an account of its namesrvAclFile",
+        ));
+    }
     findings.extend(exposure.problems);
     let as_json = || {
         let findings = findings.iter();
@@ -148,8 +176,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
 type LockedOut = BTreeMap<String, Finding>;
 
 /// Asks every server how it is protected. One that is down has another finding, and one of an older
-/// version has nothing to report.
-async fn security_status(admin: &Admin, info: &ClusterInfo) -> (Vec<Server>, LockedOut) {
+/// version has nothing to report. The last part of the result lists the nameservers that do not
+/// know a user of the brokers, which is normal.
+async fn security_status(
+    admin: &Admin,
+    info: &ClusterInfo,
+) -> (Vec<Server>, LockedOut, Vec<String>) {
     let nameservers = admin.instance().name_servers().addresses().iter();
     let mut all: Vec<_> = nameservers.map(|address| (address, None)).collect();
     for (name, group) in &info.broker_addr_table {
@@ -167,6 +199,17 @@ async fn security_status(admin: &Admin, info: &ClusterInfo) -> (Vec<Server>, Loc
     }
     let responses = join_all(requests).await;
     let (mut servers, mut locked_out) = (Vec::new(), LockedOut::new());
+    // Brokers report wrong credentials themselves, and without access control they have no users.
+    let has_users = all.iter().zip(&responses).any(|((_, group), response)| {
+        group.is_some()
+            && match response {
+                Ok(it) => SecurityStatus::from_json(&it.body.to_bytes())
+                    .is_ok_and(|it| it.access != "off"),
+                Err(error) => error.is_access_denied(),
+            }
+    });
+    let is_broker_user = has_users && admin.instance().security().access_key().is_some();
+    let mut without_account = Vec::new();
     for ((address, group), response) in all.into_iter().zip(responses) {
         let address = address.clone();
         let failure = match response.map(|it| SecurityStatus::from_json(&it.body.into_bytes())) {
@@ -182,12 +225,16 @@ async fn security_status(admin: &Admin, info: &ClusterInfo) -> (Vec<Server>, Loc
                 format!("unreadable security status: {error}"),
                 "use the mqadmin of the server's version",
             )),
+            Err(error) if group.is_none() && is_broker_user && error.is_access_denied() => {
+                without_account.push(address);
+                continue;
+            }
             Err(error) => security::remedy(&error, admin.instance().security())
                 .map(|remedy| finding(error.to_string(), remedy)),
         };
         locked_out.extend(failure.map(|failure| (address, failure)));
     }
-    (servers, locked_out)
+    (servers, locked_out, without_account)
 }
 
 /// One finding for each remedy, with the cause at its first server.
@@ -208,51 +255,63 @@ fn not_checked(locked_out: &LockedOut) -> Vec<Finding> {
     merged.collect()
 }
 
-async fn nameservers(admin: &Admin, locked_out: &LockedOut) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let addresses = admin.instance().name_servers().addresses().to_vec();
-    for address in &addresses {
-        if !locked_out.contains_key(address)
-            && let Err(error) = admin.name_server_settings(address).await
-            && !error.is_access_denied()
-        {
-            findings.push(finding(
-                format!("nameserver {address} does not answer: {}", one_line(&error.into())),
-                "start it, or take it out of namesrvAddr and NAMESRV_ADDR: clients ask it in their turn, and wait",
-            ));
+/// The nameservers that do not respond.
+async fn nameservers(admin: &Admin) -> Vec<(&String, Finding)> {
+    let (addresses, mut requests) = (admin.instance().name_servers().addresses(), Vec::new());
+    for address in addresses {
+        requests.push(admin.name_server_settings(address));
+    }
+    let (outcomes, mut findings) = (join_all(requests).await, Vec::new());
+    for (address, outcome) in addresses.iter().zip(outcomes) {
+        if let Some(error) = outcome.err().filter(|it| !it.is_access_denied()) {
+            let what = format!(
+                "nameserver {address} does not answer: {}",
+                one_line(&error.into())
+            );
+            let remedy = "start it, or take it out of namesrvAddr and NAMESRV_ADDR: clients ask it \
+                          in their turn, and wait";
+            findings.push((address, finding(what, remedy)));
         }
     }
     findings
 }
 
-/// Whether a group spans several hosts and has no leader endpoint.
-async fn lacks_endpoint(admin: &Admin, addresses: &[&String]) -> bool {
-    let hosts = addresses.iter().filter_map(|it| it.rsplit_once(':'));
-    if hosts
-        .map(|(host, _port)| host)
-        .collect::<BTreeSet<_>>()
-        .len()
-        < 2
-    {
-        return false;
-    }
-    for address in addresses {
-        if let Ok(settings) = admin.broker_settings(address).await {
-            return settings.get("leaderEndpoint").is_none_or(String::is_empty);
-        }
-    }
-    false
+/// What one member has responded.
+struct Responses<'a> {
+    address: &'a str,
+    status: Option<GroupMembers>,
+    settings: Option<BTreeMap<String, String>>,
+    runtime: Option<KvTable>,
 }
 
-async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let mut members = None;
-    for address in addresses {
-        if let Ok(told) = admin.member_status(address).await {
-            members = Some(told);
-            break;
+impl<'a> Responses<'a> {
+    async fn of(admin: &Admin, address: &'a str) -> Responses<'a> {
+        let (status, settings, runtime) = tokio::join!(
+            admin.member_status(address),
+            admin.broker_settings(address),
+            admin.broker_runtime(address)
+        );
+        Responses {
+            address,
+            status: status.ok(),
+            settings: settings.ok(),
+            runtime: runtime.ok(),
         }
     }
+}
+
+/// Whether a group spans several hosts and has no leader endpoint.
+fn lacks_endpoint(members: &[Responses<'_>]) -> bool {
+    let hosts = members.iter().filter_map(|it| it.address.rsplit_once(':'));
+    let hosts: BTreeSet<_> = hosts.map(|(host, _port)| host).collect();
+    let settings = members.iter().find_map(|it| it.settings.as_ref());
+    hosts.len() > 1
+        && settings.is_some_and(|it| it.get("leaderEndpoint").is_none_or(String::is_empty))
+}
+
+fn broker_group(name: &str, responses: &[Responses<'_>]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let members = responses.iter().find_map(|it| it.status.as_ref());
     let Some(members) = members else {
         findings.push(finding(
             format!("no member of broker group {name} answers"),
@@ -263,16 +322,17 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
     let mut troubles = Troubles::default();
     let mut versions = BTreeMap::<String, BTreeSet<&str>>::new();
     let mut differing = BTreeMap::new();
-    for address in addresses {
-        if let Ok(settings) = admin.broker_settings(address).await {
-            for (key, values) in &settings {
+    for member in responses {
+        let address = member.address;
+        if let Some(settings) = &member.settings {
+            for (key, values) in settings {
                 if let Some(key) = key.strip_prefix(DIFFERS) {
                     // A leader may be asked twice, at its own address and at the group's endpoint.
                     differing.insert(key.to_owned(), values.clone());
                 }
             }
         }
-        let Ok(runtime) = admin.broker_runtime(address).await else {
+        let Some(runtime) = &member.runtime else {
             continue;
         };
         troubles.add(&runtime.table);
@@ -305,7 +365,7 @@ async fn broker_group(admin: &Admin, name: &str, addresses: &[&String]) -> Vec<F
         let version = text("brokerVersionDesc").to_owned();
         versions.entry(version).or_default().insert(address);
     }
-    findings.splice(..0, of_members(name, &members, &troubles));
+    findings.splice(..0, of_members(name, members, &troubles));
     findings.extend(differing.into_iter().map(|(key, values)| {
         finding(
             format!("the members of {name} differ in {key}: {values}"),
@@ -393,10 +453,15 @@ async fn consumers(admin: &Admin) -> Vec<Finding> {
     let Ok((sample, _)) = Sample::of_reachable(admin).await else {
         return findings;
     };
-    let lags = sample.lags(None);
-    for lag in lags.iter().filter(|lag| lag.waiting > 0) {
-        let connection = admin.consumer_connection(&lag.group).await;
-        if connection.is_err_and(|error| !error.is_access_denied()) {
+    let mut lags = sample.lags(None);
+    lags.retain(|lag| lag.waiting > 0);
+    let mut queries = Vec::new();
+    for lag in &lags {
+        queries.push(is_offline(admin, &sample.leaders, &lag.group));
+    }
+    let offline = concurrently(queries).await;
+    for (lag, is_offline) in lags.iter().zip(offline) {
+        if is_offline {
             findings.push(finding(
                 format!(
                     "{} messages of {} wait for consumer group {}, of which no member is connected",
@@ -407,6 +472,19 @@ async fn consumers(admin: &Admin) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Whether each of the leaders says that the group has no consumer. A failure does not say that.
+async fn is_offline(admin: &Admin, leaders: &[String], group: &str) -> bool {
+    let mut requests = Vec::new();
+    for leader in leaders {
+        requests.push(admin.consumer_connection_at(leader, group));
+    }
+    let outcomes = join_all(requests).await;
+    outcomes.iter().all(|outcome| match outcome {
+        Ok(connection) => connection.connection_set.is_empty(),
+        Err(error) => error.code() == Some(response::CONSUMER_NOT_ONLINE),
+    })
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use raftmq_client::Admin;
+use futures::future::join_all;
+use raftmq_client::{Admin, Error};
 use raftmq_proto::body::ConsumeStatsList;
 use serde_json::{Value, json};
 
@@ -11,6 +12,8 @@ use crate::command::one_line;
 
 /// How long a broker may take to look at all groups.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// After this long, a cheap request finds out whether the broker is slow or silent.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
 
 /// The ends of a topic's queues and a group's offsets in them, each summed up over all queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -23,6 +26,8 @@ struct OffsetTotals {
 pub(super) struct Sample {
     at: Instant,
     positions: BTreeMap<(String, String), OffsetTotals>,
+    /// The leaders that have responded.
+    pub(super) leaders: Vec<String>,
 }
 
 /// How far a consumer group is behind in a topic.
@@ -53,18 +58,23 @@ impl Sample {
         let mut sample = Sample {
             at: Instant::now(),
             positions: BTreeMap::new(),
+            leaders: Vec::new(),
         };
-        let mut failure = None;
+        let (mut failure, mut requests) = (None, Vec::new());
         for (name, group) in &info.broker_addr_table {
-            let stats = match group.broker_addrs.get(&0) {
-                Some(leader) => admin
-                    .all_consume_stats(leader, false, TIMEOUT)
-                    .await
-                    .map_err(anyhow::Error::from),
-                None => Err(anyhow::anyhow!("broker group {name} has no leader now")),
-            };
-            match stats {
-                Ok(stats) => sample.add(&stats),
+            requests.push(async move {
+                let Some(leader) = group.broker_addrs.get(&0) else {
+                    anyhow::bail!("broker group {name} has no leader now");
+                };
+                Ok((leader, consume_stats(admin, leader).await?))
+            });
+        }
+        for outcome in join_all(requests).await {
+            match outcome {
+                Ok((leader, stats)) => {
+                    sample.add(&stats);
+                    sample.leaders.push(leader.clone());
+                }
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
@@ -104,6 +114,20 @@ impl Sample {
         let mut lags: Vec<Lag> = self.positions.iter().map(lag).collect();
         lags.sort_by_key(|lag| std::cmp::Reverse(lag.waiting));
         lags
+    }
+}
+
+async fn consume_stats(admin: &Admin, leader: &str) -> Result<ConsumeStatsList, Error> {
+    let silence = async {
+        tokio::time::sleep(PROBE_AFTER).await;
+        match admin.broker_runtime(leader).await {
+            Err(error @ Error::Connection { .. }) => error,
+            _ => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        stats = admin.all_consume_stats(leader, false, TIMEOUT) => stats,
+        error = silence => Err(error),
     }
 }
 
@@ -173,6 +197,7 @@ mod tests {
         Sample {
             at,
             positions: [(name, position)].into(),
+            leaders: Vec::new(),
         }
     }
 

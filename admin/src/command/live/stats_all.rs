@@ -178,14 +178,19 @@ async fn rows(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Row>> {
 
 /// A statistic, summed up over all broker groups that have the topic. A group without a leader adds nothing, as in RocketMQ.
 async fn flow(admin: &Admin, route: &TopicRouteData, name: &str, key: &str) -> Flow {
-    let mut sum = Flow::default();
+    let (mut sum, mut requests) = (Flow::default(), Vec::new());
     for broker in &route.broker_datas {
-        if let Some(leader) = broker.broker_addrs.get(&0)
-            && let Ok(data) = admin.counted(leader, name, key).await
-        {
-            sum.tps += data.stats_minute.tps;
-            sum.day += of_day(&data);
+        if let Some(leader) = broker.broker_addrs.get(&0) {
+            requests.push(admin.counted(leader, name, key));
         }
+    }
+    for data in futures::future::join_all(requests)
+        .await
+        .into_iter()
+        .flatten()
+    {
+        sum.tps += data.stats_minute.tps;
+        sum.day += of_day(&data);
     }
     sum
 }

@@ -27,8 +27,9 @@ pub(super) const COMMAND: Command = Command {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let (admin, name) = (call.admin, call.given.required("g"));
     let addresses = name_server_settings::addresses(admin)?;
-    let survey = Survey::of(admin).await;
+    let (survey, allowed) = tokio::join!(Survey::of(admin), name_server_settings::begin(admin));
     check(&survey, name)?;
+    allowed?;
     let mut requests = Vec::new();
     for (address, view) in survey.0 {
         requests.push(forget(admin, address, view, name));

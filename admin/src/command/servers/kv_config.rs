@@ -1,8 +1,12 @@
 //! `updateKvConfig` and `deleteKvConfig`: the key-value configuration, of which each nameserver has a copy.
 
+use raftmq_client::Admin;
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::{Call, Command, Running, name_server_settings};
+use crate::command::rollout::Rollout;
 use crate::options::{Need, Opt};
 
 const NAMESPACE: Opt = Opt::value("s", "namespace", Need::Required, "set the namespace");
@@ -39,11 +43,42 @@ fn name<'a>(call: &Call<'a>) -> anyhow::Result<(&'a str, &'a str)> {
     Ok((namespace, key))
 }
 
+/// Sets or deletes a value. Returns whether every nameserver has done so.
+pub(crate) async fn set(
+    rollout: &mut Rollout,
+    admin: &Admin,
+    namespace: &str,
+    key: &str,
+    value: Option<&str>,
+) -> bool {
+    let request = match value {
+        Some(value) => RemotingCommand::request(request::PUT_KV_CONFIG).with_field("value", value),
+        None => RemotingCommand::request(request::DELETE_KV_CONFIG),
+    };
+    let request = request
+        .with_field("namespace", namespace)
+        .with_field("key", key);
+    let what = format!("change of {key} in {namespace}");
+    let name_servers = admin.instance().name_servers().addresses();
+    rollout.send(admin, &what, name_servers, &request).await
+}
+
+async fn set_everywhere(
+    admin: &Admin,
+    namespace: &str,
+    key: &str,
+    value: Option<&str>,
+) -> anyhow::Result<()> {
+    name_server_settings::of_all(admin).await?;
+    let mut rollout = Rollout::default();
+    set(&mut rollout, admin, namespace, key, value).await;
+    rollout.finish()
+}
+
 async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
     let (namespace, key) = name(&call)?;
     let value = call.given.value("v").unwrap_or_default();
-    name_server_settings::all_answer(call.admin).await?;
-    call.admin.put_kv_config(namespace, key, value).await?;
+    set_everywhere(call.admin, namespace, key, Some(value)).await?;
     if !call.json(|| json!({"namespace": namespace, "key": key, "value": value}))? {
         writeln!(call.out, "create or update kv config to namespace success.")?;
     }
@@ -52,8 +87,7 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
 
 async fn delete(mut call: Call<'_>) -> anyhow::Result<()> {
     let (namespace, key) = name(&call)?;
-    name_server_settings::all_answer(call.admin).await?;
-    call.admin.delete_kv_config(namespace, key).await?;
+    set_everywhere(call.admin, namespace, key, None).await?;
     if !call.json(|| json!({"namespace": namespace, "key": key}))? {
         writeln!(call.out, "delete kv config from namespace success.")?;
     }

@@ -5,7 +5,7 @@ mod export_configs;
 mod export_metadata;
 mod export_metrics;
 mod forget_broker_group;
-mod kv_config;
+pub(super) mod kv_config;
 pub(super) mod name_server_settings;
 mod not_here;
 mod write_perm;

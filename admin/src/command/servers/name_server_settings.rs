@@ -1,12 +1,15 @@
 //! `getNamesrvConfig` and `updateNamesrvConfig`: the settings of nameservers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::join_all;
 use raftmq_client::Admin;
 use serde_json::json;
 
 use super::message_text::visible;
 use super::{Call, Command, Running, one_line};
+use crate::command::clusters::Done;
+use crate::command::rollout::{Rollout, denied};
 use crate::options::{Need, Opt};
 
 pub(super) const GET: Command = Command {
@@ -38,31 +41,48 @@ pub(crate) fn addresses(admin: &Admin) -> anyhow::Result<&[String]> {
     }
 }
 
-/// Fails before anything is changed if one of the nameservers does not answer: they have no way to tell each other
-/// what one of them missed.
-pub(super) async fn all_answer(admin: &Admin) -> anyhow::Result<()> {
-    for address in addresses(admin)? {
-        if let Err(error) = admin.name_server_settings(address).await {
-            if error.is_access_denied() {
-                return Err(error.into());
+/// Begins a change at all nameservers.
+pub(crate) async fn begin(admin: &Admin) -> anyhow::Result<Rollout> {
+    Rollout::begin(admin, &BTreeSet::new(), &[], addresses(admin)?).await
+}
+
+type Settings = BTreeMap<String, String>;
+
+async fn ask_all(admin: &Admin) -> anyhow::Result<Vec<(&String, raftmq_client::Result<Settings>)>> {
+    let (addresses, mut requests) = (addresses(admin)?, Vec::new());
+    for address in addresses {
+        requests.push(admin.name_server_settings(address));
+    }
+    let outcomes = join_all(requests).await;
+    Ok(addresses.iter().zip(outcomes).collect())
+}
+
+/// The settings of all nameservers, before a change. Fails if one denies access or does not
+/// respond: they have no way to tell each other what one of them missed.
+pub(super) async fn of_all(admin: &Admin) -> anyhow::Result<Vec<(&String, Settings)>> {
+    let mut all = Vec::new();
+    for (address, outcome) in ask_all(admin).await? {
+        match outcome {
+            Ok(settings) => all.push((address, settings)),
+            Err(error) if error.is_access_denied() => {
+                return Err(denied(address, true, error).into());
             }
-            let cause = one_line(&error.into());
-            anyhow::bail!(
-                "name server {address} does not answer, so nothing was changed anywhere: {cause}"
-            );
+            Err(error) => anyhow::bail!(
+                "name server {address} does not answer, so nothing was changed anywhere: {}",
+                one_line(&error.into())
+            ),
         }
     }
-    Ok(())
+    Ok(all)
 }
 
 async fn get(mut call: Call<'_>) -> anyhow::Result<()> {
-    let mut all: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
-    for address in addresses(call.admin)? {
-        let settings = call.admin.name_server_settings(address).await?;
-        all.insert(address, settings);
+    let (mut all, mut done) = (BTreeMap::new(), Done::default());
+    for (address, outcome) in ask_all(call.admin).await? {
+        all.extend(done.note(outcome).map(|settings| (address, settings)));
     }
     if call.json(|| json!(all))? {
-        return Ok(());
+        return done.everywhere();
     }
     for (address, settings) in &all {
         writeln!(call.out, "============{address}============")?;
@@ -70,7 +90,7 @@ async fn get(mut call: Call<'_>) -> anyhow::Result<()> {
             writeln!(call.out, "{:<50}=  {}", visible(key), visible(value))?;
         }
     }
-    Ok(())
+    done.everywhere()
 }
 
 async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -78,9 +98,7 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
     let key = given.value("k").unwrap_or_default();
     let value = given.value("v").unwrap_or_default();
     let addresses = addresses(admin)?;
-    all_answer(admin).await?;
-    for address in addresses {
-        let settings = admin.name_server_settings(address).await?;
+    for (address, settings) in of_all(admin).await? {
         // A nameserver accepts keys that it does not know, so a misspelled one has to be found here.
         if !settings.contains_key(key) {
             anyhow::bail!(
@@ -88,11 +106,10 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
             );
         }
     }
-    for address in addresses {
-        admin
-            .update_name_server_setting(address, key, value)
-            .await?;
-    }
+    let (mut rollout, what) = (Rollout::default(), format!("update of {key}"));
+    let update = |address| admin.update_name_server_setting(address, key, value);
+    rollout.each(&what, addresses, update).await;
+    rollout.finish()?;
     if call.json(|| json!({"nameServers": addresses, "key": key, "value": value}))? {
         return Ok(());
     }

@@ -32,6 +32,7 @@ async fn run(call: Call<'_>, is_writable: bool) -> anyhow::Result<()> {
     let broker_name = given.value("b").unwrap_or_default();
     let addresses = name_server_settings::addresses(admin)?;
     check_name(admin, broker_name).await?;
+    name_server_settings::begin(admin).await?;
     let verb = if is_writable { "add" } else { "wipe" };
     let mut rows = Vec::new();
     let mut failures = Vec::new();

@@ -1,12 +1,11 @@
 //! `updateOrderConf`: shows or changes the list of an ordered topic's queues at the nameservers.
 
+use raftmq_client::Admin;
 use serde_json::json;
 
 use super::{Call, Command, Running, order_conf};
+use crate::command::servers::name_server_settings;
 use crate::options::{Need, Opt};
-
-/// Namespace of the nameservers' key-value configuration that has these lists.
-const NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 pub(super) const COMMAND: Command = Command {
     name: "updateOrderConf",
@@ -42,12 +41,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         "put" => {
             let conf = call.given.value("v").unwrap_or_default();
             check(conf)?;
-            call.admin.update_order_conf(topic, conf, true).await?;
+            set(call.admin, topic, Some(conf)).await?;
             let text = format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]");
             (Some(conf.to_owned()), text)
         }
         "delete" => {
-            call.admin.delete_kv_config(NAMESPACE, topic).await?;
+            set(call.admin, topic, None).await?;
             (None, format!("delete orderConf success. topic=[{topic}]"))
         }
         other => anyhow::bail!("option -m {other} is not allowed: put, get or delete"),
@@ -56,6 +55,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         writeln!(call.out, "{text}")?;
     }
     Ok(())
+}
+
+async fn set(admin: &Admin, topic: &str, list: Option<&str>) -> anyhow::Result<()> {
+    let mut rollout = name_server_settings::begin(admin).await?;
+    order_conf::set(&mut rollout, admin, topic, list).await;
+    rollout.finish()
 }
 
 fn check(conf: &str) -> anyhow::Result<()> {

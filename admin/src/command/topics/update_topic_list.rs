@@ -1,10 +1,13 @@
 //! `updateTopicList`: creates or changes the topics that a file lists.
 
-use raftmq_proto::body::TopicConfig;
+use raftmq_proto::body::{CreateTopicListRequestBody, TopicConfig, to_json};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
 use crate::command::list_file;
+use crate::command::rollout::{Rollout, servers};
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -27,9 +30,17 @@ pub(super) const COMMAND: Command = Command {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let configs: Vec<TopicConfig> = list_file::read(call.given.required("f"))?;
     let leaders = clusters::chosen(call.admin, call.given).await?;
-    let addresses = &leaders.addresses;
-    for address in addresses {
-        call.admin.update_topics(address, &configs).await?;
+    let (admin, topic_config_list) = (call.admin, configs.clone());
+    let change = RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC_LIST);
+    let changes = [change.with_body(to_json(&CreateTopicListRequestBody { topic_config_list }))];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let update = |address| admin.update_topics(address, &configs);
+    let addresses = servers(
+        rollout
+            .each("update of the topics", &leaders.addresses, update)
+            .await,
+    );
+    for address in &addresses {
         if !call.given.has("json") {
             writeln!(
                 call.out,
@@ -39,5 +50,5 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let names: Vec<&String> = configs.iter().map(|config| &config.topic_name).collect();
     call.json(|| json!({"brokers": addresses, "topics": names}))?;
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
 }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use raftmq_client::Admin;
 use raftmq_proto::body::TopicConfig;
-use raftmq_proto::code::response;
+use raftmq_proto::code::{request, response};
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
+use crate::command::rollout::{Rollout, naming};
 use crate::command::update_topic::describe;
 use crate::options::{Need, Opt};
 
@@ -36,30 +38,26 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         "option -p {perm} is not allowed: 2 (write), 4 (read) or 6 (both)"
     );
     let leaders = clusters::chosen(call.admin, call.given).await?;
-    let addresses = &leaders.addresses;
+    let (admin, changes) = (
+        call.admin,
+        [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", topic)],
+    );
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let what = format!("update of topic {topic}");
+    let change = |address| update(admin, address, topic, perm);
     let (mut changed, mut missing) = (Vec::new(), None);
-    for address in addresses {
-        let known = match call.admin.topic_config(address, topic).await {
+    for (address, known) in rollout.each(&what, &leaders.addresses, change).await {
+        let known = match known {
             Ok(known) => known,
             // A topic need not be in all broker groups of a cluster.
-            Err(error) if error.code() == Some(response::TOPIC_NOT_EXIST) => {
+            Err(error) => {
                 missing = Some(error);
                 continue;
             }
-            Err(error) => return Err(error.into()),
         };
         let before = known.perm;
         let is_new = before != perm;
         let config = TopicConfig { perm, ..known };
-        if is_new {
-            // Attributes are sent as changes: without any the broker keeps those that it has.
-            let attributes = BTreeMap::new();
-            let sent = TopicConfig {
-                attributes,
-                ..config.clone()
-            };
-            call.admin.update_topic(address, &sent).await?;
-        }
         changed.push(json!({"broker": address, "from": before, "to": perm}));
         if call.given.has("json") {
             continue;
@@ -77,8 +75,32 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
     }
     if let (true, Some(missing)) = (changed.is_empty(), missing) {
+        rollout.finish()?;
         return Err(missing.into());
     }
     call.json(|| json!(changed))?;
-    leaders.of_all_groups()
+    rollout.finish_at(&leaders)
+}
+
+/// Returns the topic as it was. The inner error says that the broker group does not have it.
+async fn update(
+    admin: &Admin,
+    address: &str,
+    topic: &str,
+    perm: i32,
+) -> raftmq_client::Result<raftmq_client::Result<TopicConfig>> {
+    let known = match admin.topic_config(address, topic).await {
+        Err(error) if error.code() == Some(response::TOPIC_NOT_EXIST) => return Ok(Err(error)),
+        known => known?,
+    };
+    if known.perm != perm {
+        let sent = TopicConfig {
+            perm,
+            // Attributes are sent as changes: without any the broker keeps those that it has.
+            attributes: BTreeMap::new(),
+            ..known.clone()
+        };
+        admin.update_topic(address, &sent).await?;
+    }
+    Ok(Ok(known))
 }

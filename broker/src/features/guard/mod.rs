@@ -18,7 +18,7 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::signature::{self, RELAYED_FOR, SECURITY_TOKEN, SIGNATURE, SIGNED_TIME, Secret};
 use raftmq_remoting::Session;
 
-use crate::base::access::{Access, Action, Resource};
+use crate::base::access::{Access, Action, Resource, checked_code};
 use crate::base::principal::{Identity, Principal};
 use crate::base::request::{PendingRequest, Refusal, is_from_front};
 use crate::features::access::AccessRules;
@@ -229,7 +229,8 @@ impl Guard {
     fn checks(&self, request: &RemotingCommand) -> Checks {
         let config = &self.rules.config;
         let lists = |codes: &[i32], rpcs: &[String]| {
-            codes.contains(&request.code) || rpcs.iter().any(|rpc| is_part_of(request, rpc))
+            codes.contains(&checked_code(request).unwrap_or(request.code))
+                || rpcs.iter().any(|rpc| is_part_of(request, rpc))
         };
         Checks {
             authenticate: !lists(&config.unauthenticated, &config.unauthenticated_rpcs),

@@ -37,6 +37,35 @@ async fn a_listed_code_skips_only_the_check_whose_list_it_is_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_tool_can_ask_whether_a_change_would_be_allowed() {
+    let member = start_one("authorizationWhitelist=207\n").await;
+    add_user(&member, "ops", &["Allow Delete Topic:T"]).await;
+    let ask = async |code: i32, field: &str, name: &str| {
+        let code = code.to_string();
+        let fields = [("checkedCode", code.as_str()), (field, name)];
+        member
+            .ask(signed("ops", command(request::RAFT_CHECK_ACCESS, &fields)))
+            .await
+    };
+    let delete = request::DELETE_TOPIC_IN_BROKER;
+    assert_eq!(ask(delete, "checked.topic", "T").await.code, 0);
+    assert!(member.group().store().state.topic("T").is_some());
+    assert!(is_denied(&ask(delete, "checked.topic", "secret").await));
+    assert!(is_denied(
+        &ask(request::UPDATE_AND_CREATE_TOPIC, "checked.topic", "T").await
+    ));
+    assert!(is_denied(
+        &ask(request::AUTH_DELETE_USER, "checked.username", "x").await
+    ));
+    assert_eq!(
+        ask(request::DELETE_SUBSCRIPTIONGROUP, "checked.groupName", "g")
+            .await
+            .code,
+        0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_trusted_relay_names_the_source() {
     for (proxies, is_trusted) in [("", false), ("trustedProxies=127.0.0.1\n", true)] {
         let member = start_one(proxies).await;

@@ -21,6 +21,7 @@ def access(ctx):
             manage(browser, cluster.admin)
             limited_user(browser, scene)
         read_only(ctx, cluster)
+        unknown_to_the_nameserver(scene)
         log = (cluster.folder / "logs/console.out").read_text()
         check(log.count("\n") == 1, f"the console has printed: {log}")
 
@@ -76,6 +77,21 @@ def limited_user(browser, scene):
     scene.cluster.mqadmin("updateUser", "-c", "RaftCluster", "-u", "viewer", "-s", "disable")
     browser.sees("This cluster has access control.")
     wait_until(lambda: viewer.raw("cluster/history")[0] == 401, 30, "the history to be denied")
+
+
+def unknown_to_the_nameserver(scene):
+    """A super user made with createUser has no account at the nameserver."""
+    cluster, admin, other = scene.cluster, Api(scene.url), Api(scene.url)
+    cluster.mqadmin("createUser", "-c", "RaftCluster", "-u", "ops", "-p", PASSWORD, "-t", "Super")
+    admin.post("login", username=cluster.admin.user, password=cluster.admin.password)
+    other.post("login", username="ops", password=PASSWORD)
+    other.rejects(403, "nothing was changed", "topic/delete", {"name": "secret"})
+    queues = other.get("topic", name="secret")["queues"]
+    check(sum(queue["messages"] for queue in queues) == 1, f"the topic has {queues}")
+    findings = other.get("cluster/doctor")
+    check(findings == {"findings": []}, f"doctor has found {findings}")
+    admin.post("topic/delete", name="secret")
+    admin.rejects(404, "", "topic?name=secret")
 
 
 def read_only(ctx, cluster):
