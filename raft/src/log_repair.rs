@@ -52,6 +52,8 @@ enum Outcome {
     Repaired {
         from: u64,
     },
+    /// The applied entries are repaired. The rest is a hole at which the log may be truncated.
+    Shrunk,
     Missing(Missing),
     /// This member's disk stands in the way, for this reason. That says nothing about what the others have.
     Hindered(String),
@@ -140,6 +142,7 @@ impl LogRepair {
                             file = %hole.path.display(), offset = hole.offset, from,
                             "damage in the log is repaired");
                     }
+                    Outcome::Shrunk => stays = true,
                     // An operator gives up what is lost. The background goes on looking for it.
                     Outcome::Missing(_)
                         if before_start
@@ -240,13 +243,18 @@ impl LogRepair {
     }
 
     async fn repair_hole(&self, hole: &Hole, peers: &[u64]) -> Outcome {
-        let applied = self.store.state.applied();
-        if applied.is_none_or(|applied| applied.index + 1 < hole.next_index) {
+        if !self.has_applied(hole.first_index) {
             return self.repair_at_once(hole, peers).await;
         }
-        match self.fill(hole, peers).await {
-            Ok(outcome) => outcome,
-            Err(left) => self.repair_at_once(&left, peers).await,
+        // The applied entries come first: the hole may end in entries that were never committed
+        // and that no member has, and the log cannot be truncated before what is applied.
+        let left = match self.fill(hole, peers).await {
+            Ok(outcome) => return outcome,
+            Err(left) => left,
+        };
+        match self.repair_at_once(&left, peers).await {
+            Outcome::Missing(_) if !self.has_applied(left.first_index) => Outcome::Shrunk,
+            outcome => outcome,
         }
     }
 
@@ -261,10 +269,15 @@ impl LogRepair {
             ended.or(applied).map(|last| last.term)
         };
         let was_applied = |raw: &Bytes| {
-            Header::decode(raw).is_ok_and(|header| Some(header.id.term) == term_of(header.id.index))
+            Header::decode(raw).is_ok_and(|Header { id, .. }| {
+                applied.is_some_and(|it| id.index <= it.index) && Some(id.term) == term_of(id.index)
+            })
         };
         let mut left = hole.clone();
         for &peer in peers {
+            if !self.has_applied(left.first_index) {
+                break;
+            }
             let Some(mut replies) = self.ask(peer, left.first_index, &left).await else {
                 continue;
             };
@@ -272,14 +285,20 @@ impl LogRepair {
                 if reply.entries.is_empty() {
                     continue;
                 }
-                if !reply.entries.iter().all(was_applied) {
+                let (sent, entries) = (reply.entries.len(), reply.entries.into_iter());
+                let entries: Vec<_> = entries.take_while(was_applied).collect();
+                let is_last = entries.len() < sent;
+                if entries.is_empty() {
                     break;
                 }
-                match self.repair(&left, reply.entries).await {
+                match self.repair(&left, entries).await {
                     Written::Done(None) => return Ok(Outcome::Repaired { from: peer }),
                     Written::Done(Some(rest)) => left = rest,
                     Written::Unfit => break,
                     Written::Hindered(why) => return Ok(Outcome::Hindered(why)),
+                }
+                if is_last {
+                    break;
                 }
             }
         }

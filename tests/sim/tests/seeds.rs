@@ -85,6 +85,8 @@ fn what_was_found_stays_mended() {
         "395 --outages",
         // A member adopted the group time that another had guessed from one slow clock.
         "2318",
+        // Corruption from an applied entry to an uncommitted one kept a member from starting.
+        "3977",
     ];
     for words in seeds {
         let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
