@@ -157,7 +157,13 @@ fn tools() -> Tools {
 impl Tools {
     /// What the command prints, and the error that it ends with.
     async fn run(&self, line: &str) -> (String, Option<String>) {
-        let words = line.split_whitespace().map(|word| word.replace('_', " "));
+        // `_` stands for a space, except in a path: a temporary directory's name may have one.
+        let words = line
+            .split_whitespace()
+            .map(|word| match word.contains('/') {
+                true => word.to_owned(),
+                false => word.replace('_', " "),
+            });
         let words: Vec<String> = words.collect();
         let command = command::find(&words[0]).unwrap();
         let given = options::parse(&command.options(), &words[1..]).unwrap();
