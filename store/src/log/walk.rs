@@ -251,7 +251,9 @@ impl Walk {
             let Some(next) = self.segments.get(self.nth + 1) else {
                 return Ok(Err(None));
             };
-            if !self.reader.is_zero(self.position + room.min(8))? {
+            // An end that is too short for the filler is only zeros.
+            let filler = if room < 8 { 0 } else { 8 };
+            if !self.reader.is_zero(self.position + filler)? {
                 let what = "there is something in the blank end of the segment";
                 return Ok(Err(Some(what.to_owned())));
             }

@@ -56,6 +56,28 @@ fn scrub(log: &CommitLog) -> Vec<Hole> {
     }
 }
 
+#[test]
+fn scrub_restores_a_blank_end_of_any_length() {
+    for left in 1..=9 {
+        let disk = MemoryDisk::new();
+        let log = open(&disk, &by_hand(SEGMENT)).unwrap();
+        append(&log, 1, &[100]).unwrap();
+        let overhead = copies(&log)[0].len() - 100;
+        let rest = SEGMENT as usize - 100 - 2 * overhead - left;
+        append(&log, 1, &[rest, 100]).unwrap();
+        log.sync().unwrap();
+        let filled_to = verify(&copies(&log)[1]).unwrap().end();
+        assert_eq!(filled_to, SEGMENT - left as u64);
+        let path = Path::new(DIR).join(file_name(0));
+        let intact = disk.content(&path).unwrap();
+        for position in filled_to..SEGMENT {
+            flip(&disk, position);
+            assert_eq!(scrub(&log), []);
+            assert!(disk.content(&path).unwrap() == intact, "{position}, {left}");
+        }
+    }
+}
+
 /// A scrub finds a damaged byte anywhere in an entry or a blank end. A repair restores the entry; a
 /// blank end is restored at once.
 #[test]
