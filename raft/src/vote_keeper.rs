@@ -14,6 +14,18 @@ pub(crate) fn spent_vote(term: u64) -> Vote {
     Vote::new(term, u64::MAX)
 }
 
+/// The vote of a response as the Raft core may adopt it. `own_term` is this member's term.
+///
+/// A vote for this member in a later term stems from a store that it has lost. The core would take
+/// it for its own campaign or leadership, and keep leading its earlier term. It is a spent vote.
+pub(crate) fn disown(vote: Vote, self_id: u64, own_term: u64) -> Vote {
+    let leader = vote.leader_id;
+    match leader.voted_for == self_id && leader.term > own_term {
+        true => spent_vote(leader.term),
+        false => vote,
+    }
+}
+
 /// Invariant: the term never decreases, and a term has one vote and one leader. Within a term, a
 /// member only changes from a candidate that lost to the elected leader.
 pub(crate) fn may_replace(saved: &Vote, next: &Vote) -> bool {
@@ -115,6 +127,15 @@ impl VoteKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_vote_for_an_earlier_store_of_this_member_is_spent() {
+        for lost in [Vote::new(2, 0), Vote::new_committed(2, 0)] {
+            assert_eq!(disown(lost, 0, 1), spent_vote(2));
+            assert_eq!(disown(lost, 0, 2), lost, "its own campaign");
+            assert_eq!(disown(lost, 1, 1), lost, "another member's");
+        }
+    }
 
     #[test]
     fn a_term_has_one_vote_and_one_leader() {

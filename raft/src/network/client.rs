@@ -32,6 +32,7 @@ use crate::types::{
     StreamingError, TransferLeaderRequest, TransferLeaderResponse, Types, Unreachable, Vote,
     VoteRequest, VoteResponse,
 };
+use crate::vote_keeper::disown;
 
 /// Waits between attempts to reach a member, in milliseconds; the last one repeats. A restarted
 /// member is found this soon.
@@ -279,13 +280,25 @@ impl Peer {
     /// Decodes a response.
     fn result(&self, reply: pb::AppendReply) -> Result<StreamAppendResult, Status> {
         self.link.answered();
-        let result = wire::from_append_reply(reply)?;
+        let mut result = wire::from_append_reply(reply)?;
+        if let Err(StreamAppendError::HigherVote(higher)) = &mut result {
+            // Any vote for this member that rejects its leadership is from a later term.
+            *higher = disown(*higher, self.identity.id(), 0);
+        }
         // The response to a heartbeat does not wait for the disk.
         if let (Lane::Append, Ok(Some(last))) = (self.lane, &result) {
             let last = wire::to_log_id(last);
             self.witness.observe(self.link.member(), last);
         }
         Ok(result)
+    }
+
+    fn vote_response(&self, reply: pb::VoteReply, own_term: u64) -> Result<VoteResponse, Status> {
+        let mut response = wire::from_vote_reply(reply)?;
+        if !response.vote_granted {
+            response.vote = disown(response.vote, self.identity.id(), own_term);
+        }
+        Ok(response)
     }
 
     async fn control<R, F>(&self, call: F) -> Result<R, RPCError>
@@ -379,7 +392,7 @@ impl NetVote<Types> for Peer {
             if Instant::now() > deadline {
                 return Err(Status::deadline_exceeded("the vote arrived too late"));
             }
-            wire::from_vote_reply(reply.into_inner())
+            self.vote_response(reply.into_inner(), term)
         })
         .await
     }
@@ -399,7 +412,9 @@ impl NetVote<Types> for Peer {
                 .client()?
                 .pre_vote(wire::to_vote(hello, &rpc))
                 .await?;
-            wire::from_vote_reply(reply.into_inner())
+            // A pre-vote is for the next term.
+            let term = rpc.vote.leader_id.term.saturating_sub(1);
+            self.vote_response(reply.into_inner(), term)
         })
         .await
     }
@@ -463,6 +478,7 @@ impl NetSnapshot<Types> for Peer {
                         let control = &self.control;
                         StreamingError::from(failed(&self.identity, control, &address, &status))
                     })?;
+                    let higher = disown(higher, self.identity.id(), vote.leader_id.term);
                     return Ok(SnapshotResponse::new(higher));
                 }
                 Ok(reply) if reply.have => return Ok(SnapshotResponse::new(vote)),
