@@ -23,14 +23,19 @@ pub(super) fn estimate(
     previous_ms: Option<i64>,
     stored_ms: i64,
 ) -> Option<i64> {
-    readings.sort_by_key(|reading| reading.time_ms);
-    let latest = completes_quorum(configs, readings.iter())?;
+    let latest = ceiling(configs, readings)?;
     let earliest = completes_quorum(configs, readings.iter().rev())?;
     Some(match previous_ms {
         Some(previous) => previous.max(earliest).min(latest),
         None if is_future(stored_ms, earliest) && !is_future(stored_ms, latest) => latest,
         None => earliest,
     })
+}
+
+/// The latest time that the median can be according to `readings`; `None` without a quorum.
+pub(super) fn ceiling(configs: &[BTreeSet<u64>], readings: &mut [Reading]) -> Option<i64> {
+    readings.sort_by_key(|reading| reading.time_ms);
+    completes_quorum(configs, readings.iter())
 }
 
 /// The time to continue from once another member has reported its group time.

@@ -50,6 +50,8 @@ struct Shared {
     origin: Instant,
     /// Group time minus the monotonic time since `origin`.
     offset_ms: AtomicI64,
+    /// How much later the median may be, while a silent voter's clock could decide it.
+    doubt_ms: AtomicI64,
     latest_ms: AtomicI64,
     /// Monotonic time of the last backward step.
     stepped_back_ms: AtomicI64,
@@ -60,6 +62,7 @@ impl GroupClock {
         GroupClock(Arc::new(Shared {
             origin: Instant::now(),
             offset_ms: AtomicI64::new(UNSYNCHRONIZED),
+            doubt_ms: AtomicI64::new(0),
             latest_ms: AtomicI64::new(0),
             stepped_back_ms: AtomicI64::new(0),
         }))
@@ -95,11 +98,12 @@ impl GroupClock {
     }
 
     /// The store time of the entry after one stored at `previous_ms`. Store times are monotonic,
-    /// except that they return from the future once the clocks are corrected.
+    /// except that they return from the future once a quorum of clocks shows that they are in it.
     pub(crate) fn store_time(&self, previous_ms: i64) -> i64 {
         let now = self.now_ms();
         self.0.latest_ms.fetch_max(previous_ms.max(now), SeqCst);
-        match is_future(previous_ms, now) {
+        let latest_possible = now.saturating_add(self.0.doubt_ms.load(SeqCst));
+        match is_future(previous_ms, latest_possible) {
             true => now,
             false => previous_ms.max(now),
         }
@@ -111,6 +115,10 @@ impl GroupClock {
 
     fn offset_ms(&self) -> Option<i64> {
         Some(self.0.offset_ms.load(SeqCst)).filter(|offset| *offset != UNSYNCHRONIZED)
+    }
+
+    fn set_doubt(&self, doubt_ms: i64) {
+        self.0.doubt_ms.store(doubt_ms, SeqCst);
     }
 
     fn set_offset(&self, offset_ms: i64) {
@@ -158,6 +166,16 @@ mod tests {
         clock.set_offset(YEAR_MS);
         assert!((YEAR_MS..YEAR_MS + 60_000).contains(&clock.now_ms()));
         assert!(clock.skew_ms() > YEAR_MS);
+    }
+
+    #[test]
+    fn store_times_do_not_follow_a_guess_back() {
+        let clock = GroupClock::new();
+        let stored = clock.now_ms() + 60_000;
+        clock.set_doubt(60_000);
+        assert!(clock.store_time(stored) >= stored);
+        clock.set_doubt(0);
+        assert!(clock.store_time(stored) < stored);
     }
 
     #[test]

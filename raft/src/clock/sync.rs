@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use raftmq_store::CommitLog;
 use tokio::sync::watch;
 
-use super::median::{Reading, adopt, estimate};
+use super::median::{Reading, adopt, ceiling, estimate};
 use super::{FUTURE_MS, GroupClock, last_store_time, now_ms};
 use crate::network::Network;
 use crate::read_index::configs;
@@ -70,6 +70,8 @@ impl ClockSync {
                 previous = Some(adopt(previous, reported, stored));
             }
             if let Some(offset) = estimate(&configs, &mut readings, previous, stored) {
+                let ceiling = ceiling(&configs, &mut readings).unwrap_or(offset);
+                self.clock.set_doubt(ceiling.saturating_sub(offset));
                 self.clock.set_offset(offset);
                 self.synchronized
                     .send_if_modified(|done| !std::mem::replace(done, true));

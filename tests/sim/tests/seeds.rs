@@ -87,6 +87,10 @@ fn what_was_found_stays_mended() {
         "2318",
         // Corruption from an applied entry to an uncommitted one kept a member from starting.
         "3977",
+        // Store times went back to a group time that was guessed from one slow clock.
+        "6770",
+        // A wiped founder formed the group again, and took a vote for its lost store as its own.
+        "7965",
     ];
     for words in seeds {
         let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
