@@ -143,8 +143,10 @@ impl Consumer {
     fn pop(&mut self) -> Option<Vec<Held>> {
         let id = self.shared.pops.fetch_add(1, Ordering::Relaxed);
         let request = self.subscription().pop(INVISIBLE, HOLD);
+        // The ordered groups end a long run with tens of thousands of messages to go.
+        let draining = self.shared.draining.load(Ordering::Relaxed);
         let request = request
-            .with("maxMsgNums", 8)
+            .with("maxMsgNums", if draining { 32 } else { 8 })
             .field("attemptId", id)
             .field("order", self.mode == Mode::Orderly);
         let request = self.mode.mark(request);

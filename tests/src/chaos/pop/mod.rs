@@ -158,6 +158,7 @@ impl Pop {
     }
 
     fn wait_drained(&self) -> Result<()> {
+        let began = Nanos::now();
         let mut least = usize::MAX;
         while least > 0 {
             least = wait_ok("more acks", PROGRESS_WITHIN, STEP, || {
@@ -166,8 +167,10 @@ impl Pop {
                 ensure!(total < least, "{open:?} are open in {:?}", Mode::ALL);
                 Ok(total)
             })?;
-            pause(STEP);
+            // Counting locks the histories, and the consumers wait for them.
+            pause(STEP * (1 + u32::try_from(least / 2000)?));
         }
+        say(format!("  POP backlogs drained in {:.0?}", began.elapsed()));
         Ok(())
     }
 
