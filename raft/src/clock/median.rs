@@ -12,6 +12,16 @@ pub(super) struct Reading {
     pub(super) time_ms: i64,
 }
 
+/// What a member's clock shows now, if it showed `reported_ms` during the last `round_trip_ms`.
+///
+/// Any time in that range is possible. The one closest to `expected_ms` counts, or else each slow
+/// response would move group time, and fire timers early.
+pub(super) fn reading(reported_ms: i64, round_trip_ms: i64, expected_ms: Option<i64>) -> i64 {
+    let latest = reported_ms.saturating_add(round_trip_ms);
+    let middle = reported_ms.saturating_add(round_trip_ms / 2);
+    expected_ms.unwrap_or(middle).clamp(reported_ms, latest)
+}
+
 /// The group time according to `readings`; `None` unless they come from a quorum.
 ///
 /// Missing readings leave a range in which the median can be. Within it, time continues from
@@ -110,6 +120,16 @@ mod tests {
         assert_eq!(adopt(Some(BEHIND), NOW, 0), NOW, "the log is empty");
         assert_eq!(adopt(Some(NOW), BEHIND, 0), NOW);
         assert_eq!(adopt(Some(NOW), NOW + 20, 0), NOW, "jitter adds no drift");
+    }
+
+    #[test]
+    fn a_slow_response_moves_no_clock() {
+        for delayed_by in [0, 150, 300] {
+            assert_eq!(reading(NOW - delayed_by, 300, Some(NOW)), NOW);
+        }
+        assert_eq!(reading(NOW + 50, 300, Some(NOW)), NOW + 50);
+        assert_eq!(reading(NOW - 400, 300, Some(NOW)), NOW - 100);
+        assert_eq!(reading(NOW, 300, None), NOW + 150);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use raftmq_store::CommitLog;
 use tokio::sync::watch;
 
-use super::median::{Reading, adopt, ceiling, estimate};
+use super::median::{Reading, adopt, ceiling, estimate, reading};
 use super::{FUTURE_MS, GroupClock, last_store_time, now_ms};
 use crate::network::Network;
 use crate::read_index::configs;
@@ -91,8 +91,9 @@ impl ClockSync {
             // could not lead them during an upgrade.
             (reply.wall_ms.unwrap_or_else(now_ms), reply.group_ms)
         };
-        let round_trip = self.clock.monotonic_ms() - sent;
-        let offset = |time_ms: i64| time_ms.max(0) - (sent + round_trip / 2);
+        let (received, expected) = (self.clock.monotonic_ms(), self.clock.offset_ms());
+        let round_trip = received - sent;
+        let offset = |time_ms: i64| reading(time_ms.max(0) - received, round_trip, expected);
         let time_ms = offset(wall_ms);
         (round_trip <= ROUND_TRIP_MAX_MS)
             .then(|| (Reading { member, time_ms }, agreed_ms.map(offset)))
