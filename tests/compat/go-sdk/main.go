@@ -28,9 +28,9 @@ type client interface {
 }
 
 var (
-	clients, received sync.Map
-	deliveries        atomic.Int64
-	output            sync.Mutex
+	clients, received, gates sync.Map
+	deliveries               atomic.Int64
+	output                   sync.Mutex
 )
 
 func (f fields) number(name string) int {
@@ -106,8 +106,15 @@ func create(verb string, command fields) (client, error) {
 		wait := rmq.WithSimpleAwaitDuration(command.seconds("wait"))
 		return rmq.NewSimpleConsumer(config, wait, rmq.WithSimpleSubscriptionExpressions(filters))
 	}
+	gate := make(chan struct{})
+	if _, ok := command["blocked"]; ok {
+		gates.Store(name, gate)
+	} else {
+		close(gate)
+	}
 	consume := func(message *rmq.MessageView) rmq.ConsumerResult {
 		show("got", name, message, "")
+		<-gate
 		if int(message.GetDeliveryAttempt()) <= fields(message.GetProperties()).number("failures") {
 			return rmq.FAILURE
 		}
@@ -195,6 +202,10 @@ func run(verb string, command fields) (fields, error) {
 		err = known.(rmq.SimpleConsumer).Ack(context.Background(), message)
 	case "change":
 		err = known.(rmq.SimpleConsumer).ChangeInvisibleDuration(message, command.seconds("invisible"))
+	case "unblock":
+		if gate, ok := gates.LoadAndDelete(command["client"]); ok {
+			close(gate.(chan struct{}))
+		}
 	case "close":
 		err = known.(client).GracefulStop()
 	default:

@@ -1,16 +1,18 @@
 """The published 5.x SDKs over gRPC, and the remoting client in POP mode."""
 
 import dataclasses
+import time
 from collections.abc import Callable
 from functools import partial
 
 from ..clusters import CLUSTER, SOON, OurCluster
+from ..metrics import scrape
 from ..process import check, free_port_base, wait_until
 from ..registry import JAVA, Context, plain_case
-from ..v5.clients import JAVA_SDK, PYTHON_SDK, REMOTING, SDKS, Sdk
+from ..v5.clients import GO_SDK, JAVA_SDK, PYTHON_SDK, REMOTING, SDKS, Sdk
 from ..v5.driver import PATIENCE, Client, Record, bodies
 from ..v5.failover import kill_leaders
-from ..v5.features import SCENARIOS
+from ..v5.features import SCENARIOS, require_exactly
 from ..v5.session import Session, run_all, session
 
 
@@ -44,6 +46,36 @@ def switch(s: Session) -> None:
             s.wait_until_acknowledged("push")
     repeated = [body for body in settled if bodies(consumer.got).count(body) > 1]
     check(not repeated, f"consumed before the first switch, and again after it: {repeated}")
+
+
+@plain_case("sdk-go/reset", GO_SDK.tools, shared=False, only="ours", is_long=True)
+def go_reset(ctx: Context) -> None:
+    """A push consumer requests each retry only once, although a reset has outdated its handles.
+
+    The SDK repeats a rejected request every second, and keeps the message in its cache. It hides
+    that from its application, so the requests are counted on brokers that have no other client.
+    """
+    cluster = OurCluster(ctx.work / "cluster")
+
+    def retry_requests() -> float:
+        return scrape(cluster).total("raftmq_requests_total", code="CHANGE_MESSAGE_INVISIBLETIME")
+
+    with cluster, session(dataclasses.replace(ctx, cluster=cluster), GO_SDK, "reset") as s:
+        s.create_topic()
+        s.create_group("push")
+        producer, consumer = s.producer(), s.consumer("push", blocked=True)
+        failing = [producer.send(f"m{n}", properties={"failures": "99"}) for n in range(8)]
+        consumer.consume(failing)
+        s.admin("resetOffsetByTime", "-g", s.group("push"), "-t", s.name, "-s", "now")
+        before = retry_requests()
+        consumer.call("unblock")
+        wait_until(lambda: retry_requests() >= before + len(failing), PATIENCE, "retry requests")
+        time.sleep(3)
+        count = retry_requests() - before
+        check(count == len(failing), f"{count:g} retry requests for {len(failing)} messages")
+        # The skipped messages do not return, and new ones arrive.
+        later = [producer.send(f"later{n}") for n in range(8)]
+        require_exactly(failing + later, consumer.consume(later))
 
 
 def register(sdk: Sdk, name: str, action: Callable[[Session], None], groups: int) -> None:

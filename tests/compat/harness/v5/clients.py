@@ -98,6 +98,7 @@ def _java_sdk(version: str, main: str = "SdkDriver") -> Launcher:
 # "list" is an endpoint with several addresses.
 JAVA_SDK = Sdk(f"sdk-java-{NEWEST_JAVA}", JAVA, _java_sdk(NEWEST_JAVA))
 PYTHON_SDK = Sdk("sdk-python", ("pip3",), _python, ("plaintext",))
+GO_SDK = Sdk("sdk-go", ("go",), _go, ("plaintext", "priority"))
 # The gRPC libraries of Node and Rust reject responses above 4 MiB, metadata included. Node
 # takes the seconds of the retry backoff for milliseconds.
 SDKS = (
@@ -105,7 +106,7 @@ SDKS = (
     Sdk("sdk-java-5.0.4", JAVA, _java_sdk("5.0.4"), ("plaintext", "priority", "recall")),
     Sdk("sdk-spring", JAVA, _java_sdk("spring-2.3.1", "SpringDriver"), ("priority", "recall")),
     PYTHON_SDK,
-    Sdk("sdk-go", ("go",), _go, ("plaintext", "priority")),
+    GO_SDK,
     Sdk("sdk-node", ("node", "npm"), _node, ("plaintext", "list", "backoff"), MAX_BODY - 4096),
     Sdk(
         "sdk-rust",

@@ -19,6 +19,8 @@ Drivers of remoting clients have `producer`, `push`, `send` and `request` (which
 `producer` takes `transactional`; `push` takes `orderly`, and `replier`, the name of the producer
 that sends its replies; `send` takes `copies` for a batch.
 
+The Go SDK's `push` takes `blocked`: its listener returns only after the verb `unblock`.
+
 Each delivery prints `@got`, and each transaction check `@check`. A push consumer fails as many
 attempts as the property `failures` says, and a producer answers a check with the property `check`.
 """
