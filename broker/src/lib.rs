@@ -9,6 +9,7 @@
 //! | `listeners` | remoting ports, gRPC and other members; each calls `Dispatch::handle` |
 //! | `dispatch` | the request table: authorization, audit, and forwarding to the leader |
 //! | `features` | send, pull, pop, offsets and the rest, without import cycles |
+//! | `queues` | reading and appending messages |
 //! | `config` | config files and settings |
 //! | `base` | a request and its rejection, limits, tasks |
 //!
@@ -21,6 +22,7 @@ mod dispatch;
 mod features;
 mod listeners;
 mod member;
+mod queues;
 
 pub use features::{filter, timers, transactions};
 pub use listeners::start_error::StartError;

@@ -82,7 +82,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 3 | relocation of pending records; apply maintains [`TIMER_TIME`] |
 /// | 4 | the tables of POP; an older leader would ignore them in resets and deletions |
 /// | 5 | users, policies and accounts; an older member would enforce none of them |
-pub const FEATURE_LEVEL_NEWEST: u32 = 5;
+/// | 6 | units have their record's checksum; an older member would misread their tags codes |
+pub const FEATURE_LEVEL_NEWEST: u32 = 6;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -91,6 +92,8 @@ pub const FEATURE_LEVEL_RELOCATION: u32 = 3;
 pub const FEATURE_LEVEL_POP: u32 = 4;
 /// The level from which users, policies and accounts may be stored.
 pub const FEATURE_LEVEL_ACCESS: u32 = 5;
+/// The level from which consume queue units have their record's checksum.
+pub const FEATURE_LEVEL_CHECKSUMS: u32 = 6;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

@@ -88,6 +88,15 @@ pub trait DiskFile: Send + Sync {
     fn write_at(&self, buffers: &[&[u8]], offset: u64) -> io::Result<()>;
     /// Reads exactly `buffer.len()` bytes at `offset`.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+    /// As [`read_at`](Self::read_at), but fails with `WouldBlock` instead of waiting for the device.
+    /// A file system that cannot tell does wait.
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_at(buffer, offset)
+    }
+    /// Has the page cache read a range from the device in the background.
+    fn prefetch(&self, _offset: u64, _size: u64) {}
+    /// Makes reads through this handle fetch only the pages that they need.
+    fn disable_readahead(&self) {}
     /// Returns once all bytes written before (and the size needed to read them) are durable.
     /// Never retry it after an error.
     fn sync_data(&self) -> io::Result<()>;

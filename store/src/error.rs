@@ -115,6 +115,9 @@ pub enum Error {
         /// Why.
         what: &'static str,
     },
+    /// A read within [`crate::cached::only`] would have to wait for the disk.
+    #[error("the data is not in memory")]
+    NotCached,
     /// An earlier write or flush failed; the store refuses all later ones.
     #[error("store is poisoned: {0}")]
     Poisoned(Arc<str>),

@@ -13,6 +13,7 @@
 //! The crate knows files; it knows neither sockets nor a Raft library.
 
 pub mod budget;
+pub mod cached;
 pub mod committed;
 pub mod disk;
 pub mod durations;

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use raftmq_tests::page_cache::Reads;
 use raftmq_tests::process::status_bytes;
 use raftmq_tests::wait::pause;
 
@@ -21,6 +22,8 @@ pub(crate) struct Cost {
     /// Bytes that reached the disk of the stores, from any process. The kernel's count for one process is no use: it counts
     /// whole pages of a file, which may be of 2 MiB.
     pub(crate) written: u64,
+    /// What all servers have read.
+    pub(crate) reads: Reads,
 }
 
 impl Cost {
@@ -36,6 +39,9 @@ impl Cost {
         for process in servers {
             cost.servers += used_by(*process)?;
             cost.memory += status_bytes(*process, "RssAnon:")?;
+            let reads = Reads::of(*process)?;
+            cost.reads.requested += reads.requested;
+            cost.reads.from_device += reads.from_device;
         }
         Ok(cost)
     }
@@ -47,6 +53,7 @@ impl Cost {
             servers: self.servers.saturating_sub(before.servers),
             memory: self.memory,
             written: self.written.saturating_sub(before.written),
+            reads: self.reads.since(before.reads),
         }
     }
 }

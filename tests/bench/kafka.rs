@@ -231,6 +231,7 @@ impl KafkaClient {
             Work::Topics { .. } => ("topics", vec![64, seconds]),
             Work::Drain => ("drain", vec![BACKLOG as u64]),
             Work::Pop(_) => anyhow::bail!("the Kafka driver does not acknowledge messages"),
+            Work::Sparse { .. } | Work::Shared { .. } => anyhow::bail!("no driver for {work:?}"),
             Work::Latency { rate } => ("latency", vec![rate, seconds]),
         };
         self.wait(what, numbers).await

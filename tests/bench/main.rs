@@ -26,9 +26,11 @@ mod grpc;
 mod kafka;
 mod nats;
 mod pop;
+mod replay;
 mod report;
 mod rocket;
 mod secure;
+mod shared;
 mod side;
 mod work;
 
@@ -89,9 +91,8 @@ fn main() -> Result<()> {
     }
     let mut report = Report::default();
     // Kafka is several times slower at everything once it has many topics, so they come last.
-    let (many_topics, others): (Vec<Work>, Vec<Work>) = works
-        .iter()
-        .partition(|work| matches!(work, Work::Topics { .. }));
+    let (many_topics, others): (Vec<Work>, Vec<Work>) =
+        works.iter().partition(|work| work.has_many_topics());
     for works in [others, many_topics] {
         for _ in 0..number(&matches, "rounds") {
             runtime.block_on(round(&works, &mut running, &mut report));
@@ -177,7 +178,7 @@ fn command() -> Command {
         ))
         .arg(list(
             "works",
-            "Only these: send, batch, drain, pop, latency, topics",
+            "Only these: send, batch, drain, pop, latency, topics, sparse, shared",
         ))
         .arg(
             Arg::new("security")

@@ -122,7 +122,9 @@ impl NatsClient {
                     .await
             }
             Work::Latency { rate } => self.wait("latency", vec![rate, seconds]).await,
-            Work::Batch | Work::Topics { .. } => Ok(Outcome::default()),
+            Work::Batch | Work::Topics { .. } | Work::Sparse { .. } | Work::Shared { .. } => {
+                Ok(Outcome::default())
+            }
         }
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct Figures {
     memory: f64,
     /// Bytes that all servers wrote for each byte of a body, divided by the number of members.
     written: f64,
+    /// KiB that all servers read for each message: with system calls, and from the device.
+    read: [f64; 2],
 }
 
 const MEMBERS: f64 = 3.0;
@@ -47,6 +49,8 @@ impl Figures {
             client: cost.client.as_secs_f64() * 1e6 / messages,
             memory: cost.memory as f64 / f64::from(1 << 20),
             written: cost.written as f64 / messages / work.bytes() as f64 / MEMBERS,
+            read: [cost.reads.requested, cost.reads.from_device]
+                .map(|bytes| bytes as f64 / 1024.0 / messages),
         }
     }
 }
@@ -105,8 +109,8 @@ impl Report {
 
     pub(crate) fn table(&self) -> String {
         let mut text = String::from(
-            "| work | side | messages/s | of ours | p50 / p99 / p99.9 ms | CPU µs a message: servers + client | private MiB | B written for a byte, a member | rounds |\n\
-             |---|---|---|---|---|---|---|---|---|\n",
+            "| work | side | messages/s | of ours | p50 / p99 / p99.9 ms | CPU µs a message: servers + client | private MiB | B written for a byte, a member | KiB read a message: calls / device | rounds |\n\
+             |---|---|---|---|---|---|---|---|---|---|\n",
         );
         for work in self.works() {
             let ours = self.median(work, Kind::Ours);
@@ -125,7 +129,7 @@ impl Report {
                 // Writing to a string does not fail.
                 writeln!(
                     text,
-                    "| {} | {} | {:.0} | {ratio} | {latency} | {:.0} + {:.0} | {:.0} | {:.1} | {spread} |",
+                    "| {} | {} | {:.0} | {ratio} | {latency} | {:.0} + {:.0} | {:.0} | {:.1} | {:.1} / {:.1} | {spread} |",
                     work.name(),
                     kind.name(),
                     figures.rate,
@@ -133,6 +137,8 @@ impl Report {
                     figures.client,
                     figures.memory,
                     figures.written,
+                    figures.read[0],
+                    figures.read[1],
                 )
                 .ok();
             }
@@ -197,6 +203,7 @@ impl Figures {
     fn value(&self, work: Work) -> f64 {
         match (work, self.latency) {
             (Work::Latency { .. }, Some([half, ..])) => half,
+            (Work::Shared { .. }, Some([_, p99, _])) => p99,
             _ => self.rate,
         }
     }
@@ -205,7 +212,7 @@ impl Figures {
 impl Work {
     fn unit(self) -> &'static str {
         match self {
-            Work::Latency { .. } => " ms",
+            Work::Latency { .. } | Work::Shared { .. } => " ms",
             _ => "/s",
         }
     }

@@ -14,6 +14,7 @@ use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
 use tokio::sync::mpsc;
 
+use crate::shared::SharedBroker;
 use crate::work::{BACKLOG, BATCH, Outcome, Work, micros, repeat};
 
 pub(crate) const TOPIC: &str = "Bench";
@@ -25,7 +26,7 @@ pub(crate) const QUEUES: i32 = 8;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// A member reads what it wrote in the last second without verifying it. After this time it
 /// verifies everything that it reads.
-const A_MOMENT: Duration = Duration::from_secs(3);
+pub(crate) const A_MOMENT: Duration = Duration::from_secs(3);
 
 /// A producer, and consumers as the work asks for them.
 pub(crate) struct RocketClient {
@@ -35,6 +36,7 @@ pub(crate) struct RocketClient {
     groups: usize,
     /// Topics of [`Work::Topics`].
     topics: Arc<[String]>,
+    shared: Option<SharedBroker>,
 }
 
 impl RocketClient {
@@ -49,10 +51,17 @@ impl RocketClient {
             producer: Producer::within(instance, options)?,
             groups: 0,
             topics: Arc::default(),
+            shared: None,
         })
     }
 
-    pub(crate) async fn prepare(&mut self, work: Work) -> Result<()> {
+    /// `servers` are the side's processes, and `time` is the length of a round.
+    pub(crate) async fn prepare(
+        &mut self,
+        work: Work,
+        servers: &[u32],
+        time: Duration,
+    ) -> Result<()> {
         match work {
             Work::Drain => {
                 let turn = Arc::new(AtomicUsize::new(0));
@@ -78,6 +87,11 @@ impl RocketClient {
                 self.topics = (0..count).map(|nth| format!("Bench{nth}")).collect();
                 let (nameserver, topics) = (self.nameservers.clone(), self.topics.clone());
                 tokio::task::spawn_blocking(move || create(&nameserver, &topics)).await??;
+            }
+            _ if work.shares_broker() && self.shared.is_none() => {
+                let (address, producer) = (&self.nameservers, &self.producer);
+                let filled = SharedBroker::fill(address, producer, servers, time);
+                self.shared = Some(filled.await?);
             }
             _ => {}
         }
@@ -127,7 +141,17 @@ impl RocketClient {
                 crate::pop::receive(&self.nameservers, group, DRAINED, acks).await
             }
             Work::Latency { rate } => self.latency(rate, time).await,
+            Work::Sparse { is_cold } => self.shared()?.backlog(is_cold, time).await,
+            Work::Shared { replays } => {
+                self.groups += 1;
+                let group = format!("bench{}", self.groups);
+                self.shared()?.sends(&group, replays, time).await
+            }
         }
+    }
+
+    fn shared(&self) -> Result<&SharedBroker> {
+        self.shared.as_ref().context("the topics are not filled")
     }
 
     async fn consumer<T: Send + 'static>(
@@ -239,11 +263,16 @@ fn batch(topic: &str) -> Vec<Message> {
     std::iter::repeat_with(message).take(BATCH).collect()
 }
 
-/// Creates topics where the nameserver names a leader, and waits for their routes.
-fn create(nameserver: &str, topics: &[String]) -> Result<()> {
+/// The address of the leader that a nameserver names.
+pub(crate) fn leader(nameserver: &str) -> Result<String> {
     let members = calls::route_addresses(&mut Connection::open(nameserver)?, TOPIC)?;
     let leader = raftmq_tests::cluster::leader_of(&members).context("the group has no leader")?;
-    let mut connection = Connection::open(leader)?;
+    Ok(leader.to_owned())
+}
+
+/// Creates topics at the leader, and waits for their routes.
+pub(crate) fn create(nameserver: &str, topics: &[String]) -> Result<()> {
+    let mut connection = Connection::open(&leader(nameserver)?)?;
     for topic in topics {
         calls::create_topic(&mut connection, topic, QUEUES)?;
     }

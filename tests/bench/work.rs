@@ -18,6 +18,11 @@ pub(crate) const BACKLOG: usize = 200_000;
 /// Messages of one send in [`Work::Batch`].
 pub(crate) const BATCH: usize = 32;
 
+/// Topics of [`Work::Sparse`] and [`Work::Shared`].
+pub(crate) const SHARED_TOPICS: usize = 200;
+/// Sends per second in [`Work::Shared`].
+pub(crate) const SHARED_RATE: u64 = 1000;
+
 /// Concurrent receivers in [`Work::Pop`].
 pub(crate) const RECEIVERS: usize = 16;
 
@@ -59,6 +64,11 @@ pub(crate) enum Work {
     Pop(Acks),
     /// Messages of 1 KiB at a steady rate, from the time each was to be sent until the consumer has it.
     Latency { rate: u64 },
+    /// A consumer replays the backlog of one of [`SHARED_TOPICS`] topics.
+    Sparse { is_cold: bool },
+    /// Sends at [`SHARED_RATE`] to those topics, each with a live consumer, with or without a cold
+    /// [`Work::Sparse`] at the same time.
+    Shared { replays: bool },
 }
 
 impl Work {
@@ -82,8 +92,20 @@ impl Work {
             Work::Pop(Acks::Concurrent),
             Work::Pop(Acks::Sequential),
             Work::Latency { rate: 1000 },
+            Work::Sparse { is_cold: false },
+            Work::Sparse { is_cold: true },
+            Work::Shared { replays: false },
+            Work::Shared { replays: true },
         ]);
         all
+    }
+
+    pub(crate) fn has_many_topics(self) -> bool {
+        matches!(self, Work::Topics { .. }) || self.shares_broker()
+    }
+
+    pub(crate) fn shares_broker(self) -> bool {
+        matches!(self, Work::Sparse { .. } | Work::Shared { .. })
     }
 
     /// The name by which `--works` chooses it.
@@ -95,6 +117,8 @@ impl Work {
             Work::Drain => "drain",
             Work::Pop(_) => "pop",
             Work::Latency { .. } => "latency",
+            Work::Sparse { .. } => "sparse",
+            Work::Shared { .. } => "shared",
         }
     }
 
@@ -109,6 +133,12 @@ impl Work {
             Work::Pop(Acks::Concurrent) => "receive 32 × 1 KiB, concurrent acks".to_owned(),
             Work::Pop(Acks::Sequential) => "receive 32 × 1 KiB, sequential acks".to_owned(),
             Work::Latency { rate } => format!("end to end at {rate} a second, 1 KiB"),
+            Work::Sparse { is_cold } => {
+                let cache = if *is_cold { "cold" } else { "warm" };
+                format!("backlog of 1 of {SHARED_TOPICS} topics, {cache}")
+            }
+            Work::Shared { replays: false } => "shared broker, sends".to_owned(),
+            Work::Shared { replays: true } => "shared broker, sends during a replay".to_owned(),
         }
     }
 
@@ -148,6 +178,7 @@ impl Outcome {
 /// A client of one side.
 pub(crate) struct Load {
     client: Client,
+    servers: Vec<u32>,
     time: Duration,
     warm_up: Duration,
     /// Whether the side takes part in [`Work::Pop`].
@@ -187,6 +218,7 @@ impl Load {
         };
         Ok(Load {
             client,
+            servers: side.processes.clone(),
             time: Duration::from_secs(seconds),
             warm_up: Duration::from_secs(warm_up),
             pops: matches!(side.kind, Kind::Ours | Kind::OursAsync | Kind::Nats),
@@ -217,7 +249,10 @@ impl Load {
 
     /// Does the part of the work that is not measured. False if this side does not know the work.
     pub(crate) async fn prepare(&mut self, mut work: Work) -> Result<bool> {
-        if matches!(work, Work::Topics { .. }) && !self.creates_topics {
+        if work.has_many_topics() && !self.creates_topics {
+            return Ok(false);
+        }
+        if work.shares_broker() && !matches!(self.client, Client::Rocket(_)) {
             return Ok(false);
         }
         if work == Work::Drain && !self.drains {
@@ -231,7 +266,10 @@ impl Load {
         }
         self.has_backlog |= work == Work::Drain;
         match &mut self.client {
-            Client::Rocket(client) => client.prepare(work).await.map(|()| true),
+            Client::Rocket(client) => {
+                let prepared = client.prepare(work, &self.servers, self.time);
+                prepared.await.map(|()| true)
+            }
             Client::Echo(_) | Client::Grpc(_) => Ok(matches!(work, Work::Send { .. })),
             Client::Kafka(client) => client.prepare(work).await.map(|()| true),
             Client::Nats(client) => client.prepare(work).await,

@@ -20,6 +20,8 @@ static long long none;
 static volatile long long *shift = &none;
 /* The calls of this level and below block, if they concern the store. */
 static volatile long long *hang = &none;
+/* Unless 0, no page of the commit log is cached, and its reads block. */
+static volatile long long *reads_held = &none;
 enum { FLUSHES = 1, WRITES = 2 };
 
 static volatile long long *map_word(const char *variable) {
@@ -35,6 +37,7 @@ static volatile long long *map_word(const char *variable) {
 __attribute__((constructor)) static void map_words(void) {
     shift = map_word("RAFTMQ_TEST_CLOCK");
     hang = map_word("RAFTMQ_TEST_HANG");
+    reads_held = map_word("RAFTMQ_TEST_READS");
 }
 
 static const char *path_of(int fd, char path[static 4096]) {
@@ -99,6 +102,16 @@ static int is_log(int fd) {
     char path[4096];
     return strstr(path_of(fd, path), "/commitlog/") != NULL;
 }
+
+static void hold_read(int fd) {
+    struct timespec step = {0, 10 * 1000 * 1000};
+    while (*reads_held && is_log(fd))
+        nanosleep(&step, NULL);
+}
+
+HELD(ssize_t, pread64, (int fd, void *data, size_t n, off64_t at), (fd, data, n, at), hold_read(fd))
+HELD(ssize_t, preadv2, (int fd, const struct iovec *data, int n, off_t at, int flags),
+     (fd, data, n, at, flags), if (*reads_held && is_log(fd)) return errno = EAGAIN, -1)
 
 /* Whether the flush is to fail, after the time that it is to take. */
 static int hampered(int fd) {

@@ -66,7 +66,8 @@ impl Library {
     /// member before stay in force.
     pub fn load(&self, command: &mut Command, member: usize) -> Result<()> {
         let (clock, hang) = (self.clock_place(member), self.hang_place(member));
-        for place in [&clock, &hang] {
+        let reads = self.reads_place(member);
+        for place in [&clock, &hang, &reads] {
             if !place.is_file() {
                 write_word(place, 0)?;
             }
@@ -75,6 +76,7 @@ impl Library {
             .env("LD_PRELOAD", &self.library)
             .env("RAFTMQ_TEST_FLUSH", self.flush_place(member))
             .env("RAFTMQ_TEST_HANG", hang)
+            .env("RAFTMQ_TEST_READS", reads)
             .env("RAFTMQ_TEST_CLOCK", clock);
         Ok(())
     }
@@ -102,6 +104,15 @@ impl Library {
     /// Sets which calls on a member's store block from now on, and releases the others.
     pub fn set_hang(&self, member: usize, hang: Hang) -> Result<()> {
         write_word(&self.hang_place(member), hang as i64)
+    }
+
+    /// Makes a member's commit log uncached and blocks its reads, or releases them.
+    pub fn hold_reads(&self, member: usize, is_held: bool) -> Result<()> {
+        write_word(&self.reads_place(member), is_held.into())
+    }
+
+    fn reads_place(&self, member: usize) -> PathBuf {
+        self.folder.join(format!("reads-n{member}"))
     }
 
     fn hang_place(&self, member: usize) -> PathBuf {

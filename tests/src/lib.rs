@@ -39,6 +39,7 @@ pub mod linearizability;
 pub mod link;
 pub mod network;
 pub mod original;
+pub mod page_cache;
 pub mod pending;
 pub mod pop;
 pub mod ports;

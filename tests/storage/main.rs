@@ -6,6 +6,7 @@
 //!
 //! `cargo test … --test storage -- NAME` runs the tests whose names contain NAME.
 
+mod backlog;
 mod damaged;
 #[path = "../upgrade/earlier.rs"]
 #[allow(dead_code, reason = "only the binaries are needed here")]
@@ -35,6 +36,16 @@ const ALL: &[(&str, Case, bool)] = &[
     ("damaged::in_the_log", damaged::in_the_log, false),
     ("damaged::while_stopped", damaged::while_stopped, false),
     ("damaged::truncated", damaged::truncated, false),
+    (
+        "backlog::reads_only_its_messages",
+        backlog::reads_only_its_messages,
+        false,
+    ),
+    (
+        "backlog::delays_no_other_request",
+        backlog::delays_no_other_request,
+        false,
+    ),
     ("flush::hanging", flush::hanging, false),
     ("flush::failing", flush::failing, false),
     (

@@ -4,7 +4,7 @@ use raftmq_proto::body::SecurityStatus;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::record::RecordRef;
 
-use super::requests::Row;
+use super::records::FindRecord;
 use super::{Dispatch, unsupported_code};
 use crate::base::access::{Access, Action, Resource};
 use crate::base::request::{PendingRequest, Refusal};
@@ -41,8 +41,12 @@ impl Dispatch {
 
     /// Checks a request for the stored message that it refers to. Only the member that responds
     /// can: a follower may not have the message yet.
-    pub(super) fn check_record(&self, pending: &PendingRequest, row: Row) -> Result<(), Refusal> {
-        let Some((action, find)) = row.record.filter(|_| self.guard.is_on()) else {
+    pub(super) fn check_record(
+        &self,
+        pending: &PendingRequest,
+        record: Option<(Action, FindRecord)>,
+    ) -> Result<(), Refusal> {
+        let Some((action, find)) = record.filter(|_| self.guard.is_on()) else {
             return Ok(());
         };
         let checked = find(self, &pending.request).and_then(|bytes| {

@@ -26,6 +26,7 @@ use raftmq_proto::message::properties;
 use raftmq_raft::Group;
 use raftmq_remoting::{EventLoop, Session};
 
+use crate::base::access::Action;
 use crate::base::counters::Requests;
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal};
 use crate::base::runtime::Runtime;
@@ -41,6 +42,7 @@ use crate::features::stalled::StalledConsumers;
 use crate::features::timers::Timers;
 use crate::features::transactions::Transactions;
 use forward::{Forwarder, Found, Unanswered};
+use records::FindRecord;
 use requests::{AnsweredBy, Handler, Hold, Row};
 
 /// All processors, and the way to the leader.
@@ -158,17 +160,16 @@ impl Dispatch {
 
     /// Answers on this member, at once if it need not wait for anything.
     fn answer(self: &Arc<Self>, pending: PendingRequest, row: Row, role: Role) {
-        if let Err(refusal) = self.check_record(&pending, row) {
-            return pending.refuse(refusal);
-        }
         let is_confirmed = matches!(row.answered_by, AnsweredBy::ConfirmedLeader(_));
+        // A stored message may have to be read from the disk.
+        let waits = is_confirmed || row.record.is_some();
         match row.handler {
-            Handler::Take(take) if !is_confirmed => take(self, pending, role),
-            Handler::Now(answer) if !is_confirmed => {
+            Handler::Take(take) if !waits => take(self, pending, role),
+            Handler::Now(answer) if !waits => {
                 let outcome = answer(self, &pending);
                 pending.finish(outcome);
             }
-            handler => self.answer_later(pending, handler, role, is_confirmed),
+            handler => self.answer_later(pending, row.record, handler, role, is_confirmed),
         }
     }
 
@@ -176,12 +177,16 @@ impl Dispatch {
     fn answer_later(
         self: &Arc<Self>,
         mut pending: PendingRequest,
+        record: Option<(Action, FindRecord)>,
         handler: Handler,
         role: Role,
         is_confirmed: bool,
     ) {
         let dispatch = Arc::clone(self);
         self.runtime.spawn(async move {
+            if let Err(refusal) = dispatch.check_record(&pending, record) {
+                return pending.refuse(refusal);
+            }
             if is_confirmed && dispatch.group.confirm_leadership().await.is_err() {
                 return dispatch.again(pending);
             }
@@ -250,7 +255,7 @@ impl Dispatch {
                 }
             })
         });
-        self.answer_later(pending, save, Role::Leader, true);
+        self.answer_later(pending, None, save, Role::Leader, true);
     }
 
     fn mark_rewind(&self, mut pending: PendingRequest) -> PendingRequest {

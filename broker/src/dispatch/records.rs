@@ -9,12 +9,14 @@ use raftmq_proto::reason::Reason;
 
 use super::Dispatch;
 use crate::base::request::{Refusal, header};
+use crate::queues;
 
 pub(crate) type FindRecord = fn(&Dispatch, &RemotingCommand) -> Result<Bytes, Refusal>;
 
 /// Only a position that a queue points to counts: bytes within a body can look like a record.
 fn at(dispatch: &Dispatch, position: Option<u64>, given: &str) -> Result<Bytes, Refusal> {
-    let record = position.and_then(|position| dispatch.sends.lookup.message_at(position));
+    let state = &dispatch.group.store().state;
+    let record = position.and_then(|position| queues::message_at(state, position));
     record.ok_or_else(|| Refusal::error(format!("can not find message by the offset, {given:.80}")))
 }
 
@@ -38,7 +40,7 @@ pub(super) fn half(dispatch: &Dispatch, request: &RemotingCommand) -> Result<Byt
         Ok(None) => state.given_up_transaction(half).ok()?,
         open => open.ok()?,
     });
-    let record = match row.and_then(|row| row.record(state).ok()) {
+    let record = match row.and_then(|row| queues::pending_record(state, &row).ok()) {
         Some(record) => Ok(record),
         None => at(dispatch, position, &header.commit_log_offset.to_string()),
     };

@@ -29,6 +29,7 @@ use crate::features::clients::census;
 use crate::features::pop::add_attempt_id;
 use crate::features::pull::Role;
 use crate::features::stats::share;
+use crate::queues;
 use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
 use Handler::{Later, Now, Take};
 use Repeated::{Idempotent, Never, Reads};
@@ -109,7 +110,7 @@ pub(crate) enum Repeated {
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
     /// At once, as the handler waits for nothing: on the connection's task, unless leadership has
-    /// to be confirmed.
+    /// to be confirmed or the request refers to a stored message.
     Now(fn(&Dispatch, &PendingRequest) -> Outcome),
     /// On a task of its own, as the handler waits for the group, the disk or a client. If it
     /// refuses because another member leads (`Refusal::ask_leader`), the request goes to that
@@ -259,7 +260,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         GET_EARLIEST_MSG_STORETIME          => row(Query, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.earliest_store_time(r))),
         QUERY_CONSUME_QUEUE                 => row(Get, both, LeaderElseHere,
-            Now(|d, r| d.admin.queue_units(r))),
+            Later(|d, r| Box::pin(async { d.admin.queue_units(r) }))),
         QUERY_CORRECTION_OFFSET             => row(Get, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.correction_offsets(r))),
         GET_ALL_CONSUMER_OFFSET             => row(List, cluster, LeaderElseHere,
@@ -425,9 +426,17 @@ const VIEW_HERE: Row = row(
 .on(Read, records::by_offset);
 
 const VIEW: Row = Row {
-    follower_first: Some(|d, r| match d.check_record(&r, VIEW_HERE) {
-        Ok(()) => d.admin.view_on_follower(r),
-        Err(_) => Some(r),
+    // A follower responds if it has the message in memory.
+    follower_first: Some(|d, r| {
+        let view = || {
+            d.check_record(&r, VIEW_HERE.record)
+                .and_then(|()| d.admin.view_message(&r))
+        };
+        let Ok(Ok(response)) = queues::now(view) else {
+            return Some(r);
+        };
+        r.answer(response);
+        None
     }),
     ..VIEW_HERE
 };

@@ -19,7 +19,6 @@ pub(crate) mod send;
 pub(crate) mod spread;
 pub(crate) mod stalled;
 pub(crate) mod stats;
-pub(crate) mod stored;
 pub(crate) mod system;
 pub(crate) mod system_topics;
 pub mod timers;

@@ -41,6 +41,7 @@ use crate::features::timers::Timers;
 use crate::features::transactions::Transactions;
 use crate::features::unique_key::UniqueKeys;
 use crate::listeners::remoting;
+use crate::queues::Readers;
 
 /// The processors of a member.
 pub(crate) struct Processors {
@@ -118,6 +119,7 @@ impl Processors {
             metadata: metadata.clone(),
             stats: Arc::clone(&stats),
             holds: Mutex::new(HoldTable::new(node.pull.get().held_max)),
+            readers: Readers::new(runtime.clone()),
             recent_bytes,
             addresses: Arc::clone(&addresses),
             has_endpoint: node.endpoint.is_some(),

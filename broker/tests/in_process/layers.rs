@@ -1,12 +1,13 @@
 //! Imports in `broker/src` go one way.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A directory imports only those before it.
-const LAYERS: [&str; 6] = [
+const LAYERS: [&str; 7] = [
     "base",
     "config",
+    "queues",
     "features",
     "dispatch",
     "listeners",
@@ -23,18 +24,28 @@ fn unit<'a>(mut parts: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
-fn collect(root: &Path, path: &Path, imports: &mut Imports) {
+/// Each file with its code, without tests and comments.
+fn sources(path: &Path) -> Vec<(PathBuf, String)> {
     if path.is_dir() {
-        for entry in path.read_dir().unwrap() {
-            collect(root, &entry.unwrap().path(), imports);
-        }
-    } else if !path.ends_with("tests.rs") {
+        let entries = path.read_dir().unwrap();
+        return entries
+            .flat_map(|it| sources(&it.unwrap().path()))
+            .collect();
+    }
+    if path.ends_with("tests.rs") {
+        return Vec::new();
+    }
+    let text = std::fs::read_to_string(path).unwrap();
+    let lines = text.lines().take_while(|line| *line != "mod tests {");
+    let code = lines.filter(|line| !line.trim_start().starts_with("//"));
+    vec![(path.to_owned(), code.collect::<Vec<_>>().join("\n"))]
+}
+
+fn collect(root: &Path, path: &Path, imports: &mut Imports) {
+    for (path, code) in sources(path) {
         let module = path.strip_prefix(root).unwrap().with_extension("");
         let own = unit(module.iter().map(|part| part.to_str().unwrap()));
-        let text = std::fs::read_to_string(path).unwrap();
-        let lines = text.lines().take_while(|line| *line != "mod tests {");
-        let code = lines.filter(|line| !line.trim_start().starts_with("//"));
-        for used in code.flat_map(|line| line.split("crate::").skip(1)) {
+        for used in code.lines().flat_map(|line| line.split("crate::").skip(1)) {
             let names = used.split(|c: char| !c.is_alphanumeric() && c != '_');
             let used = unit(names.filter(|name| !name.is_empty()));
             if used != own {
@@ -68,4 +79,28 @@ fn imports_follow_the_layers_and_have_no_cycle() {
         imports.remove(&leaf);
     }
     assert_eq!(imports, Imports::new(), "these import each other");
+}
+
+#[test]
+fn only_queues_reads_and_appends_messages() {
+    const CALLS: [&str; 8] = [
+        "state.record(",
+        ".record(state)",
+        ".record_at(",
+        "state.units(",
+        ".store_time_at(",
+        ".offset_by_time(",
+        "log.read(",
+        "Messages{topic",
+    ];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut found = BTreeSet::new();
+    for (path, code) in sources(&root) {
+        let code: String = code.split_whitespace().collect();
+        for call in CALLS.into_iter().filter(|call| code.contains(call)) {
+            assert!(path.starts_with(root.join("queues")), "{path:?}: {call}");
+            found.insert(call);
+        }
+    }
+    assert_eq!(found.len(), CALLS.len(), "only {found:?} still exist");
 }

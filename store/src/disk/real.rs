@@ -112,6 +112,15 @@ struct RealFile {
 }
 
 impl RealFile {
+    fn advise(&self, offset: u64, size: u64, advice: libc::c_int) {
+        let (Ok(offset), Ok(size)) = (offset.try_into(), size.try_into()) else {
+            return;
+        };
+        // SAFETY: advice about a descriptor that `self.file` keeps open. It is advice only: whether
+        // it was taken changes nothing.
+        unsafe { libc::posix_fadvise(self.file.as_raw_fd(), offset, size, advice) };
+    }
+
     fn seek_to(&self, offset: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
         let offset = libc::off_t::try_from(offset).map_err(io::Error::other)?;
         // SAFETY: lseek on a descriptor that `self.file` keeps open; nothing uses its file position.
@@ -166,24 +175,39 @@ impl DiskFile for RealFile {
         self.file.read_exact_at(buffer, offset)
     }
 
+    fn read_cached(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let at = libc::off_t::try_from(offset).map_err(io::Error::other)?;
+        let vector = libc::iovec {
+            iov_base: buffer.as_mut_ptr().cast(),
+            iov_len: buffer.len(),
+        };
+        // SAFETY: the one iovec describes `buffer`, and the descriptor is open.
+        let read =
+            unsafe { libc::preadv2(self.file.as_raw_fd(), &vector, 1, at, libc::RWF_NOWAIT) };
+        match usize::try_from(read).map_err(|_negative| io::Error::last_os_error()) {
+            Ok(read) if read == buffer.len() => Ok(()),
+            Ok(_) => Err(io::ErrorKind::WouldBlock.into()),
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS)) => {
+                self.read_at(buffer, offset)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn prefetch(&self, offset: u64, size: u64) {
+        self.advise(offset, size, libc::POSIX_FADV_WILLNEED);
+    }
+
+    fn disable_readahead(&self) {
+        self.advise(0, 0, libc::POSIX_FADV_RANDOM);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }
 
     fn drop_cache(&self, offset: u64, size: u64) {
-        let (Ok(offset), Ok(size)) = (offset.try_into(), size.try_into()) else {
-            return;
-        };
-        // SAFETY: advice about a descriptor that `self.file` keeps open. It is advice only: whether
-        // it was taken changes nothing.
-        unsafe {
-            libc::posix_fadvise(
-                self.file.as_raw_fd(),
-                offset,
-                size,
-                libc::POSIX_FADV_DONTNEED,
-            )
-        };
+        self.advise(offset, size, libc::POSIX_FADV_DONTNEED);
     }
 
     fn size(&self) -> io::Result<u64> {

@@ -16,6 +16,7 @@
 
 mod append;
 pub(crate) mod base;
+pub(crate) mod checked;
 pub(crate) mod checkpoint;
 mod flush;
 mod flush_mark;

@@ -202,14 +202,14 @@ impl CommitLog {
         }
     }
 
-    /// The stored record at a physical offset, as a slice of the log. `size` is the record's size
-    /// if known (from a consume-queue unit). Only records that end at or before `limit` are
+    /// The stored record at a physical offset, as a slice of the log. `known` is the record's size
+    /// and checksum from its consume-queue unit. Only records that end at or before `limit` are
     /// returned: pass the position after the last applied entry.
     ///
     /// # Errors
     /// [`Error::NoRecord`] when there is no record or it is beyond the limit; [`Error::Corrupt`]
-    /// when it is damaged.
-    pub fn record_at(&self, offset: u64, size: Option<u32>, limit: u64) -> Result<Bytes> {
+    /// when it is damaged; [`Error::NotCached`].
+    pub fn record_at(&self, offset: u64, known: Option<(u32, u32)>, limit: u64) -> Result<Bytes> {
         let none = |what| Error::NoRecord { offset, what };
         if offset >= limit {
             return Err(none("it is beyond the readable end of the log"));
@@ -218,7 +218,7 @@ impl CommitLog {
             .shared()
             .segment(offset)
             .ok_or_else(|| none("it is outside the log"))?;
-        let readable = self.shared().readable(&segment, offset);
+        let readable = self.shared().readable_record(&segment, offset, known);
         readable.map_err(|error| match error {
             Error::Io { .. } if offset < self.min_position() => none("it was removed"),
             error => error,
@@ -232,7 +232,7 @@ impl CommitLog {
         if u64_at(bytes, record::PHYSICAL_OFFSET_AT) != Some(offset) {
             return Err(none("there is no record that says it is there"));
         }
-        if (total as usize) < record::RECORD_MIN || size.is_some_and(|size| size != total) {
+        if (total as usize) < record::RECORD_MIN || known.is_some_and(|(size, _)| size != total) {
             return Err(none("the record has another size"));
         }
         if offset + u64::from(total) > limit {

@@ -49,6 +49,8 @@ pub(crate) struct Segment {
     pub(super) watch: SizeWatch,
     /// Closed once the segment is full and flushed. [`file`](Self::file) opens it again.
     file: Mutex<File>,
+    /// See [`file_for_records`](Self::file_for_records).
+    records_file: Mutex<Option<Arc<dyn DiskFile>>>,
     /// Error number of the first flush that failed. Locked while a flush runs.
     sync_failed: Mutex<Option<i32>>,
     first_index: AtomicU64,
@@ -183,6 +185,7 @@ impl Segment {
             disk: disk.clone(),
             watch: SizeWatch::new(),
             file: Mutex::new(File::Open(file)),
+            records_file: Mutex::new(None),
             sync_failed: Mutex::new(None),
             first_index: AtomicU64::new(NO_INDEX),
             time_ms: AtomicI64::new(NO_TIME),
@@ -240,6 +243,22 @@ impl Segment {
         self.opened(&self.file.lock())
     }
 
+    /// The file for reads of single records, without readahead. It stays open until
+    /// [`forget_all_verified`](Self::forget_all_verified), so only segments in use take a descriptor.
+    pub(crate) fn file_for_records(&self) -> Result<Arc<dyn DiskFile>> {
+        if let Some(file) = &*self.records_file.lock() {
+            return Ok(file.clone());
+        }
+        let state = self.file.lock();
+        let file = match &*state {
+            File::Open(_) => self.opened(&File::Closed),
+            other => self.opened(other),
+        }?;
+        file.disable_readahead();
+        *self.records_file.lock() = Some(file.clone());
+        Ok(file)
+    }
+
     fn opened(&self, file: &File) -> Result<Arc<dyn DiskFile>> {
         match file {
             File::Open(file) => Ok(file.clone()),
@@ -269,6 +288,7 @@ impl Segment {
 
     pub(super) fn set_removed(&self) {
         *self.file.lock() = File::Removed;
+        *self.records_file.lock() = None;
     }
 
     pub(super) fn is_removed(&self) -> bool {
@@ -527,6 +547,7 @@ impl Segment {
     }
 
     pub(crate) fn forget_all_verified(&self) {
+        *self.records_file.lock() = None;
         self.verified_to.lock().clear();
         for word in &self.verified {
             // Most words are zero already. Without a write they stay valid in the caches of all

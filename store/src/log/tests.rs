@@ -280,7 +280,7 @@ fn records_are_stamped_and_found() {
 
     let end = log.end_position();
     let found = log
-        .record_at(offset, Some(first.len() as u32), end)
+        .record_at(offset, Some((first.len() as u32, 0)), end)
         .unwrap();
     assert_eq!(found, stored[0].as_bytes());
     assert_eq!(found.as_ptr(), stored[0].as_bytes().as_ptr(), "not a copy");
@@ -290,7 +290,7 @@ fn records_are_stamped_and_found() {
         stored[1].as_bytes()
     );
     for (offset, size, limit) in [
-        (offset, Some(1), end),
+        (offset, Some((1, 0)), end),
         (offset, None, offset + 10),
         (offset, None, offset),
         (offset + 1, None, end),

@@ -16,6 +16,7 @@ use raftmq_proto::table;
 use crate::budget::PENDING_OVERHEAD;
 use crate::entry::{EntryKind, LogId, StoredEntry, u32_at};
 use crate::error::{Error, Result};
+use crate::log::checked::checksum;
 
 use super::queue::{ArrivalMark, Unit};
 use super::tables::Tables;
@@ -141,6 +142,7 @@ pub(super) fn parse<'a>(
                     physical_offset: position,
                     size: total as u32,
                     tags_code: record.property(properties::TAGS).map_or(0, tags_code),
+                    checksum: checksum(bytes),
                 },
             }),
         }
@@ -160,8 +162,7 @@ impl ParsedRecord<'_> {
             queue_offset: u64::MAX,
             unit: Unit {
                 physical_offset: position,
-                size: 0,
-                tags_code: 0,
+                ..Unit::default()
             },
         }
     }
@@ -382,7 +383,12 @@ impl Call<'_> {
         if queue.bounds.max != record.queue_offset {
             return false;
         }
-        queue.push(record.unit);
+        // An older member that is seeded from this one would take a checksum for the tags code.
+        let has_checksums = tables.feature_level >= table::FEATURE_LEVEL_CHECKSUMS;
+        queue.push(Unit {
+            checksum: record.unit.checksum * u32::from(has_checksums),
+            ..record.unit
+        });
         tables.unpersisted_units += 1;
         if !queue.dirty {
             queue.dirty = true;

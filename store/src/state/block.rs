@@ -94,6 +94,7 @@ mod tests {
             physical_offset: n,
             size: 1,
             tags_code: -1,
+            checksum: 5,
         }
     }
 

@@ -4,7 +4,10 @@
 //! |---|---|---|
 //! | 0 | 8 | physical offset of the record |
 //! | 8 | 4 | size of the record |
-//! | 12 | 8 | tags code |
+//! | 12 | 4 | checksum of the record, XOR the sign extension of the tags code |
+//! | 16 | 4 | tags code |
+//!
+//! Before feature level 6 the tags code took all 8 bytes, so those units have the checksum 0.
 //!
 //! In memory are the units that the database does not have yet and, until the next cut, those of
 //! the last one (see [`super::persist`]): most consumers read nothing older. A queue without new
@@ -31,6 +34,8 @@ pub struct Unit {
     pub size: u32,
     /// Hash of the message's tags; 0 without tags.
     pub tags_code: i64,
+    /// CRC32C of the record, which lets it be verified alone; 0 if the unit has none.
+    pub checksum: u32,
 }
 
 impl Unit {
@@ -40,15 +45,19 @@ impl Unit {
         let (size, tags_code) = rest.split_at_mut(4);
         physical_offset.copy_from_slice(&self.physical_offset.to_be_bytes());
         size.copy_from_slice(&self.size.to_be_bytes());
-        tags_code.copy_from_slice(&self.tags_code.to_be_bytes());
+        debug_assert!(i32::try_from(self.tags_code).is_ok());
+        let packed = self.tags_code.cast_unsigned() ^ (u64::from(self.checksum) << 32);
+        tags_code.copy_from_slice(&packed.to_be_bytes());
         out
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Unit> {
+        let tags_code = u32_at(bytes, 16)?.cast_signed();
         Some(Unit {
             physical_offset: u64_at(bytes, 0)?,
             size: u32_at(bytes, 8)?,
-            tags_code: u64_at(bytes, 12)?.cast_signed(),
+            tags_code: tags_code.into(),
+            checksum: u32_at(bytes, 12)? ^ (tags_code >> 31).cast_unsigned(),
         })
     }
 }
@@ -252,6 +261,19 @@ mod tests {
             physical_offset: n * 1000,
             size: n as u32,
             tags_code: -(n as i64),
+            checksum: n as u32 * 7,
+        }
+    }
+
+    #[test]
+    fn units_of_earlier_formats_have_no_checksum() {
+        for tags_code in [0, 1, -1, i64::from(i32::MIN), i64::from(i32::MAX)] {
+            let earlier = [&[0; 12][..], &tags_code.to_be_bytes()].concat();
+            let mut unit = Unit::decode(&earlier).unwrap();
+            assert_eq!((unit.tags_code, unit.checksum), (tags_code, 0));
+            assert_eq!(unit.encode()[..], earlier);
+            unit.checksum = 0x8765_4321;
+            assert_eq!(Unit::decode(&unit.encode()), Some(unit));
         }
     }
 

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use rocksdb::{ReadOptions, ReadTier};
 
 use raftmq_proto::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::message::record;
 
+use crate::cached;
 use crate::entry::{LogId, u32_at, u64_at};
 use crate::error::{Error, Result};
 
@@ -124,7 +126,9 @@ impl State {
             Err(error) => {
                 // The error is not returned, as the queue's maximum is known. Reading the queue's
                 // units fails with it.
-                tracing::warn!(topic, queue_id, %error, "cannot look up a queue's minimum");
+                if !matches!(error, Error::NotCached) {
+                    tracing::warn!(topic, queue_id, %error, "cannot look up a queue's minimum");
+                }
                 let tables = self.tables();
                 let queue = tables.queue(topic, queue_id);
                 queue.map(|queue| queue.bounds).unwrap_or_default()
@@ -197,7 +201,16 @@ impl State {
     /// # Errors
     /// [`Error::NoRecord`], also for one below [`log_start`](Self::log_start).
     pub fn record(&self, unit: &Unit) -> Result<Bytes> {
-        self.inner.record(unit.physical_offset, Some(unit.size))
+        let known = (unit.size, unit.checksum);
+        self.inner.record(unit.physical_offset, Some(known))
+    }
+
+    /// Has the disk read the records of these ascending units concurrently. Does not wait for it.
+    pub fn prefetch<'a>(&self, units: impl Iterator<Item = &'a Unit>) {
+        // Without a checksum, a read needs the entries around the record, and fetches them itself.
+        let units = units.filter(|unit| unit.checksum != 0);
+        let range = |unit: &Unit| unit.physical_offset..unit.physical_offset + u64::from(unit.size);
+        self.inner.log.prefetch(units.map(range));
     }
 
     /// The applied record at a physical offset, as a slice of the log.
@@ -268,7 +281,7 @@ impl State {
 }
 
 impl super::Inner {
-    fn record(&self, physical_offset: u64, size: Option<u32>) -> Result<Bytes> {
+    fn record(&self, physical_offset: u64, known: Option<(u32, u32)>) -> Result<Bytes> {
         if physical_offset < self.log_start.load(Ordering::Acquire) {
             // The record's segment may have been removed, or be about to be.
             return Err(Error::NoRecord {
@@ -277,13 +290,21 @@ impl super::Inner {
             });
         }
         let limit = self.applied_end.load(Ordering::Acquire);
-        self.log.record_at(physical_offset, size, limit)
+        self.log.record_at(physical_offset, known, limit)
     }
 
     /// A block of units from the database.
     pub(super) fn block(&self, queue: u32, block: u64) -> Result<Option<Vec<u8>>> {
-        self.db
-            .get(rows::block(queue, block))
-            .map_err(|e| self.database(e))
+        let mut options = ReadOptions::default();
+        if cached::is_required() {
+            options.set_read_tier(ReadTier::BlockCache);
+        }
+        let row = self.db.get_opt(rows::block(queue, block), &options);
+        match row {
+            Ok(Some(row)) if !row.is_empty() => Ok(Some(row)),
+            // Only a read that may wait can tell a block that is not cached from a lost one.
+            _ if cached::is_required() => Err(cached::miss()),
+            row => row.map_err(|error| self.database(error)),
+        }
     }
 }

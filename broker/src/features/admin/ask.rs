@@ -20,6 +20,7 @@ use super::Admin;
 use super::connections::OTHERS_WITHIN;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::clients::registry::Client;
+use crate::queues;
 
 /// How long a consumer may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +55,7 @@ impl Admin {
             Refusal::error(text)
         })?;
         let state = &self.group.store().state;
-        let record = state.record_at(offset).ok();
+        let record = queues::record_at(state, offset).ok();
         let record = record.filter(|record| RecordRef::parse(record).is_ok());
         let record = record.ok_or_else(|| {
             Refusal::error(format!("can not find message by the offset, {offset}"))

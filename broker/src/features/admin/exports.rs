@@ -20,6 +20,7 @@ use crate::base::runtime::spawn_blocking;
 use crate::base::time::now_ms;
 use crate::config::later::DelayConfig;
 use crate::features::timers::due::due_of;
+use crate::queues;
 
 /// How many rows of the timer table are read at a time.
 const CHUNK: usize = 1024;
@@ -92,7 +93,8 @@ pub(super) fn delay_offsets(
     for (queue_id, delay) in (0..).zip(&delays.levels) {
         let delay = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
         let sent = done_until.saturating_sub(delay);
-        let offset = state.offset_by_time(name::SCHEDULE_TOPIC, queue_id, sent, Boundary::Lower)?;
+        let offset =
+            queues::offset_by_time(state, name::SCHEDULE_TOPIC, queue_id, sent, Boundary::Lower)?;
         body.offset_table.insert(queue_id + 1, wire(offset));
     }
     Ok(body)
@@ -114,7 +116,7 @@ fn timers_by_topic(state: &State) -> Result<TimerMetricsSerializeWrapper, Refusa
         }
         for (key, _) in &rows {
             // The record may be gone: the message may have been delivered since its row was read.
-            let record = table::record_of(key).and_then(|at| state.record_at(at).ok());
+            let record = table::record_of(key).and_then(|at| queues::record_at(state, at).ok());
             let record = record.as_deref().map(RecordRef::parse);
             if let Some(Ok(record)) = record
                 && record.topic() == name::TIMER_TOPIC

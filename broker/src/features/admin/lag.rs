@@ -16,6 +16,7 @@ use raftmq_proto::header::{
 use super::{Admin, wire};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::base::time::now_ms;
+use crate::queues;
 
 impl Admin {
     /// Answers `GET_CONSUME_STATS` (208) on the leader, which alone knows the saved offsets that are not applied yet.
@@ -89,10 +90,8 @@ impl Admin {
         })?;
         let span = |queue_id| {
             let stored = |offset: Option<u64>| {
-                let stored = offset.and_then(|offset| {
-                    let stored = state.store_time_at(topic, queue_id, offset);
-                    stored.ok().flatten()
-                });
+                let stored =
+                    offset.and_then(|at| queues::store_time_at(state, topic, queue_id, at));
                 stored.unwrap_or(-1)
             };
             let bounds = state.queue_bounds(topic, queue_id);
@@ -164,8 +163,8 @@ impl Admin {
         let consumer_offset = self.offsets.known(group, topic, queue_id).unwrap_or(0);
         let pulled = self.offsets.pulled(group, topic, queue_id).unwrap_or(0);
         let consumed_last = u64::try_from(consumer_offset - 1).ok();
-        let stored = consumed_last
-            .and_then(|last| state.store_time_at(topic, queue_id, last).ok().flatten());
+        let stored =
+            consumed_last.and_then(|last| queues::store_time_at(state, topic, queue_id, last));
         OffsetWrapper {
             broker_offset: wire(state.queue_bounds(topic, queue_id).max),
             consumer_offset,

@@ -12,6 +12,7 @@ use raftmq_store::State;
 use super::{Admin, wire};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::features::addresses::with_store_host;
+use crate::queues;
 
 /// Field that marks a query for a unique key. Such a query finds as many messages as the broker's settings allow, whatever it
 /// asks for.
@@ -72,20 +73,12 @@ impl Admin {
         Ok(RemotingCommand::success().with_body(record))
     }
 
-    /// Answers on a follower that has the message, or returns the request.
-    pub(crate) fn view_on_follower(&self, pending: PendingRequest) -> Option<PendingRequest> {
-        let Ok(response) = self.view_message(&pending) else {
-            return Some(pending);
-        };
-        pending.answer(response);
-        None
-    }
-
     /// The record asked for, or its physical offset when there is none.
     fn record(&self, pending: &PendingRequest) -> Result<Result<Bytes, i64>, Refusal> {
         let header: ViewMessageRequestHeader = pending.header()?;
         let offset = u64::try_from(header.offset).ok();
-        let record = offset.and_then(|offset| self.group.store().state.record_at(offset).ok());
+        let record =
+            offset.and_then(|offset| queues::record_at(&self.group.store().state, offset).ok());
         let whole = record.filter(|record| RecordRef::parse(record).is_ok());
         Ok(whole.ok_or(header.offset))
     }
@@ -104,7 +97,7 @@ fn find(
     // The index gives the newest record first, so the oldest ones are left out if there are too many.
     for offset in &found.offsets {
         // The record may have been trimmed since the index was read.
-        let Ok(record) = state.record_at(*offset) else {
+        let Ok(record) = queues::record_at(state, *offset) else {
             continue;
         };
         bytes += record.len();

@@ -21,6 +21,7 @@ use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::spawn_blocking;
 use crate::features::system::is_system_topic;
 use crate::features::timers::due::due_of;
+use crate::queues;
 
 /// Marks a request 41011 with which a member asks another only for its consumers.
 const CONSUMERS_ONLY: &str = "consumersOnly";
@@ -112,12 +113,12 @@ impl Admin {
                 let next = u64::try_from(offset).unwrap_or(0).max(queue.min);
                 if next < queue.max {
                     summary.lag += queue.max - next;
-                    let units = state.units(&topic, queue_id, next, 1).unwrap_or_default();
+                    let units = queues::units(state, &topic, queue_id, next, 1).unwrap_or_default();
                     let candidates = units.into_iter().chain(first);
                     first = candidates.min_by_key(|unit| unit.physical_offset);
                 }
             }
-            let record = first.and_then(|unit| state.record(&unit).ok());
+            let record = first.and_then(|unit| queues::record(state, &unit, [].iter()).ok()?);
             if let Some(Ok(record)) = record.as_deref().map(RecordRef::parse) {
                 summary.lag_ms = summary.lag_ms.max(now_ms - record.store_timestamp());
             }
@@ -187,7 +188,7 @@ fn pending(state: &State, table: u16, topic: Option<&str>) -> Result<PendingMess
 
 /// `None` if the record is gone: it may have been delivered and trimmed since its row was read.
 fn describe(state: &State, row: &PendingRow) -> Option<PendingMessage> {
-    let bytes = row.record(state).ok()?;
+    let bytes = queues::pending_record(state, row).ok()?;
     let record = RecordRef::parse(&bytes).ok()?;
     let property = |name| record.property(name).map(str::to_owned);
     Some(PendingMessage {

@@ -10,6 +10,7 @@ use raftmq_store::state::Boundary;
 
 use super::{Admin, wire};
 use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::queues;
 
 impl Admin {
     /// Answers `SEARCH_OFFSET_BY_TIMESTAMP` (29).
@@ -20,9 +21,14 @@ impl Admin {
             _ => Boundary::Lower,
         };
         let state = &self.group.store().state;
-        let offset = state
-            .offset_by_time(&header.topic, header.queue_id, header.timestamp, boundary)
-            .map_err(|error| Refusal::error(error.to_string()))?;
+        let offset = queues::offset_by_time(
+            state,
+            &header.topic,
+            header.queue_id,
+            header.timestamp,
+            boundary,
+        )
+        .map_err(|error| Refusal::error(error.to_string()))?;
         Ok(
             RemotingCommand::success().with_header(&SearchOffsetResponseHeader {
                 offset: wire(offset),
@@ -51,11 +57,8 @@ impl Admin {
         let header: GetEarliestMsgStoretimeRequestHeader = pending.header()?;
         let state = &self.group.store().state;
         let min = state.queue_bounds(&header.topic, header.queue_id).min;
-        let timestamp = state
-            .store_time_at(&header.topic, header.queue_id, min)
-            .ok()
-            .flatten()
-            .unwrap_or(-1);
+        let timestamp =
+            queues::store_time_at(state, &header.topic, header.queue_id, min).unwrap_or(-1);
         Ok(RemotingCommand::success()
             .with_header(&GetEarliestMsgStoretimeResponseHeader { timestamp }))
     }

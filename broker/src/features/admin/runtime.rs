@@ -1,14 +1,14 @@
 //! Runtime information (request 28).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use raftmq_proto::body::KvTable;
 use raftmq_proto::frame::{CURRENT_VERSION, RemotingCommand};
 use raftmq_proto::message::name::TIMER_TOPIC;
-use raftmq_proto::message::record::RecordRef;
+use raftmq_store::DurationCounts;
 use raftmq_store::durations::BOUNDS_US;
-use raftmq_store::{CommitLog, DurationCounts, StoredEntry};
 
 use super::size::size_text;
 use super::{Admin, delay_status};
@@ -19,6 +19,7 @@ use crate::base::time::{local_hour, now_ms};
 use crate::config::later::DelayConfig;
 use crate::config::running::Live;
 use crate::features::stats::{Key, Totals};
+use crate::queues;
 
 /// The release whose protocol this broker speaks.
 const VERSION_TEXT: &str = "V5_3_3";
@@ -26,18 +27,19 @@ const VERSION_TEXT: &str = "V5_3_3";
 impl Admin {
     /// Answers `GET_BROKER_RUNTIME_INFO` (28). Tools parse nearly all values as numbers, so none may be missing.
     pub(crate) fn runtime_info(
-        &self,
+        self: &Arc<Self>,
         runtime: &Runtime,
         delays: &DelayConfig,
         pending: PendingRequest,
     ) {
-        let mut table = self.runtime_table(pending.via_endpoint);
+        let admin = Arc::clone(self);
         let (state, now_ms) = (
             self.group.store().state.clone(),
             self.group.clock().now_ms(),
         );
         let delayed = delay_status::read(state, delays.clone(), now_ms);
         runtime.spawn(async move {
+            let mut table = admin.runtime_table(pending.via_endpoint);
             table.extend(delayed.await);
             let body = KvTable { table }.to_json();
             pending.finish(Ok(RemotingCommand::success().with_body(body)));
@@ -189,7 +191,7 @@ impl Admin {
             ("pageCacheLockTimeMills", "0".to_owned()),
             (
                 "earliestMessageTimeStamp",
-                earliest_store_time(log).unwrap_or(-1).to_string(),
+                queues::earliest_store_time(log).unwrap_or(-1).to_string(),
             ),
             (
                 "startAcceptSendRequestTimeStamp",
@@ -307,22 +309,6 @@ impl Admin {
             );
         }
     }
-}
-
-/// When the first message of the log was stored.
-pub(crate) fn earliest_store_time(log: &CommitLog) -> Option<i64> {
-    let first = log.first_index();
-    // The first entries of a log are blank or change topics; the first message follows closely.
-    let entries = log
-        .read(first, log.next_index().min(first + 256), Some(1024 * 1024))
-        .ok()?;
-    let records = entries
-        .iter()
-        .map(StoredEntry::records)
-        .find(|records| !records.is_empty())?;
-    RecordRef::parse(&records)
-        .ok()
-        .map(|record| record.store_timestamp())
 }
 
 /// Upper bounds in µs of RocketMQ's ranges, and their names. The last one has no bound.

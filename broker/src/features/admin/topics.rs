@@ -20,6 +20,7 @@ use crate::base::limits::check_length;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::features::metadata_writer::{self, Change};
 use crate::features::system;
+use crate::queues;
 
 /// Maximum number of queues of a topic: route answers and tools walk them one by one.
 pub(super) const QUEUES_MAX: i32 = 65_536;
@@ -221,12 +222,8 @@ impl Admin {
         let row = |queue_id| {
             let bounds = state.queue_bounds(&header.topic, queue_id);
             let last = bounds.max.checked_sub(1);
-            let stored = last.and_then(|last| {
-                state
-                    .store_time_at(&header.topic, queue_id, last)
-                    .ok()
-                    .flatten()
-            });
+            let stored =
+                last.and_then(|last| queues::store_time_at(state, &header.topic, queue_id, last));
             let queue = MessageQueue::new(&header.topic, &self.names.broker, queue_id);
             let offset = TopicOffset {
                 last_update_timestamp: stored.unwrap_or(0),

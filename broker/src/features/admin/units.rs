@@ -5,15 +5,16 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::QueryConsumeQueueRequestHeader;
 
 use super::{Admin, wire};
-use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::request::{Outcome, Refusal, header};
+use crate::queues;
 
 /// Maximum number of units in one answer: each takes some 100 bytes.
 const UNITS_MAX: i32 = 10_000;
 
 impl Admin {
     /// Answers `QUERY_CONSUME_QUEUE` (321).
-    pub(crate) fn queue_units(&self, pending: &PendingRequest) -> Outcome {
-        let header: QueryConsumeQueueRequestHeader = pending.header()?;
+    pub(crate) fn queue_units(&self, request: &RemotingCommand) -> Outcome {
+        let header: QueryConsumeQueueRequestHeader = header(request)?;
         let topic = header.topic.unwrap_or_default();
         let queue_id = header.queue_id.unwrap_or_default();
         let state = &self.group.store().state;
@@ -33,7 +34,7 @@ impl Admin {
         let from = u64::try_from(header.index.unwrap_or_default()).ok();
         let from = from.filter(|from| (bounds.min..bounds.max).contains(from));
         let units = match from {
-            Some(from) => state.units(&topic, queue_id, from, max),
+            Some(from) => queues::units(state, &topic, queue_id, from, max),
             None => Ok(Vec::new()),
         };
         let units = units.map_err(|error| Refusal::error(error.to_string()))?;

@@ -34,6 +34,7 @@ use crate::base::limits::Usage;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::runtime::spawn;
 use crate::base::time::next_tick;
+use crate::queues;
 pub(crate) use cursors::rows_with_prefix;
 use pending_offsets::{OffsetKey, PendingOffsets, Saved};
 use pulled::Pulled;
@@ -450,7 +451,7 @@ impl Offsets {
         if bounds.min > 0 || bounds.max == 0 {
             return bounds.max == 0;
         }
-        let first = store.state.units(topic, queue_id, 0, 1);
+        let first = queues::units(&store.state, topic, queue_id, 0, 1);
         let recent =
             |offset: u64| store.log.end_position().saturating_sub(offset) <= self.recent_bytes;
         first.is_ok_and(|units| {

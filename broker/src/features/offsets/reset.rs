@@ -33,6 +33,7 @@ use crate::base::runtime::spawn;
 use crate::features::clients::Clients;
 use crate::features::leader::{LeaderService, Leadership};
 use crate::features::metadata_writer::{propose_in_term, refusal_of};
+use crate::queues;
 
 /// How long a change may take.
 const DONE_WITHIN: Duration = Duration::from_secs(4);
@@ -186,7 +187,8 @@ impl Offsets {
         let at_time = match header.timestamp {
             AT_THE_END => max,
             time => {
-                let offset = state.offset_by_time(&header.topic, queue_id, time, Boundary::Lower);
+                let offset =
+                    queues::offset_by_time(state, &header.topic, queue_id, time, Boundary::Lower);
                 wire(offset.map_err(|error| Refusal::error(error.to_string()))?)
             }
         };

@@ -18,7 +18,7 @@ use super::job::Reply;
 use super::owner::{Owner, failure};
 use crate::base::request::Refusal;
 use crate::features::metadata_writer::Change;
-use crate::features::stored::MessageCopy;
+use crate::queues::MessageCopy;
 
 /// A step takes no further message after this many, or this many bytes.
 const STEP_MESSAGES_MAX: usize = 64;

@@ -14,6 +14,7 @@ use super::job::Poll;
 use super::owner::Owner;
 use super::source::Stored;
 use crate::base::request::Refusal;
+use crate::queues;
 
 /// Bytes of records in the response to a peek. The first message always passes.
 const PEEK_BYTES_MAX: usize = 1024 * 1024;
@@ -201,10 +202,8 @@ impl Owner {
             lag.ready += progress.waiting as u64;
             if id < RETRY_QUEUES {
                 lag.ready += max.saturating_sub(progress.cursor.max(min));
-                let time = stored
-                    .state
-                    .store_time_at(&self.topic, id, progress.offset.max(min));
-                oldest.extend(time.ok().flatten());
+                let first = progress.offset.max(min);
+                oldest.extend(queues::store_time_at(stored.state, &self.topic, id, first));
             }
         }
         lag.oldest_timestamp = oldest.into_iter().min().unwrap_or(0);

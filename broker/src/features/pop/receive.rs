@@ -32,7 +32,7 @@ use crate::features::metadata_writer::Change;
 use crate::features::pull::HOLD_MAX_MS;
 use crate::features::pull::checks::filter_of;
 use crate::features::send::checks::group_not_exist;
-use crate::features::stored::MessageCopy;
+use crate::queues::MessageCopy;
 
 const ATTEMPT_ID: &str = "attemptId";
 /// RocketMQ's text for any filter that it cannot use.

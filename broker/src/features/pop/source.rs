@@ -10,6 +10,7 @@ use raftmq_store::State;
 use raftmq_store::state::Unit;
 
 use super::job::Filter;
+use crate::queues;
 
 /// Units that one scan examines.
 const EXAMINED_MAX: usize = 1024;
@@ -45,7 +46,9 @@ impl Stored<'_> {
     }
 
     fn units(&self, queue: i32, from: u64, max: usize) -> Result<Vec<Unit>, String> {
-        let units = self.with(queue, |topic, id| self.state.units(topic, id, from, max));
+        let units = self.with(queue, |topic, id| {
+            queues::units(self.state, topic, id, from, max)
+        });
         units.map_err(|error| error.to_string())
     }
 
@@ -54,13 +57,22 @@ impl Stored<'_> {
         Some(self.units(queue, offset, 1).ok()?.first()?.physical_offset)
     }
 
-    /// The key and record of a message, if it is wanted.
-    fn select(&self, queue: i32, unit: &Unit, work: &mut usize) -> Result<Selected, String> {
+    /// The key and record of a message, if it is wanted. `next` are the units after it.
+    fn select(
+        &self,
+        queue: i32,
+        unit: &Unit,
+        next: &[Unit],
+        work: &mut usize,
+    ) -> Result<Selected, String> {
         let filter = self.filter.filter(|_| queue < RETRY_QUEUES);
-        if filter.is_some_and(|filter| !filter.tags.matches_code(unit.tags_code)) {
+        let passes = |unit: &&Unit| filter.is_none_or(|it| it.tags.matches_code(unit.tags_code));
+        if !passes(&unit) {
             return Ok(None);
         }
-        let bytes = self.state.record(unit).map_err(|error| error.to_string())?;
+        let bytes = queues::record(self.state, unit, next.iter().filter(passes));
+        let bytes = bytes.map_err(|error| error.to_string())?;
+        let bytes = bytes.ok_or("the message was trimmed")?;
         let record = RecordRef::parse(&bytes).map_err(|error| error.to_string())?;
         let is_wanted = match filter {
             Some(Filter {
@@ -96,8 +108,9 @@ impl Stored<'_> {
                 break;
             }
             examined += units.len();
-            for unit in &units {
-                if let Some((key, record)) = self.select(queue, unit, &mut work)? {
+            for (nth, unit) in units.iter().enumerate() {
+                let next = &units[nth + 1..];
+                if let Some((key, record)) = self.select(queue, unit, next, &mut work)? {
                     let offset = scan.next;
                     scan.messages.push(Message {
                         offset,
@@ -120,7 +133,7 @@ impl Stored<'_> {
         let units = (min..max)
             .contains(&offset)
             .then(|| self.units(queue, offset, 1));
-        self.state.record(units?.ok()?.first()?).ok()
+        queues::record(self.state, units?.ok()?.first()?, [].iter()).ok()?
     }
 }
 

@@ -17,6 +17,7 @@ use super::{Pull, PullProcessor, Role};
 use crate::base::request::Refusal;
 use crate::base::time::next_tick;
 use crate::features::metadata_writer::is_forbidden;
+use crate::queues::{self, NotReady};
 
 /// The longest a pull is held, whatever its client asks for: half the idle time of a connection.
 pub(crate) const HOLD_MAX_MS: u64 = 60_000;
@@ -100,22 +101,56 @@ impl PullProcessor {
 
     /// Reads the queue of a held pull once more. With `may_hold`, a message has woken the pull: it is held again if its SQL92 expression,
     /// which the table does not know, excludes that message. Otherwise its client would pull again for each message that it does not want.
-    fn read_again(self: &Arc<Self>, mut pull: Pull, may_hold: bool) {
+    fn read_again(self: &Arc<Self>, pull: Pull, may_hold: bool) {
+        let Some(pull) = self.check_again(pull) else {
+            return;
+        };
+        match queues::now(|| self.read(&pull)) {
+            Ok(outcome) => self.answer_or_hold(pull, outcome, may_hold),
+            Err(NotReady) => self.read_from_disk(pull, may_hold),
+        }
+    }
+
+    /// As [`read_again`](Self::read_again), on a thread that may wait for the disk.
+    pub(super) fn read_from_disk(self: &Arc<Self>, pull: Pull, may_hold: bool) {
+        let processor = Arc::clone(self);
+        self.readers.spawn(move || {
+            let is_abandoned = pull.pending.session().is_some_and(|it| !it.is_open());
+            if !is_abandoned && let Some(pull) = processor.check_again(pull) {
+                let outcome = processor.read(&pull);
+                processor.answer_or_hold(pull, outcome, may_hold);
+            }
+        });
+    }
+
+    /// Applies what has changed while a pull waited. `None` if that has answered it.
+    fn check_again(self: &Arc<Self>, mut pull: Pull) -> Option<Pull> {
         // The next pull waits for fresh rules, whereas an error would pause the consumer for 3 s.
         if self.clients.guard.is_outdated() {
             let offset = pull.header.queue_offset;
-            return pull
-                .pending
-                .answer(pull_again(offset, "rules are outdated"));
+            let again = pull_again(offset, "rules are outdated");
+            pull.pending.answer(again);
+            return None;
         }
         if let Err(refusal) = self.check_still_allowed(&pull) {
-            return pull.pending.refuse(refusal);
+            pull.pending.refuse(refusal);
+            return None;
         }
         if let Some(offset) = self.reset_offset(&pull) {
-            return self.answer_reset(pull, offset);
+            self.answer_reset(pull, offset);
+            return None;
         }
         self.renew_filter(&mut pull);
-        match self.read(&pull) {
+        Some(pull)
+    }
+
+    fn answer_or_hold(
+        self: &Arc<Self>,
+        mut pull: Pull,
+        outcome: Result<Reading, String>,
+        may_hold: bool,
+    ) {
+        match outcome {
             Ok(reading)
                 if may_hold
                     && pull.allowed.expression.is_some()

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! request ─▶ checks ─▶ read ─▶ answer: slices of the log, not copied
+//!                        ├ not in memory ─▶ read once more, on a thread of `Readers` ─▶ answer
 //!                        └ nothing there ─▶ HoldTable ─(arrival, timeout, change of leader)─▶ read once more ─▶ answer
 //! ```
 
@@ -37,6 +38,7 @@ use crate::features::clients::Clients;
 use crate::features::metadata_writer::{Change, MetadataWriter};
 use crate::features::offsets::Offsets;
 use crate::features::stats::Stats;
+use crate::queues::{self, Readers};
 use checks::{Allowed, PullContext, PullRefusal, Rules};
 use hold::HoldTable;
 pub(crate) use long_polling::{HOLD_MAX_MS, Waker};
@@ -71,6 +73,7 @@ pub(crate) struct PullProcessor {
     pub(crate) metadata: MetadataWriter,
     pub(crate) stats: Arc<Stats>,
     pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
+    pub(crate) readers: Readers,
     pub(crate) recent_bytes: u64,
     pub(crate) addresses: Arc<Addresses>,
     /// Whether there is a leader endpoint: broker 0 is then an address that only a leader with a quorum has.
@@ -92,17 +95,12 @@ impl Queue for AppliedQueue<'_> {
     }
 
     fn units(&self, from: u64, max: usize) -> Result<Vec<Unit>, String> {
-        self.state
-            .units(self.topic, self.queue_id, from, max)
-            .map_err(|error| error.to_string())
+        let units = queues::units(self.state, self.topic, self.queue_id, from, max);
+        units.map_err(|error| error.to_string())
     }
 
-    fn record(&self, unit: &Unit) -> Result<Option<Bytes>, String> {
-        match self.state.record(unit) {
-            Ok(record) => Ok(Some(record)),
-            Err(_) if unit.physical_offset < self.state.log_start() => Ok(None),
-            Err(error) => Err(error.to_string()),
-        }
+    fn record(&self, unit: &Unit, next: &[Unit]) -> Result<Option<Bytes>, String> {
+        queues::record(self.state, unit, next.iter()).map_err(|error| error.to_string())
     }
 }
 
@@ -232,7 +230,11 @@ impl PullProcessor {
             pull.pending.refuse(refusal);
             return None;
         }
-        match self.read(&pull) {
+        let Ok(outcome) = queues::now(|| self.read(&pull)) else {
+            self.read_from_disk(pull, false);
+            return None;
+        };
+        match outcome {
             Err(_) if may_return => return Some(pull.pending),
             Ok(reading) if may_return && reading.status.needs_leader() => {
                 return Some(pull.pending);

@@ -24,7 +24,8 @@ pub(crate) trait Queue {
     /// Up to `max` units from `from` on; an error when the store cannot read them back.
     fn units(&self, from: u64, max: usize) -> Result<Vec<Unit>, String>;
     /// The record of a unit; `None` if the log was trimmed beyond it, an error when it cannot be read.
-    fn record(&self, unit: &Unit) -> Result<Option<Bytes>, String>;
+    /// `next` are the units whose records are likely to be read afterwards.
+    fn record(&self, unit: &Unit, next: &[Unit]) -> Result<Option<Bytes>, String>;
 }
 
 /// What a pull asks for.
@@ -168,6 +169,7 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
     }
     let Selection {
         units,
+        mut records,
         examined,
         end,
         ..
@@ -180,18 +182,15 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
         true => Status::NoMatchedMessage,
         false => Status::Found,
     };
-    let mut records = Vec::with_capacity(units.len());
-    for (unit, record) in units {
-        let record = match record {
-            Some(record) => Some(record),
-            None => queue.record(&unit)?,
-        };
-        match record {
-            Some(record) => records.push(record),
-            // The log was trimmed in the meantime. The next pull from this offset is told where the queue begins now.
-            None => return Ok(nothing(Status::MessageWasRemoving, from)),
+    for (nth, (unit, record)) in units.iter().zip(&mut records).enumerate() {
+        if record.is_none() {
+            *record = queue.record(unit, &units[nth + 1..])?;
         }
     }
+    let Some(records) = records.into_iter().collect() else {
+        // The log was trimmed in the meantime. The next pull from this offset is told where the queue begins now.
+        return Ok(nothing(Status::MessageWasRemoving, from));
+    };
     Ok(Reading {
         status,
         next,
@@ -203,8 +202,10 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
 }
 
 struct Selection {
-    /// The units that passed the filter, each with its record if the SQL92 expression had to read it.
-    units: Vec<(Unit, Option<Bytes>)>,
+    /// The units that passed the filter.
+    units: Vec<Unit>,
+    /// The record of each, if the SQL92 expression had to read it.
+    records: Vec<Option<Bytes>>,
     bytes: usize,
     /// Number of units examined, whether taken or filtered out.
     examined: u64,
@@ -215,6 +216,7 @@ struct Selection {
 fn select_units(queue: &impl Queue, wish: ReadLimits<'_>, from: u64) -> Result<Selection, String> {
     let mut taken = Selection {
         units: Vec::new(),
+        records: Vec::new(),
         bytes: 0,
         examined: 0,
         end: 0,
@@ -234,13 +236,13 @@ fn select_units(queue: &impl Queue, wish: ReadLimits<'_>, from: u64) -> Result<S
             break;
         }
         budget -= units.len().min(budget);
-        for unit in units {
+        for (nth, unit) in units.iter().enumerate() {
             let end = unit.physical_offset + u64::from(unit.size);
             let (is_wanted, record) = match wish.expression {
                 None => (wish.filter.matches_code(unit.tags_code), None),
                 // The expression has read as much as one pull may: the next pull continues with this unit.
                 Some(_) if work == 0 => return Ok(taken),
-                Some(expression) => select(queue, &unit, expression, &mut work)?,
+                Some(expression) => select(queue, unit, &units[nth + 1..], expression, &mut work)?,
             };
             if is_wanted {
                 let size = unit.size as usize;
@@ -250,7 +252,8 @@ fn select_units(queue: &impl Queue, wish: ReadLimits<'_>, from: u64) -> Result<S
                     return Ok(taken);
                 }
                 taken.bytes += size;
-                taken.units.push((unit, record));
+                taken.units.push(*unit);
+                taken.records.push(record);
             }
             taken.examined += 1;
             taken.end = end;
@@ -264,10 +267,11 @@ fn select_units(queue: &impl Queue, wish: ReadLimits<'_>, from: u64) -> Result<S
 fn select(
     queue: &impl Queue,
     unit: &Unit,
+    next: &[Unit],
     selector: &Selector,
     work: &mut usize,
 ) -> Result<(bool, Option<Bytes>), String> {
-    let Some(record) = queue.record(unit)? else {
+    let Some(record) = queue.record(unit, next)? else {
         return Ok((true, None));
     };
     let parsed = RecordRef::parse(&record).map_err(|error| error.to_string())?;
@@ -305,6 +309,7 @@ mod tests {
                 physical_offset: n as u64 * 10,
                 size: 10,
                 tags_code: tags_code(tag),
+                checksum: 0,
             };
             Ok(self
                 .tags
@@ -316,7 +321,7 @@ mod tests {
                 .collect())
         }
 
-        fn record(&self, unit: &Unit) -> Result<Option<Bytes>, String> {
+        fn record(&self, unit: &Unit, _: &[Unit]) -> Result<Option<Bytes>, String> {
             Ok((!self.removed).then(|| Bytes::from(vec![0; unit.size as usize])))
         }
     }

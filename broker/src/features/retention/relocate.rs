@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::table;
-use raftmq_raft::{Messages, ProposeError, Step};
+use raftmq_raft::{ProposeError, Step};
 use raftmq_store::budget::{PENDING_OVERHEAD, WriteClass};
 use raftmq_store::{Error, Store};
 use tokio::time::{Instant, sleep};
@@ -24,6 +24,7 @@ use crate::base::time::next_tick;
 use crate::features::leader::{LeaderService, Leadership};
 use crate::features::timers::Timers;
 use crate::features::transactions::{Claim, Claims};
+use crate::queues;
 
 /// Most records in one step.
 const STEP_RECORDS: usize = 1024;
@@ -245,7 +246,7 @@ impl Batch {
                 row.value = value;
                 batch.claims.push(claim);
             }
-            let bytes = match row.record(state) {
+            let bytes = match queues::pending_record(state, &row) {
                 Err(error @ (Error::Corrupt { .. } | Error::NoRecord { .. })) => {
                     Err(error.to_string())
                 }
@@ -260,12 +261,9 @@ impl Batch {
                         break;
                     }
                     batch.step.writes.extend(row.relocate(&record, copies));
-                    batch.step.messages.push(Messages {
-                        topic: record.topic().into(),
-                        queue_id: record.queue_id(),
-                        records: BytesMut::from(record.as_bytes()),
-                        count: 1,
-                    });
+                    let (topic, bytes) = (record.topic().into(), BytesMut::from(record.as_bytes()));
+                    let copy = queues::batch(topic, record.queue_id(), bytes, 1);
+                    batch.step.messages.push(copy);
                     batch.bytes += size;
                     copies += 1;
                 }

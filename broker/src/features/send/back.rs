@@ -19,8 +19,9 @@ use super::SendProcessor;
 use super::checks::{self, Lookup, group_not_exist};
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::metadata_writer::{Change, put_topic, refusal_of};
-use crate::features::stored::MessageCopy;
 use crate::features::timers::due::Due;
+use crate::queues;
+use crate::queues::MessageCopy;
 
 /// How long storing the message may take. Stock consumers wait 5 s.
 const OUTCOME_WITHIN: Duration = Duration::from_secs(3);
@@ -54,7 +55,7 @@ impl SendProcessor {
             return Ok(RemotingCommand::success());
         }
         let bytes = u64::try_from(header.offset).ok();
-        let bytes = bytes.and_then(|offset| self.lookup.message_at(offset));
+        let bytes = bytes.and_then(|offset| queues::message_at(&self.group.store().state, offset));
         let record = bytes.as_deref().map(RecordRef::parse);
         let Some(Ok(record)) = record else {
             let text = format!("look message by offset failed, {}", header.offset);

@@ -25,7 +25,7 @@ use raftmq_proto::header::{
     EnsureTopicRequestHeader, SendMessageRequestHeader, SendMessageResponseHeader,
 };
 use raftmq_proto::message::{id, name, properties};
-use raftmq_raft::{Group, Messages, ProposeError, QuorumState, Step, Stored};
+use raftmq_raft::{Group, ProposeError, QuorumState, Step, Stored};
 use raftmq_store::pending::with_size;
 
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
@@ -40,6 +40,7 @@ use crate::features::stats::Stats;
 use crate::features::timers::Timers;
 use crate::features::timers::due::Due;
 use crate::features::unique_key::UniqueKeys;
+use crate::queues;
 use checks::{Placement, QueueChoice, Rules, SendContext};
 use message::{Envelope, Message, Stamp, Waits};
 use waiting::WaitingTable;
@@ -240,12 +241,7 @@ impl SendProcessor {
             Some(waits) => waits.place(),
             None => (place.topic.topic_name.as_str(), place.queue_id),
         };
-        let messages = Messages {
-            topic: Arc::from(topic),
-            queue_id,
-            records,
-            count,
-        };
+        let messages = queues::batch(Arc::from(topic), queue_id, records, count);
         let due = match waits {
             Some(Waits::Time(due)) => Some(due),
             Some(Waits::Transaction) | None => None,

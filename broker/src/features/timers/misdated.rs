@@ -20,6 +20,7 @@ use crate::base::runtime::spawn_blocking;
 use crate::base::time::next_tick;
 use crate::config::later::DelayConfig;
 use crate::features::leader::Leadership;
+use crate::queues;
 
 const POLL: Duration = Duration::from_millis(500);
 /// A scan reads every suspect record, so it pauses this many times as long as it worked.
@@ -119,7 +120,7 @@ impl Timers {
         };
         for (key, _) in rows {
             scan.from = Some([&*key, &[0]].concat());
-            let bytes = match state.record_at(table::record_of(&key).unwrap_or_default()) {
+            let bytes = match queues::record_at(state, table::record_of(&key).unwrap_or_default()) {
                 Ok(bytes) => bytes,
                 // Look again after the repair.
                 Err(_) => {

@@ -35,7 +35,8 @@ use crate::features::addresses::Addresses;
 use crate::features::leader::{LeaderService, Leadership};
 use crate::features::stats::Stats;
 use crate::features::stats::rocketmq::DueMessage;
-use crate::features::stored::MessageCopy;
+use crate::queues;
+use crate::queues::MessageCopy;
 use due::due_of;
 
 /// Most messages delivered in one step.
@@ -228,7 +229,7 @@ fn message(
     store_host: SocketAddr,
 ) -> raftmq_store::Result<Option<Messages>> {
     let place = table::record_of(key).unwrap_or_default();
-    let bytes = match state.record_at(place) {
+    let bytes = match queues::record_at(state, place) {
         Ok(bytes) => bytes,
         Err(error @ raftmq_store::Error::NoRecord { .. }) => {
             tracing::error!(%error, "a delayed message is gone");

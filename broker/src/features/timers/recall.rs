@@ -22,6 +22,7 @@ use super::due::{due_of, key_hash, row_prefix};
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::runtime::spawn_blocking;
 use crate::features::metadata_writer::refusal_of;
+use crate::queues;
 
 /// How long a recall may take.
 const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
@@ -216,7 +217,7 @@ fn copies(
 }
 
 fn copy_at(state: &State, key: &[u8], handle: &Handle) -> raftmq_store::Result<Option<Pending>> {
-    let bytes = match state.record_at(table::record_of(key).unwrap_or_default()) {
+    let bytes = match queues::record_at(state, table::record_of(key).unwrap_or_default()) {
         Ok(bytes) => bytes,
         Err(raftmq_store::Error::NoRecord { .. }) => return Ok(None),
         // The message may be the one, and be delivered once the damage is repaired.

@@ -21,7 +21,8 @@ use crate::base::access::{Action, Resource};
 use crate::base::request::{PendingRequest, Refusal};
 use crate::base::runtime::spawn_blocking;
 use crate::features::leader::{LeaderService, Leadership};
-use crate::features::stored::MessageCopy;
+use crate::queues;
+use crate::queues::MessageCopy;
 
 /// Open transactions that are read at a time.
 const CHUNK: usize = 256;
@@ -279,7 +280,7 @@ fn read(
         // The transaction may have ended or moved before it was claimed, so its row is read again.
         let row = state.open_transaction(half).ok()??;
         let checks = count_of(&row);
-        let record = row.record(state);
+        let record = queues::pending_record(state, &row);
         let record =
             record.inspect_err(|error| tracing::warn!(%error, "a half message cannot be read"));
         Some(Open {

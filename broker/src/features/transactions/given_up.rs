@@ -22,7 +22,8 @@ use crate::base::request::{Outcome, Refusal, header};
 use crate::base::runtime::spawn_blocking;
 use crate::features::leader::Leadership;
 use crate::features::metadata_writer::Change;
-use crate::features::stored::MessageCopy;
+use crate::queues;
+use crate::queues::MessageCopy;
 
 const TOPIC: &str = name::TRANS_CHECK_MAX_TIME_TOPIC;
 /// Rows that one step deletes at most.
@@ -95,7 +96,7 @@ impl Transactions {
             Refusal::error(format!("msgId = '{id}' is no offset message id: {error}"))
         })?;
         let state = &self.group.store().state;
-        let record = state.record_at(offset).ok();
+        let record = queues::record_at(state, offset).ok();
         let Some(Ok(record)) = record.as_deref().map(RecordRef::parse) else {
             let text = format!("can not find message by the offset, {offset}");
             return Err(Refusal::error(text));

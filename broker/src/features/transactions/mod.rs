@@ -43,9 +43,10 @@ use crate::features::addresses::Addresses;
 use crate::features::clients::Clients;
 use crate::features::metadata_writer::{MetadataWriter, refusal_of};
 use crate::features::stats::Stats;
-use crate::features::stored::MessageCopy;
 use crate::features::timers::Timers;
 use crate::features::timers::due::Due;
+use crate::queues;
+use crate::queues::MessageCopy;
 
 /// How long the end of a transaction may take.
 const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
@@ -146,8 +147,8 @@ impl Transactions {
         };
         let row = row.map_err(|error| Refusal::error(error.to_string()))?;
         let bytes = match &row {
-            Some(row) => row.record(state),
-            None => state.record_at(half),
+            Some(row) => queues::pending_record(state, row),
+            None => queues::record_at(state, half),
         };
         let bytes = bytes.map_err(|_gone| not_found("there is no message (any more)"))?;
         let record =

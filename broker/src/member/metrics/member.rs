@@ -23,6 +23,7 @@ use crate::features::pop::Pops;
 use crate::features::stats::GroupTopic;
 use crate::features::timers::due::due_of;
 use crate::listeners::endpoint::Endpoint;
+use crate::queues;
 
 /// Maximum number of rows of a table that are counted: a scrape must not read millions.
 pub(super) const ROWS_COUNTED: usize = 10_000;
@@ -398,7 +399,7 @@ fn write_disk(page: &mut Page, group: &Group) {
     let help = "Whether the disk is full or a flush hangs, so that this member does not lead.";
     let trouble = group.disk_trouble().borrow().is_some();
     page.gauge("raftmq_disk_trouble", help, &[], trouble);
-    if let Some(ms) = crate::features::admin::runtime::earliest_store_time(&store.log) {
+    if let Some(ms) = queues::earliest_store_time(&store.log) {
         let help = "When the oldest message was stored that is still there.";
         page.gauge(
             "raftmq_log_oldest_message_timestamp_seconds",
@@ -443,7 +444,7 @@ fn write_dead_letters(page: &mut Page, group: &Group) {
             let consumers = name.strip_prefix(DLQ_TOPIC_PREFIX)?;
             let newest = (0..topic.write_queue_nums).filter_map(|queue_id| {
                 let last = state.queue_bounds(name, queue_id).max.checked_sub(1)?;
-                state.store_time_at(name, queue_id, last).ok()?
+                queues::store_time_at(state, name, queue_id, last)
             });
             Some((now_ms.saturating_sub(newest.max()?).max(0), consumers))
         })
@@ -482,7 +483,7 @@ fn write_lag(page: &mut Page, state: &State, pops: &Pops) {
     let now_ms = now_ms();
     let age = |lag: &Lag| {
         let stored = lag.behind.iter().filter_map(|(queue_id, offset)| {
-            state.store_time_at(&lag.name.1, *queue_id, *offset).ok()?
+            queues::store_time_at(state, &lag.name.1, *queue_id, *offset)
         });
         stored.min().map_or(0, |stored| (now_ms - stored).max(0)) as f64 / 1000.0
     };

@@ -313,6 +313,7 @@ impl Case {
                     physical_offset: at,
                     size,
                     tags_code: tags_code(TAGS[sent.tag]),
+                    checksum: 0,
                 };
                 queued.push((sent, unit));
             }

@@ -6,8 +6,8 @@ use raftmq_raft::Group;
 
 use super::{OVERFLOW, STORAGE, consumption};
 use crate::dispatch::Dispatch;
-use crate::features::admin::runtime::earliest_store_time;
 use crate::member::metrics::member::{Lag, largest_lags};
+use crate::queues;
 
 /// A consumer group's progress in a topic. Ages are in ms.
 #[derive(Default)]
@@ -57,7 +57,7 @@ pub(super) fn write_storage(page: &mut Page, group: &Group) {
     ] {
         page.gauge(name, help, &STORAGE, marks.log_end.saturating_sub(position));
     }
-    if let Some(earliest) = earliest_store_time(&store.log) {
+    if let Some(earliest) = queues::earliest_store_time(&store.log) {
         let name = "rocketmq_storage_message_reserve_time_milliseconds";
         let age = group.clock().now_ms().saturating_sub(earliest).max(0);
         page.gauge(name, "Age of the oldest retained message.", &STORAGE, age);
@@ -85,7 +85,7 @@ impl Progress {
         let (state, (group, topic)) = (&dispatch.group.store().state, &lag.name);
         let now_ms = dispatch.group.clock().now_ms();
         let age = |queue_id, offset| {
-            let stored = state.store_time_at(topic, queue_id, offset).ok().flatten();
+            let stored = queues::store_time_at(state, topic, queue_id, offset);
             stored.map_or(0, |stored| now_ms.saturating_sub(stored))
         };
         let mut progress = Progress {

@@ -13,6 +13,7 @@ use raftmq_store::State;
 use super::{STORAGE, labels_of, largest, stored_topic};
 use crate::features::timers::due::due_of;
 use crate::member::metrics::member::ROWS_COUNTED;
+use crate::queues;
 
 /// A scrape reads no further record of a table after this many bytes.
 const BYTES_READ: usize = 64 << 20;
@@ -29,7 +30,7 @@ fn count_by_topic(
 ) -> BTreeMap<String, u64> {
     let (mut counts, mut read) = (BTreeMap::new(), 0);
     for (key, _) in state.rows(table, &[], ROWS_COUNTED).unwrap_or_default() {
-        let bytes = table::record_of(&key).and_then(|at| state.record_at(at).ok());
+        let bytes = table::record_of(&key).and_then(|at| queues::record_at(state, at).ok());
         let record = bytes.as_deref().and_then(|it| RecordRef::parse(it).ok());
         let record = record.filter(|record| record.topic() == waits_in);
         if let Some(topic) = record.and_then(|record| record.property(properties::REAL_TOPIC)) {

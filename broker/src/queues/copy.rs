@@ -9,6 +9,8 @@ use raftmq_proto::message::properties::{self, PropertiesBuilder};
 use raftmq_proto::message::record::{NewRecord, RecordError, RecordRef};
 use raftmq_raft::Messages;
 
+use super::batch;
+
 /// A copy of a stored message, for another queue. What has no field here is copied as it is.
 pub(crate) struct MessageCopy<'a> {
     pub(crate) record: RecordRef<'a>,
@@ -79,11 +81,6 @@ impl<'a> MessageCopy<'a> {
             properties: self.properties.as_str(),
         }
         .encode(&mut records)?;
-        Ok(Messages {
-            topic: Arc::clone(&self.topic),
-            queue_id: self.queue_id,
-            records,
-            count: 1,
-        })
+        Ok(batch(Arc::clone(&self.topic), self.queue_id, records, 1))
     }
 }

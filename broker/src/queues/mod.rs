@@ -1,0 +1,12 @@
+//! The features' only access to messages: reading them from the store, and appending them.
+
+mod append;
+mod copy;
+mod read;
+
+pub(crate) use append::batch;
+pub(crate) use copy::MessageCopy;
+pub(crate) use read::{
+    NotReady, Readers, earliest_store_time, message_at, now, offset_by_time, pending_record,
+    record, record_at, store_time_at, units,
+};

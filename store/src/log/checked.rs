@@ -1,0 +1,200 @@
+//! Reading one record by its own checksum, without the entries around it.
+//!
+//! Invariant: the checksum only ever confirms a record. If it does not match or the read fails,
+//! the entries' CRCs decide, and [`holes`](super::holes) finds the bounds of any corruption.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::cached;
+use crate::error::Result;
+
+use super::segment::Segment;
+use super::{CommitLog, Shared};
+
+/// Bytes of a record that are read at once.
+const PIECE: u32 = 64 * 1024;
+/// Records with less than this between them are fetched in one request to the device.
+const GAP_MAX: u64 = 32 * 1024;
+/// Bytes fetched after records that are that close, as their reader needs most of the log.
+const READAHEAD: u64 = 2 * 1024 * 1024;
+/// Records that have to be close for that. A producer's batch alone is not enough.
+const DENSE_FROM: usize = 8;
+/// Linux shortens longer advice to the device's readahead window.
+const ADVICE_MAX: u64 = 128 * 1024;
+
+/// The checksum of a record's bytes. 0 stands for none, which only costs a slower read.
+pub(crate) fn checksum(record: &[u8]) -> u32 {
+    crc32c::crc32c(record)
+}
+
+impl CommitLog {
+    /// Has the device read these ascending ranges of the log concurrently, without waiting for it.
+    pub(crate) fn prefetch(&self, records: impl Iterator<Item = Range<u64>>) {
+        for range in plan(records) {
+            let Some(segment) = self.shared().segment(range.start) else {
+                continue;
+            };
+            let Ok(file) = segment.file_for_records() else {
+                continue;
+            };
+            let end = range.end.min(segment.end()).min(self.shared().end());
+            for from in (range.start..end).step_by(ADVICE_MAX as usize) {
+                file.prefetch(from - segment.start, ADVICE_MAX.min(end - from));
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Fails unless the record at a position is intact and can be read through the map. The
+    /// `pread` comes first, because through the map a bad block would be a signal.
+    pub(super) fn readable_record(
+        &self,
+        segment: &Arc<Segment>,
+        position: u64,
+        known: Option<(u32, u32)>,
+    ) -> Result<()> {
+        self.require_file(segment)?;
+        if position >= self.trusted_from() {
+            return Ok(());
+        }
+        let known = known.filter(|(_, checksum)| *checksum != 0);
+        let is_intact = match known {
+            Some((size, checksum)) => read_checksum(segment, position, size) == Some(checksum),
+            None => segment.is_verified(position),
+        };
+        if is_intact {
+            return Ok(());
+        }
+        if cached::is_required() {
+            return Err(cached::miss());
+        }
+        if known.is_some() {
+            // The corruption may be newer than the last verification of its window.
+            segment.forget_all_verified();
+        }
+        self.check(segment, position)
+    }
+}
+
+/// The checksum of what the file has at a record's place; `None` if it cannot be read.
+fn read_checksum(segment: &Segment, position: u64, size: u32) -> Option<u32> {
+    let file = segment.file_for_records().ok()?;
+    let mut buffer = vec![0; size.min(PIECE) as usize];
+    let mut checksum = 0;
+    for done in (0..size).step_by(PIECE as usize) {
+        let piece = &mut buffer[..(size - done).min(PIECE) as usize];
+        let offset = position - segment.start + u64::from(done);
+        match cached::is_required() {
+            true => file.read_cached(piece, offset).ok()?,
+            false => file.read_at(piece, offset).ok()?,
+        }
+        checksum = crc32c::crc32c_append(checksum, piece);
+    }
+    Some(checksum)
+}
+
+/// The ranges to fetch for ascending records. Only a reader whose records are all close gets
+/// readahead: for any other, it would fetch other topics' messages.
+fn plan(records: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+    let (mut ranges, mut count) = (Vec::<Range<u64>>::new(), 0);
+    for record in records {
+        count += 1;
+        match ranges.last_mut() {
+            Some(last) if record.start < last.end + GAP_MAX => last.end = last.end.max(record.end),
+            _ => ranges.push(record),
+        }
+    }
+    if let [dense] = &mut ranges[..]
+        && count >= DENSE_FROM
+    {
+        dense.end += READAHEAD;
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::super::tests::{DIR, by_hand, ignore, message, open};
+    use super::*;
+    use crate::disk::MemoryDisk;
+    use crate::entry::{EntryKind, HEADER, LogId, NewEntry};
+    use crate::error::Error;
+    use crate::log::segment::file_name;
+
+    /// A reopened log, and position, size and checksum of the record in its second entry.
+    fn filled(disk: &MemoryDisk, body_bytes: usize) -> (CommitLog, u64, (u32, u32)) {
+        let options = by_hand(1 << 20);
+        let log = open(disk, &options).unwrap();
+        for index in 0..3 {
+            let entry = NewEntry::Fresh {
+                id: LogId::new(1, index),
+                kind: EntryKind::Data,
+                command_len: 0,
+                body: message("t", &vec![7; body_bytes]),
+            };
+            log.append([entry], ignore()).unwrap();
+        }
+        let entry = log.read(1, 2, None).unwrap().remove(0);
+        let record = entry.records_slice();
+        let known = (u32::try_from(record.len()).unwrap(), checksum(record));
+        let position = entry.position + HEADER as u64;
+        drop((entry, log));
+        (open(disk, &options).unwrap(), position, known)
+    }
+
+    #[test]
+    fn no_corrupt_byte_of_a_record_is_served() {
+        let path = Path::new(DIR).join(file_name(0));
+        let (_, _, (size, _)) = filled(&MemoryDisk::new(), 20);
+        for at in 0..u64::from(size) {
+            let disk = MemoryDisk::new();
+            let (log, position, known) = filled(&disk, 20);
+            let read = |known| log.record_at(position, known, u64::MAX);
+            // This marks the record's window as verified, which must not count afterwards.
+            let intact = read(None).unwrap()[at as usize];
+            disk.damage(&path, position + at, &[intact ^ 1]);
+            assert!(cached::only(|| read(Some(known))).is_none(), "{at}");
+            assert!(matches!(read(Some(known)), Err(Error::Corrupt { .. })));
+            assert_eq!(log.holes().len(), 1, "its repair is requested");
+        }
+    }
+
+    #[test]
+    fn a_bad_block_is_an_error() {
+        let disk = MemoryDisk::new();
+        let (log, position, known) = filled(&disk, 200_000);
+        let read = || log.record_at(position, Some(known), u64::MAX);
+        assert!(cached::only(read).unwrap().is_ok());
+        disk.lose_block(&Path::new(DIR).join(file_name(0)), position + 150_000);
+        assert!(matches!(read(), Err(Error::Corrupt { .. })));
+    }
+
+    #[test]
+    fn the_entry_decides_without_a_matching_checksum() {
+        for checksum in [0, 1] {
+            let (log, position, (size, _)) = filled(&MemoryDisk::new(), 20);
+            log.shared().forget_verified(log.end_position());
+            let read = || log.record_at(position, Some((size, checksum)), u64::MAX);
+            assert!(cached::only(read).is_none());
+            assert_eq!(read().unwrap().len(), size as usize);
+            assert_eq!(log.holes(), []);
+        }
+    }
+
+    fn records(count: u64, every: u64) -> impl Iterator<Item = Range<u64>> + Clone {
+        (0..count).map(move |nth| nth * every..nth * every + 1000)
+    }
+
+    #[test]
+    fn only_a_dense_reader_gets_readahead() {
+        let sparse = records(32, 200_000);
+        assert_eq!(plan(sparse.clone()), sparse.collect::<Vec<_>>());
+        let only = |records| Vec::from([records]);
+        assert_eq!(plan(records(32, 4000)), only(0..125_000 + READAHEAD));
+        assert_eq!(plan(records(3, 1000)), only(0..3000));
+    }
+}
