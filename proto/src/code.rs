@@ -223,6 +223,8 @@ codes! {
         RAFT_GROUP_SUMMARIES = 41_011,
         /// RaftMQ's own request: the delayed messages or open transactions of a topic.
         RAFT_PENDING_MESSAGES = 41_012,
+        /// RaftMQ's own request, between members: the clients that are connected to one.
+        RAFT_MEMBER_CLIENTS = 41_013,
     }
 }
 

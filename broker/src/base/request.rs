@@ -363,6 +363,26 @@ fn is_taken_for_success(request: &RemotingCommand, answer: &RemotingCommand) -> 
         && answer.code != response::SUCCESS
 }
 
+/// An offset in the signed type of the protocol.
+pub(crate) fn wire(offset: u64) -> i64 {
+    i64::try_from(offset).unwrap_or(i64::MAX)
+}
+
+/// The result of `work`, or `None` if the session ends first.
+pub(crate) async fn unless_closed<T>(
+    session: Option<Session>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let Some(session) = session else {
+        return Some(work.await);
+    };
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = session.closed() => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;

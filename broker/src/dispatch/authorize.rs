@@ -34,7 +34,9 @@ impl Dispatch {
             return None;
         }
         match &(access.resources)(&pending.request)[..] {
-            [Resource::Topic(topic), Resource::Group(group)] => self.admin.read_ban(group, topic),
+            [Resource::Topic(topic), Resource::Group(group)] => {
+                self.subscriptions.read_ban(group, topic)
+            }
             _ => Some(Refusal::error("the request names no subscription").into_response()),
         }
     }

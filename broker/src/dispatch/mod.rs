@@ -21,24 +21,24 @@ use std::sync::Arc;
 use futures::future::OptionFuture;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
-use raftmq_proto::message::properties;
 use raftmq_raft::Group;
-use raftmq_remoting::{EventLoop, Session};
+use raftmq_remoting::EventLoop;
 
 use crate::base::access::Action;
 use crate::base::counters::Requests;
-use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal};
+use crate::base::request::{PendingRequest, Redirect, unless_closed};
 use crate::base::runtime::Runtime;
 use crate::config::tls::TlsConfig;
 use crate::features::admin::Admin;
 use crate::features::clients::Clients;
 use crate::features::guard::Guard;
-use crate::features::offsets::{Offsets, REWINDS_FIELD};
-use crate::features::pop::{Pops, add_attempt_id};
+use crate::features::locks::Locks;
+use crate::features::offsets::{Offsets, mark_progress, mark_rewind};
+use crate::features::pop::Pops;
 use crate::features::pull::{PullProcessor, Role};
 use crate::features::send::SendProcessor;
 use crate::features::stalled::StalledConsumers;
+use crate::features::subscriptions::Subscriptions;
 use crate::features::timers::Timers;
 use crate::features::transactions::Transactions;
 use forward::{Forwarder, Found, Unanswered};
@@ -55,6 +55,8 @@ pub(crate) struct Dispatch {
     pub(crate) sends: Arc<SendProcessor>,
     pub(crate) pulls: Arc<PullProcessor>,
     pub(crate) pops: Arc<Pops>,
+    pub(crate) subscriptions: Arc<Subscriptions>,
+    pub(crate) locks: Arc<Locks>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) stalled: Arc<StalledConsumers>,
@@ -207,44 +209,15 @@ impl Dispatch {
         });
     }
 
-    /// Holds a pop or a notification on the leader.
-    pub(crate) fn poll(self: &Arc<Self>, mut pending: PendingRequest) {
-        add_attempt_id(&mut pending.request);
-        pending.hold(|_| None);
-        let dispatch = Arc::clone(self);
-        self.runtime.spawn(async move {
-            let polled = dispatch.pops.poll(&pending.request, pending.arrived());
-            let outcome = tokio::select! {
-                biased;
-                refusal = dispatch.guard.revoked(&pending) => Some(Err(refusal)),
-                outcome = unless_closed(pending.session().cloned(), polled) => outcome,
-            };
-            match outcome {
-                Some(Err(refusal)) if refusal.ask_leader => dispatch.again(pending),
-                Some(outcome) => pending.finish(outcome),
-                None => {}
-            }
-        });
-    }
-
-    /// Handles `RECALL_MESSAGE` (370). Clients trace a recall with the region in its response.
-    pub(crate) async fn recall(&self, request: &RemotingCommand) -> Outcome {
-        let response = match self.timers.recall(request).await {
-            Err(refusal) if refusal.ask_leader => return Err(refusal),
-            outcome => outcome.unwrap_or_else(Refusal::into_response),
-        };
-        Ok(response.with_field(properties::MSG_REGION, &self.sends.rules.send.get().region))
-    }
-
     /// Answers `UPDATE_CONSUMER_OFFSET` (15). Most saves are one-way: they are noted at once, and cost no task.
     pub(crate) fn save_offset(self: &Arc<Self>, pending: PendingRequest) {
-        let pending = self.mark_rewind(pending);
+        let pending = mark_rewind(&self.offsets, &self.clients, pending);
         if pending.request.is_oneway()
             && let Ok(answer) = self.offsets.update(&pending.request)
         {
             return pending.answer(answer);
         }
-        let pending = self.mark_progress(pending);
+        let pending = mark_progress(&self.clients, pending);
         let save = Handler::Later(|d, request| {
             Box::pin(async move {
                 match request.is_oneway() {
@@ -256,43 +229,6 @@ impl Dispatch {
             })
         });
         self.answer_later(pending, None, save, Role::Leader, true);
-    }
-
-    fn mark_rewind(&self, mut pending: PendingRequest) -> PendingRequest {
-        let Ok(commit) = pending.header::<UpdateConsumerOffsetRequestHeader>() else {
-            return pending;
-        };
-        let is_only_consumer = || {
-            let registry = self.clients.registry();
-            let group = registry.consumer_group(&commit.consumer_group);
-            let member = group.zip(pending.session());
-            member.is_some_and(|(group, own)| group.has(own.id()) && group.members().count() == 1)
-        };
-        if self
-            .offsets
-            .is_rewind(&commit, pending.client(), is_only_consumer)
-        {
-            pending.request = pending.request.with_field(REWINDS_FIELD, "true");
-        }
-        pending
-    }
-
-    /// Marks a save as a consumer's progress if the client consumes in that group. Only the member that the client is connected to
-    /// can tell.
-    pub(crate) fn mark_progress(&self, mut pending: PendingRequest) -> PendingRequest {
-        if pending.request.is_oneway() {
-            return pending;
-        }
-        let consumes = pending.session().is_some_and(|connection| {
-            let registry = self.clients.registry();
-            let group = pending.request.ext_fields.get("consumerGroup");
-            let group = group.and_then(|group| registry.consumer_group(group));
-            group.is_some_and(|group| group.has(connection.id()))
-        });
-        if consumes {
-            pending.request = pending.request.with_field(IS_PROGRESS_FIELD, "true");
-        }
-        pending
     }
 
     /// Answers `PULL_MESSAGE` (11) and `LITE_PULL_MESSAGE` (361) on a follower, if clients are told to read from followers
@@ -324,18 +260,6 @@ impl Redirect for Dispatch {
             Some(row) => self.ask_leader(pending, row, true),
             None => not_supported(pending),
         }
-    }
-}
-
-/// The result of `work`, or `None` if the session ends first.
-async fn unless_closed<T>(session: Option<Session>, work: impl Future<Output = T>) -> Option<T> {
-    let Some(session) = session else {
-        return Some(work.await);
-    };
-    tokio::select! {
-        biased;
-        done = work => Some(done),
-        () = session.closed() => None,
     }
 }
 

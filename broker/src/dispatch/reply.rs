@@ -28,12 +28,11 @@ use tokio::sync::oneshot;
 use crate::base::principal::Principal;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::dispatch::Dispatch;
+use crate::features::peers::Peers;
 use crate::features::send::checks::{self, Placement};
 
 /// How long the waiting client may take to acknowledge the reply. The client that sends the reply waits 3 s.
 const PUSH_WITHIN: Duration = Duration::from_secs(2);
-/// How long the other members may take to pass the reply on to the waiting client.
-const OTHERS_WITHIN: Duration = Duration::from_millis(2500);
 /// How long storing the reply may take.
 const STORE_WITHIN: Duration = Duration::from_millis(2500);
 
@@ -127,11 +126,7 @@ async fn push(
         Ok(()) => return Ok(()),
         Err(refusal) => refusal,
     };
-    let is_delivered = |answer: &RemotingCommand| answer.code == response::SUCCESS;
-    let delivered = dispatch
-        .group
-        .ask_any(&message, OTHERS_WITHIN, is_delivered);
-    if delivered.await.is_some() {
+    if Peers(&dispatch.group).relay_reply(&message).await {
         return Ok(());
     }
     tracing::info!(
@@ -199,7 +194,11 @@ async fn store(
     request: &RemotingCommand,
     client: SocketAddr,
 ) -> Option<SendMessageResponseHeader> {
-    let setting = dispatch.admin.settings.get("storeReplyMessageEnable");
+    let setting = dispatch
+        .admin
+        .settings
+        .at_start
+        .get("storeReplyMessageEnable");
     if setting.is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
         return None;
     }

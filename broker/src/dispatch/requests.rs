@@ -25,10 +25,11 @@ use crate::base::access::{Access, Resource, Resources, checked_code, checked_req
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::dispatch::Dispatch;
 use crate::features::admin::settings;
-use crate::features::clients::census;
+use crate::features::bounds;
+use crate::features::offsets;
+use crate::features::peers;
 use crate::features::pop::add_attempt_id;
 use crate::features::pull::Role;
-use crate::features::stats::share;
 use crate::queues;
 use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
 use Handler::{Later, Now, Take};
@@ -127,13 +128,9 @@ pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a
 /// The row of a request; `None` if the broker does not support it.
 pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
     // Members exchange their statistics under a code that tools use too.
-    if share::is_asked(request) {
+    if peers::wants_counters(request) {
         let tell = Now(|d, r| Ok(d.admin.stats.tell(&d.group, &r.request)));
         return Some(row(Internal, cluster, Here, tell));
-    }
-    if census::is_requested(request) {
-        let report = Now(|d, _| d.clients.report_census());
-        return Some(row(Internal, cluster, Here, report));
     }
     if let Some(code) = checked_code(request) {
         let action = find(code)?.access.action;
@@ -180,7 +177,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RESUME_CHECK_HALF_MESSAGE           => row(Update, topic, Leader(Never),
             Later(|d, r| Box::pin(d.transactions.resume(r)))).on(Update, records::by_id),
         RECALL_MESSAGE                      => row(Pub, topic, Leader(Idempotent),
-            Later(|d, r| Box::pin(d.recall(r)))),
+            Later(|d, r| Box::pin(d.sends.recall(r)))),
         GET_ALL_DELAY_OFFSET                => row(List, cluster, LeaderElseHere,
             Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.config)))),
         GET_TIMER_METRICS                   => row(List, cluster, LeaderElseHere,
@@ -252,13 +249,13 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         CLONE_GROUP_OFFSET                  => row(Update, both, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.offsets.clone_group(r)))),
         GET_MAX_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| d.admin.max_offset(r))),
+            Now(|d, r| bounds::max_offset(&d.group, r))),
         GET_MIN_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| d.admin.min_offset(r))),
+            Now(|d, r| bounds::min_offset(&d.group, r))),
         SEARCH_OFFSET_BY_TIMESTAMP          => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| d.admin.search_offset(r))),
+            Now(|d, r| bounds::search_offset(&d.group, r))),
         GET_EARLIEST_MSG_STORETIME          => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| d.admin.earliest_store_time(r))),
+            Now(|d, r| bounds::earliest_store_time(&d.group, r))),
         QUERY_CONSUME_QUEUE                 => row(Get, both, LeaderElseHere,
             Later(|d, r| Box::pin(async { d.admin.queue_units(r) }))),
         QUERY_CORRECTION_OFFSET             => row(Get, topic, ConfirmedLeader(Reads),
@@ -266,9 +263,9 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         GET_ALL_CONSUMER_OFFSET             => row(List, cluster, LeaderElseHere,
             Now(|d, r| d.admin.all_consumer_offsets(r))),
         LOCK_BATCH_MQ                       => row(Sub, locks, ConfirmedLeader(Idempotent),
-            Later(|d, r| Box::pin(d.admin.lock(r)))),
+            Later(|d, r| Box::pin(d.locks.handle_lock(r)))),
         UNLOCK_BATCH_MQ                     => row(Sub, locks, Leader(Never),
-            Later(|d, r| Box::pin(d.admin.unlock(r)))),
+            Later(|d, r| Box::pin(d.locks.handle_unlock(r)))),
 
         // Topics
         UPDATE_AND_CREATE_TOPIC             => row(Create, topic, ConfirmedLeader(Never),
@@ -318,9 +315,9 @@ pub(crate) fn find(code: i32) -> Option<Row> {
 
         // The broker and its group
         GET_BROKER_CONFIG                   => row(List, cluster, Here,
-            Now(|d, _| d.admin.configuration())),
+            Now(|d, _| d.admin.settings.configuration())),
         UPDATE_BROKER_CONFIG                => row(Update, cluster, Here,
-            Take(|d, r, _| settings::update(&d.admin, &d.runtime, r))),
+            Take(|d, r, _| settings::update(&d.admin.settings, &d.runtime, r))),
         VIEW_BROKER_STATS_DATA              => row(Get, cluster, LeaderElseHere,
             Now(|d, r| d.admin.stats_item(r))),
         GET_BROKER_RUNTIME_INFO             => row(List, cluster, Here,
@@ -335,6 +332,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, _| Box::pin(d.admin.member_status()))),
         RAFT_CHANGE_MEMBERS                 => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.change_members(r)))),
+        RAFT_MEMBER_CLIENTS                 => row(Internal, cluster, Here,
+            Now(|d, _| d.clients.report_census())),
         RAFT_TRANSFER_LEADER                => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.transfer_leader(r)))),
 
@@ -413,7 +412,7 @@ const POLL: Row = Row {
         Receive,
         received,
         Leader(Idempotent),
-        Take(|d, r, _| d.poll(r)),
+        Take(|d, r, _| d.pops.process(r, Arc::<Dispatch>::clone(d))),
     )
 };
 
@@ -452,7 +451,7 @@ const QUERY_OFFSET: Row = Row {
 };
 
 const SAVE_OFFSET: Row = Row {
-    follower_first: Some(|d, r| Some(d.mark_progress(r))),
+    follower_first: Some(|d, r| Some(offsets::mark_progress(&d.clients, r))),
     ..row(
         Commit,
         both,
@@ -681,6 +680,7 @@ mod tests {
                     RAFT_CHECK_ACCESS,
                     RAFT_SECURITY_STATUS,
                     RAFT_AWAIT_RULES,
+                    RAFT_MEMBER_CLIENTS,
                 ],
             ),
         ];

@@ -19,6 +19,7 @@ use crate::dispatch::forward::Forwarder;
 use crate::features::access::AccessRules;
 use crate::features::addresses::Addresses;
 use crate::features::admin::Admin;
+use crate::features::admin::settings::Settings;
 use crate::features::clients::registry::Registry;
 use crate::features::clients::{Clients, Listening};
 use crate::features::guard::Guard;
@@ -26,9 +27,8 @@ use crate::features::locks::Locks;
 use crate::features::metadata_writer::MetadataWriter;
 use crate::features::offsets::Offsets;
 use crate::features::pop::Pops;
-use crate::features::pull::expressions::Expressions;
+use crate::features::pull::PullProcessor;
 use crate::features::pull::hold::HoldTable;
-use crate::features::pull::{self, PullProcessor};
 use crate::features::register::KnownTopics;
 use crate::features::retention::Retention;
 use crate::features::send::lookup::GroupLookup;
@@ -37,6 +37,9 @@ use crate::features::send::{SendProcessor, checks};
 use crate::features::spread::TopicPropagation;
 use crate::features::stalled::StalledConsumers;
 use crate::features::stats::Stats;
+use crate::features::subscriptions::Subscriptions;
+use crate::features::subscriptions::expressions::Expressions;
+use crate::features::subscriptions::rules::Rules;
 use crate::features::timers::Timers;
 use crate::features::transactions::Transactions;
 use crate::features::unique_key::UniqueKeys;
@@ -105,18 +108,30 @@ impl Processors {
             reject_pull_consumers: node.pull.get().reject_pull_consumers,
             runtime: runtime.clone(),
         });
-        let pulls = Arc::new(PullProcessor {
+        let subscriptions = Arc::new(Subscriptions {
             group: group.clone(),
-            rules: pull::checks::Rules {
+            rules: Rules {
                 host: node.advertised.get().host.clone(),
                 send: node.send.clone(),
                 lite_pull: node.pull.get().lite_pull,
                 expressions: Arc::new(Expressions::new(node.pull.get().property_filter)),
             },
+            clients: Arc::clone(&clients),
+            metadata: metadata.clone(),
+        });
+        let pops = Arc::new(Pops::new(
+            Arc::clone(&subscriptions),
+            node.pull.clone(),
+            Arc::clone(&offsets),
+            Arc::clone(&stats),
+            Arc::clone(&addresses),
+        ));
+        let pulls = Arc::new(PullProcessor {
+            group: group.clone(),
+            subscriptions: Arc::clone(&subscriptions),
             config: node.pull.clone(),
             clients: Arc::clone(&clients),
             offsets: Arc::clone(&offsets),
-            metadata: metadata.clone(),
             stats: Arc::clone(&stats),
             holds: Mutex::new(HoldTable::new(node.pull.get().held_max)),
             readers: Readers::new(runtime.clone()),
@@ -130,6 +145,22 @@ impl Processors {
         if node.raft.vote_despite_loss {
             registered.confirm_name();
         }
+        let settings = Arc::new(Settings {
+            group: group.clone(),
+            names: names.clone(),
+            addresses: Arc::clone(&addresses),
+            topics: node.topics.clone(),
+            metadata: metadata.clone(),
+            registered: Arc::clone(&registered),
+            at_start: settings,
+            join_saved: false.into(),
+            configured_permission: node.permission,
+            adopting_permission: tokio::sync::Mutex::default(),
+            started_ms: now_ms(),
+        });
+        runtime.spawn(Settings::compare_settings(Arc::downgrade(&settings)));
+        runtime.spawn(Settings::follow_permission(Arc::downgrade(&settings)));
+        runtime.spawn(Settings::protect_config(Arc::downgrade(&settings)));
         let admin = Arc::new(Admin {
             group: group.clone(),
             registered: Arc::clone(&registered),
@@ -142,17 +173,9 @@ impl Processors {
             offsets: Arc::clone(&offsets),
             pulls: Arc::clone(&pulls),
             stats: Arc::clone(&stats),
-            locks: Arc::clone(&locks),
             retention: Arc::clone(&retention),
             settings,
-            join_saved: false.into(),
-            configured_permission: node.permission,
-            adopting_permission: tokio::sync::Mutex::default(),
-            started_ms: now_ms(),
         });
-        runtime.spawn(Admin::compare_settings(Arc::downgrade(&admin)));
-        runtime.spawn(Admin::follow_permission(Arc::downgrade(&admin)));
-        runtime.spawn(Admin::protect_config(Arc::downgrade(&admin)));
         let timers = Arc::new(Timers::new(
             group.clone(),
             node.delays.clone(),
@@ -213,7 +236,9 @@ impl Processors {
                 forwarder: Forwarder::new(group.clone(), node.self_id),
                 sends,
                 pulls: Arc::clone(&pulls),
-                pops: Arc::new(Pops::new(Arc::clone(&pulls))),
+                pops,
+                subscriptions,
+                locks: Arc::clone(&locks),
                 clients: Arc::clone(&clients),
                 offsets: Arc::clone(&offsets),
                 stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls))),

@@ -21,9 +21,8 @@ use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::{spawn, spawn_blocking};
 use crate::base::time::now_ms;
 use crate::features::metadata_writer::{propose_in_term, refusal_of};
+use crate::features::peers::{Peers, VERSION_FIELD};
 
-/// Field of 41009: the counter of the version to wait for; in the response, the one in force.
-pub(super) const VERSION_FIELD: &str = "version";
 /// Together, the two limits stay below the 5 s that tools wait.
 const APPLIED_WITHIN: Duration = Duration::from_millis(2500);
 const ENFORCED_WITHIN: Duration = Duration::from_millis(1500);
@@ -41,13 +40,12 @@ impl AccessRules {
         let version = applied.map_err(|_elapsed| {
             Refusal::error("outcome unknown: no quorum has acknowledged the change; repeat it")
         })??;
-        let wait = RemotingCommand::request(code::RAFT_AWAIT_RULES)
-            .with_field(VERSION_FIELD, version.to_string());
-        let responses = self.group.ask_reachable(&wait, ENFORCED_WITHIN).await;
-        let confirmed = responses.iter().filter(|it| it.code == response::SUCCESS);
+        let confirmed = Peers(&self.group)
+            .await_rules(version, ENFORCED_WITHIN)
+            .await;
         let others = self.group.peers().len().saturating_sub(1);
         let mut response = RemotingCommand::success();
-        if let late @ 1.. = others.saturating_sub(confirmed.count()) {
+        if let late @ 1.. = others.saturating_sub(confirmed) {
             let text = format!("{late} of the other members will enforce it once they catch up");
             response.remark = Some(text);
         }

@@ -14,9 +14,9 @@ use raftmq_raft::QuorumState;
 use tokio::time::{timeout, timeout_at};
 
 use super::AccessRules;
-use super::change::VERSION_FIELD;
 use super::query::field;
 use crate::base::request::Refusal;
+use crate::features::peers::VERSION_FIELD;
 
 /// Field of the response to 41009: milliseconds since the version was confirmed.
 const AGE_FIELD: &str = "ageMillis";

@@ -17,17 +17,15 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_remoting::{ClientError, Session};
 
 use super::Admin;
-use super::connections::OTHERS_WITHIN;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::clients::registry::Client;
+use crate::features::peers::{self, Peers};
 use crate::queues;
 
 /// How long a consumer may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long each consumer of a group may take to report its offsets. Tools wait 5 s for the broker's answer.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(4500);
-/// Marks a request that another member has relayed, so that it is not relayed again.
-const RELAYED_FIELD: &str = "raftmqRelayed";
 const NOT_ONLINE: &str = "not online";
 /// V3_1_8_SNAPSHOT: older clients answer neither `GET_CONSUMER_RUNNING_INFO` (307) nor `CONSUME_MESSAGE_DIRECTLY` (309).
 const VERSION_WITH_RUNNING_INFO: i32 = 62;
@@ -124,30 +122,26 @@ impl Admin {
         client_id: &str,
         request: &RemotingCommand,
     ) -> Option<RemotingCommand> {
-        if request.ext_fields.get(RELAYED_FIELD).is_some() {
+        if peers::is_relayed(request) {
             return None;
         }
-        let list = RemotingCommand::request(request::GET_CONSUMER_CONNECTION_LIST)
-            .with_field("consumerGroup", group);
-        let has_client = |response: &&RemotingCommand| {
-            let known = ConsumerConnection::from_json(&response.body.to_bytes());
-            known.is_ok_and(|it| it.connection_set.iter().any(|it| it.client_id == client_id))
+        let has_client = |known: &&ConsumerConnection| {
+            let mut clients = known.connection_set.iter();
+            clients.any(|it| it.client_id == client_id)
         };
-        let lists = self.group.ask_reachable(&list, OTHERS_WITHIN).await;
+        let lists = Peers(&self.group).consumers(group).await;
         let members = lists.iter().filter(has_client).count();
         // Each member that has the consumer would make it consume the message.
         if members == 0 || members > 1 && request.code == request::CONSUME_MESSAGE_DIRECTLY {
             return None;
         }
-        let relayed = request.clone().with_field(RELAYED_FIELD, "true");
         let is_from_consumer = |response: &RemotingCommand| {
             let remark = response.remark.as_deref().unwrap_or_default();
             !remark.ends_with(NOT_ONLINE)
         };
-        let within = ASK_TIMEOUT + OTHERS_WITHIN;
-        self.group
-            .ask_any_reachable(&relayed, within, is_from_consumer)
-            .await
+        let peers = Peers(&self.group);
+        let relayed = peers.relay_to_consumer(request, ASK_TIMEOUT, is_from_consumer);
+        relayed.await
     }
 
     /// Answers `INVOKE_BROKER_TO_GET_CONSUMER_STATUS` (223): the offsets that each consumer of a group has reached, which may be

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use raftmq_proto::body::{
     Connection as ConnectionRow, ConsumeType, ConsumerConnection, ProducerConnection, ProducerInfo,
@@ -20,9 +20,7 @@ use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::base::runtime::spawn;
 use crate::base::time::now_ms;
 use crate::features::clients::registry::Client;
-
-/// How long the other members may take to list their clients.
-pub(super) const OTHERS_WITHIN: Duration = Duration::from_millis(500);
+use crate::features::peers::Peers;
 
 impl Admin {
     /// Handles requests 203, 204 and 328. A tool gets the clients of all members, because a gRPC
@@ -38,8 +36,7 @@ impl Admin {
         }
         let admin = Arc::clone(self);
         spawn(async move {
-            let others = admin.group.ask_reachable(&pending.request, OTHERS_WITHIN);
-            let others = others.await;
+            let others = Peers(&admin.group).client_lists(&pending.request).await;
             let merged = merge(pending.request.code, own.as_ref().ok(), &others);
             let merged = merged.map(|body| RemotingCommand::success().with_body(body));
             pending.finish(merged.map_or(own, Ok));

@@ -29,7 +29,7 @@ impl Admin {
             check_reachable(&self.names.broker, &self.group.peers(), *id, address)?;
         }
         if let MemberChange::Promote { .. } | MemberChange::Replace { .. } = change {
-            self.require_protected_configs().await?;
+            self.settings.require_protected_configs().await?;
         }
         match self.group.change_members(change).await {
             Ok(()) => self.member_status().await,

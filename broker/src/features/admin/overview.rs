@@ -16,15 +16,13 @@ use raftmq_store::pending::PendingRow;
 use raftmq_store::{QueueBounds, State};
 
 use super::Admin;
-use super::connections::OTHERS_WITHIN;
 use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::spawn_blocking;
+use crate::features::peers::{self, Peers};
 use crate::features::system::is_system_topic;
 use crate::features::timers::due::due_of;
 use crate::queues;
 
-/// Marks a request 41011 with which a member asks another only for its consumers.
-const CONSUMERS_ONLY: &str = "consumersOnly";
 const PENDING_SHOWN_MAX: usize = 200;
 /// Each row that is examined costs a read of the log.
 const PENDING_SCANNED_MAX: usize = 100_000;
@@ -64,14 +62,12 @@ impl Admin {
                 body.consumers.insert(group, ids);
             }
         }
-        if request.ext_fields.get(CONSUMERS_ONLY).is_some() {
+        if peers::wants_consumer_ids(request) {
             return Ok(RemotingCommand::success().with_body(body.to_json()));
         }
         // A gRPC consumer connects to only one member.
-        let ask = RemotingCommand::request(request.code).with_field(CONSUMERS_ONLY, "true");
-        for response in self.group.ask_reachable(&ask, OTHERS_WITHIN).await {
-            let other = GroupSummaries::from_json(&response.body.into_bytes());
-            for (group, ids) in other.unwrap_or_default().consumers {
+        for other in Peers(&self.group).consumer_ids().await {
+            for (group, ids) in other.consumers {
                 body.consumers.entry(group).or_default().extend(ids);
             }
         }

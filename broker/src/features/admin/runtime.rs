@@ -89,8 +89,8 @@ impl Admin {
         };
         let transferred = tps(&|totals| totals.transferred);
         table.extend([
-            ("bootTimestamp", self.started_ms.to_string()),
-            ("runtime", runtime_text(now - self.started_ms)),
+            ("bootTimestamp", self.settings.started_ms.to_string()),
+            ("runtime", runtime_text(now - self.settings.started_ms)),
             ("brokerActive", is_active.to_string()),
             ("brokerVersion", CURRENT_VERSION.to_string()),
             ("brokerVersionDesc", VERSION_TEXT.to_owned()),
@@ -305,7 +305,11 @@ impl Admin {
             };
             table.insert(
                 key,
-                self.settings.get(setting).cloned().unwrap_or_else(zero),
+                self.settings
+                    .at_start
+                    .get(setting)
+                    .cloned()
+                    .unwrap_or_else(zero),
             );
         }
     }

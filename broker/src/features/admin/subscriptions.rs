@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftmq_proto::body::{GroupForbidden, QuerySubscriptionResponseBody, TopicList};
-use raftmq_proto::code::response;
 use raftmq_proto::command::{DeleteKv, Op, PutKv};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    PullMessageResponseHeader, QuerySubscriptionByConsumerRequestHeader,
-    QueryTopicsByConsumerRequestHeader, UpdateGroupForbiddenRequestHeader,
+    QuerySubscriptionByConsumerRequestHeader, QueryTopicsByConsumerRequestHeader,
+    UpdateGroupForbiddenRequestHeader,
 };
 use raftmq_proto::message::name;
 use raftmq_store::State;
@@ -21,8 +20,6 @@ use crate::features::metadata_writer::{Change, FORBIDDEN, ban_key, is_forbidden}
 /// The bit that marks a forbidden topic in the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201). RocketMQ:
 /// `PermName.INDEX_PERM_READ`.
 const READ_BIT: i32 = 1 << 2;
-/// Tells the consumer why its pull is refused: its group must not read the topic. RocketMQ: `ForbiddenType`.
-const SUBSCRIPTION_FORBIDDEN: i32 = 5;
 
 impl Admin {
     /// Answers `QUERY_TOPICS_BY_CONSUMER` (343).
@@ -48,20 +45,6 @@ impl Admin {
             topic: Some(topic),
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
-    }
-
-    /// The rejection for a consumer group that an operator has banned from a topic.
-    pub(crate) fn read_ban(&self, group: &str, topic: &str) -> Option<RemotingCommand> {
-        if !is_forbidden(&self.group.store().state, group, topic) {
-            return None;
-        }
-        let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
-        let header = PullMessageResponseHeader {
-            forbidden_type: Some(SUBSCRIPTION_FORBIDDEN),
-            ..PullMessageResponseHeader::default()
-        };
-        let refusal = Refusal::new(response::NO_PERMISSION, text);
-        Some(refusal.into_response().with_header(&header))
     }
 
     /// Answers `UPDATE_AND_GET_GROUP_FORBIDDEN` (353).

@@ -4,24 +4,16 @@
 //! client or a producer behind a load balancer registers with any one.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use raftmq_proto::body::ConsumeType;
-use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::ViewBrokerStatsDataRequestHeader;
 use raftmq_remoting::Session;
 use serde::{Deserialize, Serialize};
 
 use super::Clients;
 use super::registry::Client;
 use crate::base::request::{Outcome, Refusal};
-
-/// The statistic under which members request each other's clients (request 315). Members of older
-/// versions reject it.
-const CENSUS: &str = "RAFTMQ_MEMBER_CLIENTS";
-/// How long the other members may take to respond.
-pub(crate) const OTHERS_WITHIN: Duration = Duration::from_secs(1);
+use crate::features::peers::Peers;
 
 /// A client in one of its groups.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -47,26 +39,11 @@ impl Registration {
     }
 }
 
-/// Whether the request is for [`Clients::report_census`].
-pub(crate) fn is_requested(request: &RemotingCommand) -> bool {
-    request.code == request::VIEW_BROKER_STATS_DATA
-        && request.ext_fields.get("statsName") == Some(CENSUS)
-}
-
 impl Clients {
     /// The clients of this member, and of the others that respond in time.
     pub(crate) async fn census(&self) -> BTreeSet<Registration> {
-        let header = ViewBrokerStatsDataRequestHeader {
-            stats_name: CENSUS.to_owned(),
-            stats_key: String::new(),
-        };
-        let request = RemotingCommand::request(request::VIEW_BROKER_STATS_DATA);
-        let request = request.with_header(&header);
-        let responses = self.group.ask_reachable(&request, OTHERS_WITHIN).await;
-        let listed = responses.iter().filter(|it| it.code == response::SUCCESS);
-        let others = listed.flat_map(|it| {
-            serde_json::from_slice::<Vec<Registration>>(&it.body.to_bytes()).unwrap_or_default()
-        });
+        let listed = Peers(&self.group).census::<Vec<Registration>>().await;
+        let others = listed.into_iter().flatten();
         others.chain(self.own_registrations()).collect()
     }
 

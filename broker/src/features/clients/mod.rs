@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::body::{
-    ConsumeType, ConsumerConnection, ConsumerData, ConsumerListBody, HeartbeatData, MessageModel,
-    SubscriptionData, TopicConfig, perm,
+    ConsumeType, ConsumerData, ConsumerListBody, HeartbeatData, MessageModel, SubscriptionData,
+    TopicConfig, perm,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    GetConsumerConnectionListRequestHeader, GetConsumerListByGroupRequestHeader,
-    NotifyConsumerIdsChangedRequestHeader, SendMessageRequestHeader, UnregisterClientRequestHeader,
+    GetConsumerListByGroupRequestHeader, NotifyConsumerIdsChangedRequestHeader,
+    SendMessageRequestHeader, UnregisterClientRequestHeader,
 };
 use raftmq_proto::message::name;
 use raftmq_proto::message::properties::{self, PropertiesBuilder};
@@ -39,6 +39,7 @@ use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::base::runtime::Runtime;
 use crate::features::guard::Guard;
 use crate::features::metadata_writer::{Change, MetadataWriter};
+use crate::features::peers::Peers;
 use ids::{Source, reply_address};
 use registry::{CLIENT_ID_MAX, Client, Registry};
 use subscriptions::PeerSubscriptions;
@@ -48,9 +49,6 @@ const SCAN_PERIOD: Duration = Duration::from_secs(10);
 
 /// Within this time every client that reaches a member has sent it a heartbeat: RocketMQ's clients send one every 30 s.
 const ALL_HEARD: Duration = Duration::from_secs(40);
-/// How long the other members may take to report the clients that they know. Consumers give up on a
-/// request about their group after 3 s.
-const OTHERS_WITHIN: Duration = Duration::from_millis(500);
 
 /// The clients of this member.
 pub(crate) struct Clients {
@@ -107,13 +105,6 @@ impl Listening {
         }
         now.saturating_duration_since(self.since) < ALL_HEARD
     }
-}
-
-fn connection_list_request(group: &str) -> RemotingCommand {
-    let header = GetConsumerConnectionListRequestHeader {
-        consumer_group: group.to_owned(),
-    };
-    RemotingCommand::request(request::GET_CONSUMER_CONNECTION_LIST).with_header(&header)
 }
 
 impl Clients {
@@ -351,7 +342,7 @@ impl Clients {
         let mask = self.hidden.lock().get(group).cloned();
         let mut ids = self.registry().consumer_ids(group);
         if self.may_lack_some() {
-            let others = self.known_to_others(group).await;
+            let others = Peers(&self.group).consumers(group).await;
             let clients = others.into_iter().flat_map(|known| known.connection_set);
             ids.extend(clients.map(|client| client.client_id));
             ids.sort_unstable();
@@ -373,14 +364,7 @@ impl Clients {
 
     /// Asks the other members for a consumer group's subscriptions, and keeps the answer.
     pub(crate) async fn learn(&self, group: &str) {
-        let request = connection_list_request(group);
-        let is_known = |answer: &RemotingCommand| answer.code == response::SUCCESS;
-        let answer = self
-            .group
-            .ask_any_reachable(&request, OTHERS_WITHIN, is_known)
-            .await;
-        if let Some(Ok(known)) = answer.map(|it| ConsumerConnection::from_json(&it.body.to_bytes()))
-        {
+        if let Some(known) = Peers(&self.group).any_consumers(group).await {
             self.subscriptions_from_peers.lock().insert(group, known);
         }
     }
@@ -416,18 +400,6 @@ impl Clients {
             .flat_map(|table| table.values())
             .filter_map(sql)
             .collect()
-    }
-
-    /// What the other members know about a consumer group. Those that have no heartbeat of it, or do not answer in time, are left
-    /// out.
-    async fn known_to_others(&self, group: &str) -> Vec<ConsumerConnection> {
-        let request = connection_list_request(group);
-        let answers = self.group.ask_reachable(&request, OTHERS_WITHIN).await;
-        let known = answers.into_iter().filter_map(|answer| {
-            let known = ConsumerConnection::from_json(&answer.body.to_bytes());
-            known.ok().filter(|_| answer.code == response::SUCCESS)
-        });
-        known.collect()
     }
 
     /// Removes the client of a closed connection.

@@ -6,6 +6,7 @@ pub(crate) const SAVE_WITHIN: Duration = Duration::from_secs(1);
 mod broadcast;
 mod cursors;
 mod delete;
+mod marks;
 mod pass_on;
 pub(crate) mod pending_offsets;
 mod pulled;
@@ -36,13 +37,14 @@ use crate::base::runtime::spawn;
 use crate::base::time::next_tick;
 use crate::queues;
 pub(crate) use cursors::rows_with_prefix;
+pub(crate) use marks::{mark_progress, mark_rewind};
 use pending_offsets::{OffsetKey, PendingOffsets, Saved};
 use pulled::Pulled;
 use reset_state::Resets;
 use usage::OffsetQuota;
 
 /// Marks a commit that may move its group back: see [`Offsets::is_rewind`].
-pub(crate) const REWINDS_FIELD: &str = "raftmqRewinds";
+const REWINDS_FIELD: &str = "raftmqRewinds";
 
 /// A saved offset waits at most this long for its batch.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);

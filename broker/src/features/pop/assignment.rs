@@ -54,14 +54,14 @@ impl Pops {
         self.state()
             .topic(topic)
             .ok_or_else(|| Refusal::no_topic(topic))?;
-        self.group_for(group, topic).await?;
+        self.subscriptions.group_for(group, topic).await?;
         if self.stored_mode(group, topic)?.is_none() && self.modes()?.len() >= MODES_MAX {
             let text = format!("{MODES_MAX} request modes are set; use defaultMessageRequestMode");
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
         let writes = vec![Write::put(POP_MODES, key(group, topic), mode.to_json())];
         let change = Change::Do(Op::Step(Step { records: 0, writes }));
-        self.pulls.metadata.apply(vec![change]).await?;
+        self.subscriptions.metadata.apply(vec![change]).await?;
         Ok(RemotingCommand::success())
     }
 
@@ -87,7 +87,7 @@ impl Pops {
         let asked = asked.map_err(|error| Refusal::invalid(format!("assignment: {error}")))?;
         let (group, topic) = (&asked.consumer_group, &asked.topic);
         let (mut mode, mut shared) = {
-            let config = self.pulls.config.get();
+            let config = self.config.get();
             (config.request_mode, config.pop_share)
         };
         if let Some(set) = self.stored_mode(group, topic)? {
@@ -102,7 +102,7 @@ impl Pops {
         let queues = match cluster.readable_queues(topic, self.state()).await? {
             Some(queues) if is_broadcast => Some(queues.into_iter().collect()),
             Some(queues) => {
-                let ids = self.pulls.clients.ids_of(group).await;
+                let ids = self.subscriptions.clients.ids_of(group).await;
                 let shared = (mode == MessageRequestMode::Pop).then_some(shared);
                 allocate(
                     &queues,

@@ -42,7 +42,7 @@ impl Owner {
         let mut created = Ok(());
         if self.pops.state().topic(&topic).is_none() {
             let missing = TopicConfig::new(&*topic, 1, perm::READ | perm::WRITE);
-            let metadata = &self.pops.pulls.metadata;
+            let metadata = &self.pops.subscriptions.metadata;
             created = metadata.apply(vec![Change::MissingTopic(missing)]).await;
         }
         while !waiting.is_empty() {
@@ -79,8 +79,8 @@ impl Owner {
                 Ok(_) => {
                     core.closed(&places);
                     let count = u32::try_from(places.len()).unwrap_or(0);
-                    self.pops.pulls.stats.put(&topic, count);
-                    if let Some(counters) = self.pops.pulls.stats.rocketmq() {
+                    self.pops.stats.put(&topic, count);
+                    if let Some(counters) = self.pops.stats.rocketmq() {
                         counters.dead_lettered(&self.group, &self.topic, count);
                     }
                     self.pops
@@ -130,7 +130,7 @@ impl Owner {
         copy.annotate(properties::DELAY, 0);
         copy.annotate(properties::WAIT, false);
         copy.reconsume_times = record.reconsume_times().saturating_add(1);
-        let messages = copy.messages(self.pops.pulls.addresses.leader());
+        let messages = copy.messages(self.pops.addresses.leader());
         messages.map_err(|error| Refusal::illegal(error.to_string()))
     }
 }

@@ -44,8 +44,12 @@ use tracing::Instrument as _;
 
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::time::next_tick;
+use crate::config::PullConfig;
+use crate::features::addresses::Addresses;
 use crate::features::leader::{LeaderService, Leadership};
-use crate::features::pull::PullProcessor;
+use crate::features::offsets::Offsets;
+use crate::features::stats::Stats;
+use crate::features::subscriptions::Subscriptions;
 use job::Job;
 use owner::Owner;
 pub(crate) use receive::add_attempt_id;
@@ -65,8 +69,11 @@ const TRIM_PERIOD: Duration = Duration::from_secs(1);
 /// See the module's description.
 pub(crate) struct Pops {
     group: Group,
-    /// Has the settings, filters and offsets that pulls and pops share.
-    pulls: Arc<PullProcessor>,
+    subscriptions: Arc<Subscriptions>,
+    config: PullConfig,
+    offsets: Arc<Offsets>,
+    stats: Arc<Stats>,
+    addresses: Arc<Addresses>,
     /// `None` unless this member leads.
     owners: RwLock<Option<Owners>>,
     poll_bytes: Semaphore,
@@ -92,10 +99,20 @@ pub(crate) struct Counts {
 }
 
 impl Pops {
-    pub(crate) fn new(pulls: Arc<PullProcessor>) -> Pops {
+    pub(crate) fn new(
+        subscriptions: Arc<Subscriptions>,
+        config: PullConfig,
+        offsets: Arc<Offsets>,
+        stats: Arc<Stats>,
+        addresses: Arc<Addresses>,
+    ) -> Pops {
         Pops {
-            group: pulls.group.clone(),
-            pulls,
+            group: subscriptions.group.clone(),
+            subscriptions,
+            config,
+            offsets,
+            stats,
+            addresses,
             owners: RwLock::default(),
             poll_bytes: Semaphore::new(POLL_BYTES_MAX),
             counts: Counts::default(),
@@ -259,7 +276,7 @@ impl Pops {
 
     /// Tells the owners when cursors may have been deleted.
     async fn watch_deletions(&self) {
-        let mut deletions = self.pulls.offsets.cursor_deletions();
+        let mut deletions = self.offsets.cursor_deletions();
         while deletions.changed().await.is_ok() {
             self.with_mailboxes(|them| them.all().for_each(|it| it.wake.notify_one()));
         }
@@ -267,7 +284,7 @@ impl Pops {
 
     /// Tells the owners of a group's offset commits, which may come from consumers that pull.
     async fn watch_offsets(&self) {
-        let mut commits = self.pulls.offsets.commits();
+        let mut commits = self.offsets.commits();
         loop {
             match commits.recv().await {
                 Ok(batch) => self.with_mailboxes(|them| {

@@ -142,7 +142,7 @@ impl Owner {
 
     pub(super) async fn run(mut self) {
         let (mut loaded, mut jobs) = (None, Vec::new());
-        let mut deletions = self.pops.pulls.offsets.cursor_deletions();
+        let mut deletions = self.pops.offsets.cursor_deletions();
         let (mut refreshed, mut used) = (None::<Instant>, Instant::now());
         loop {
             if !self.inbox.is_empty() {
@@ -154,7 +154,7 @@ impl Owner {
             }
             let pops = Arc::clone(&self.pops);
             pops.counts.rounds.fetch_add(1, Relaxed);
-            let no_deletion = pops.pulls.offsets.keep_cursors().await;
+            let no_deletion = pops.offsets.keep_cursors().await;
             let may_be_deleted = deletions.borrow_and_update().has_changed();
             let is_refresh =
                 may_be_deleted || refreshed.is_none_or(|at| at.elapsed() >= REFRESH_PAUSE);

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use raftmq_pop::rows::RETRY_QUEUES;
 use raftmq_pop::{Now, Pop, Subscription};
-use raftmq_proto::body::{TopicConfig, perm};
+use raftmq_proto::body::TopicConfig;
 use raftmq_proto::code::response;
 use raftmq_remoting::log_limited;
 
@@ -17,7 +17,6 @@ use super::source::Stored;
 use crate::base::groups::priority_factor;
 use crate::base::names::is_of_type;
 use crate::base::request::Refusal;
-use crate::features::metadata_writer::is_forbidden;
 use crate::features::send::checks::group_not_exist;
 
 /// Open messages of one subscription, and of all. Beyond them only retries are delivered.
@@ -33,7 +32,10 @@ impl Owner {
         }
         let state = self.pops.state();
         let topic = match (state.topic(&self.topic), state.group(&self.group)) {
-            (Some(topic), Some(group)) if group.consume_enable && self.may_read(&self.topic) => {
+            (Some(topic), Some(group))
+                if group.consume_enable
+                    && self.pops.subscriptions.may_read(&self.group, &self.topic) =>
+            {
                 Ok((topic, priority_factor(&group)))
             }
             (Some(_), Some(_)) => {
@@ -101,7 +103,7 @@ impl Owner {
         now: Now,
     ) -> Result<Polled, Refusal> {
         self.start_queues(core, topic, poll)?;
-        let settings = self.pops.pulls.config.get().priority;
+        let settings = self.pops.config.get().priority;
         let retries = priority::retries(settings, priority_factor, self.served);
         let retries = retries.filter(|_| is_of_type(topic, "PRIORITY") && !poll.pop.is_orderly);
         let mut ids = self.queues_of(core, poll);
@@ -153,16 +155,6 @@ impl Owner {
         Ok(polled)
     }
 
-    /// Checked for each delivery, as a permission may be revoked while a poll is held.
-    fn may_read(&self, topic: &str) -> bool {
-        let state = self.pops.state();
-        perm::is_readable(self.pops.pulls.rules.send.get().permission)
-            && state
-                .topic(topic)
-                .is_some_and(|it| perm::is_readable(it.perm))
-            && !is_forbidden(state, &self.group, topic)
-    }
-
     fn queues_of(&self, core: &Subscription, poll: &Poll) -> Vec<i32> {
         if poll.queue_id >= 0 {
             return vec![poll.queue_id];
@@ -170,7 +162,12 @@ impl Owner {
         // Remoting consumers pull the first retry topic themselves.
         let is_pulled = |id: &i32| !poll.is_from_front && id / RETRY_QUEUES == 1;
         let mut ids: Vec<_> = core.queue_ids().filter(|id| !is_pulled(id)).collect();
-        ids.retain(|id| *id < RETRY_QUEUES || self.stored().with(*id, |it, _| self.may_read(it)));
+        ids.retain(|id| {
+            *id < RETRY_QUEUES
+                || self.stored().with(*id, |it, _| {
+                    self.pops.subscriptions.may_read(&self.group, it)
+                })
+        });
         ids
     }
 }

@@ -22,7 +22,7 @@ const PEEK_BYTES_MAX: usize = 1024 * 1024;
 impl Owner {
     /// The group's offset in a queue, if it has one.
     fn saved(&self, queue: i32) -> Option<u64> {
-        let offsets = &self.pops.pulls.offsets;
+        let offsets = &self.pops.offsets;
         let known = |topic: &str, id| offsets.known(&self.group, topic, id);
         u64::try_from(self.stored().with(queue, known)?).ok()
     }
@@ -41,7 +41,7 @@ impl Owner {
         {
             return Ok(());
         }
-        let (offsets, stored) = (&self.pops.pulls.offsets, self.stored());
+        let (offsets, stored) = (&self.pops.offsets, self.stored());
         // A queue that was added later has only messages that the group has not seen.
         let from_min = poll.starts_at_min || core.queue_ids().next().is_some();
         for id in (0..topic.read_queue_nums).chain(self.retry_queues(poll.is_from_front)) {
@@ -107,7 +107,7 @@ impl Owner {
         let (group, topic) = (&*self.group, &*self.topic);
         for id in core.queue_ids().collect::<Vec<_>>() {
             let (min, max) = self.stored().bounds(id);
-            let offsets = &self.pops.pulls.offsets;
+            let offsets = &self.pops.offsets;
             offsets.follow_reset(&self.group, &self.topic, id);
             core.skip_to(id, self.saved(id).unwrap_or(0).min(max));
             let count = core.skip_to(id, min);
@@ -127,7 +127,7 @@ impl Owner {
     /// Tells `Offsets` and the metrics how far the applied rows have come.
     pub(super) fn report(&mut self, core: &Subscription) {
         let (mut open, mut acked) = (0, 0);
-        let offsets = &self.pops.pulls.offsets;
+        let offsets = &self.pops.offsets;
         for (id, progress) in core.progress() {
             let (offset, cursor) = (progress.offset, progress.cursor);
             open += progress.open - progress.waiting;

@@ -25,13 +25,13 @@ use tokio::sync::oneshot;
 use super::acks::invisible_time;
 use super::job::{Filter, Job, Poll, Polled};
 use super::{POLL_BYTES_MAX, Pops};
-use crate::base::groups::{auto_created, is_ordered};
+use crate::base::groups::is_ordered;
 use crate::base::names::is_of_type;
-use crate::base::request::{Outcome, Refusal, header, is_from_front};
-use crate::features::metadata_writer::Change;
+use crate::base::request::{
+    Outcome, PendingRequest, Redirect, Refusal, header, is_from_front, unless_closed,
+};
 use crate::features::pull::HOLD_MAX_MS;
-use crate::features::pull::checks::filter_of;
-use crate::features::send::checks::group_not_exist;
+use crate::features::subscriptions::rules::filter_of;
 use crate::queues::MessageCopy;
 
 const ATTEMPT_ID: &str = "attemptId";
@@ -69,24 +69,6 @@ fn count(wanted: i32) -> Result<usize, Refusal> {
 }
 
 impl Pops {
-    /// A consumer group, which is created on demand: for a FIFO topic as an orderly one.
-    pub(super) async fn group_for(
-        &self,
-        group: &str,
-        topic: &str,
-    ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
-        let state = self.state();
-        if state.group(group).is_none() && self.pulls.clients.may_create(group) {
-            let is_fifo = state.topic(topic).is_some_and(|it| is_of_type(&it, "FIFO"));
-            let missing = Change::MissingGroup(auto_created(group, is_fifo));
-            self.pulls.metadata.apply(vec![missing]).await?;
-        }
-        state.group(group).ok_or_else(|| Refusal {
-            remark: format!("subscription group [{group}] does not exist"),
-            ..group_not_exist(group)
-        })
-    }
-
     /// Checks that a group may read a queue.
     async fn readable(
         &self,
@@ -96,7 +78,7 @@ impl Pops {
     ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
         self.check_level()?;
         let forbidden = |text: String| Err(Refusal::new(response::NO_PERMISSION, text));
-        let rules = &self.pulls.rules;
+        let rules = &self.subscriptions.rules;
         if !perm::is_readable(rules.send.get().permission) {
             return forbidden(format!(
                 "the broker[{}] pop message is forbidden",
@@ -114,7 +96,7 @@ impl Pops {
                 config.read_queue_nums
             )));
         }
-        let known = self.group_for(group, topic).await?;
+        let known = self.subscriptions.group_for(group, topic).await?;
         if !known.consume_enable {
             return forbidden(format!("subscription group no permission, {group}"));
         }
@@ -129,12 +111,32 @@ impl Pops {
         Ok(known)
     }
 
-    /// Handles `POP_MESSAGE` (200050) and `NOTIFICATION` (200054), which arrived at `arrived`.
-    pub(crate) async fn poll(
+    /// Handles `POP_MESSAGE` (200050) and `NOTIFICATION` (200054). If another member leads by
+    /// then, the request goes back to `dispatch`.
+    pub(crate) fn process(
         self: &Arc<Self>,
-        request: &RemotingCommand,
-        arrived: Instant,
-    ) -> Outcome {
+        mut pending: PendingRequest,
+        dispatch: Arc<dyn Redirect>,
+    ) {
+        add_attempt_id(&mut pending.request);
+        pending.hold(|_| None);
+        let pops = Arc::clone(self);
+        self.subscriptions.clients.runtime.spawn(async move {
+            let polled = pops.poll(&pending.request, pending.arrived());
+            let outcome = tokio::select! {
+                biased;
+                refusal = pops.subscriptions.clients.guard.revoked(&pending) => Some(Err(refusal)),
+                outcome = unless_closed(pending.session().cloned(), polled) => outcome,
+            };
+            match outcome {
+                Some(Err(refusal)) if refusal.ask_leader => dispatch.again(pending),
+                Some(outcome) => pending.finish(outcome),
+                None => {}
+            }
+        });
+    }
+
+    async fn poll(self: &Arc<Self>, request: &RemotingCommand, arrived: Instant) -> Outcome {
         if request.code == request::NOTIFICATION {
             return self.notify(request, arrived).await;
         }
@@ -184,7 +186,7 @@ impl Pops {
     ) -> Result<Polled, Refusal> {
         let (group, topic) = (&header.consumer_group, &header.topic);
         let text = header.exp.as_deref().unwrap_or_default();
-        let filter = filter_of(&self.pulls.rules, header.exp_type.as_deref(), text);
+        let filter = filter_of(&self.subscriptions.rules, header.exp_type.as_deref(), text);
         let (tags, expression) = filter.map_err(|refusal| Refusal {
             code: response::SUBSCRIPTION_PARSE_FAILED,
             remark: match refusal.remark.starts_with(PARSE_FAILED) {
@@ -290,7 +292,7 @@ impl Pops {
         self.counts.redelivered.fetch_add(retried as u64, Relaxed);
         let records = popped.messages.into_iter().map(|it| delivered(it, &topic));
         let records = records.collect::<Result<Vec<_>, _>>()?;
-        let stats = &self.pulls.stats;
+        let stats = &self.stats;
         match records.is_empty() {
             true => stats.missed(),
             false => stats.popped(&Arc::from(&*request.consumer_group), &topic, &records),
@@ -341,9 +343,12 @@ impl Pops {
         let (group, topic) = (&header.consumer_group, &header.topic);
         let config = self.readable(group, topic, header.queue_id).await?;
         // Tools find a group's brokers by the route of its retry topic.
-        let missing = self.pulls.clients.missing_for(std::iter::once(&**group));
+        let missing = self
+            .subscriptions
+            .clients
+            .missing_for(std::iter::once(&**group));
         if is_from_front(request) && !missing.is_empty() {
-            drop(self.pulls.metadata.apply(missing).await);
+            drop(self.subscriptions.metadata.apply(missing).await);
         }
         let (reply, outcome) = oneshot::channel();
         self.send(group, topic, Job::CountPolls(header.queue_id, reply))?;

@@ -12,12 +12,10 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PullMessageRequestHeader;
 use raftmq_proto::message::pull_sys_flag;
 
-use super::expressions::{Expressions, Selector};
 use crate::base::request::Refusal;
-use crate::config::SendSettings;
-use crate::config::running::Live;
 use crate::features::clients::GroupSubscription;
-use crate::features::filter::{Expression, LENGTH_MAX};
+use crate::features::subscriptions::expressions::Selector;
+use crate::features::subscriptions::rules::{MessageFilter, Rules, filter_of, parse_tags};
 
 /// What forbids a pull (RocketMQ: `ForbiddenType`).
 const FORBIDDEN_BROKER: i32 = 1;
@@ -56,16 +54,6 @@ impl From<Refusal> for PullRefusal {
             forbidden: None,
         }
     }
-}
-
-/// The broker's settings that the checks of a pull use.
-#[derive(Debug, Clone)]
-pub(crate) struct Rules {
-    pub(crate) host: String,
-    /// For `brokerPermission`.
-    pub(crate) send: Live<SendSettings>,
-    pub(crate) lite_pull: bool,
-    pub(crate) expressions: Arc<Expressions>,
 }
 
 /// What this member knows about the group and the topic of a pull, for the checks.
@@ -112,9 +100,6 @@ impl Allowed {
         }
     }
 }
-
-/// A consumer's filter on a topic: tags, and an SQL92 expression if there is one.
-type MessageFilter = (TagFilter, Option<Arc<Expression>>);
 
 /// Checks a pull.
 pub(crate) fn check(
@@ -192,19 +177,6 @@ pub(crate) fn check(
     })
 }
 
-/// The filter that a request names by its type and text.
-pub(crate) fn filter_of(
-    rules: &Rules,
-    kind: Option<&str>,
-    text: &str,
-) -> Result<MessageFilter, Refusal> {
-    let kind = kind.unwrap_or_default();
-    if !kind.is_empty() && kind != EXPRESSION_TAG {
-        return Ok((TagFilter::All, Some(rules.expressions.compile(kind, text)?)));
-    }
-    Ok((parse(text)?, None))
-}
-
 fn filter_of_group(
     rules: &Rules,
     header: &PullMessageRequestHeader,
@@ -252,19 +224,7 @@ fn filter_of_group(
     if subscription.class_filter_mode {
         return Ok((TagFilter::All, None));
     }
-    Ok((parse(&subscription.sub_string)?, None))
-}
-
-fn parse(expression: &str) -> Result<TagFilter, Refusal> {
-    if expression.len() > LENGTH_MAX {
-        let length = expression.len();
-        let text = format!("the tag subscription has {length} bytes, the limit is {LENGTH_MAX}");
-        return Err(Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, text));
-    }
-    TagFilter::parse(expression).map_err(|error| {
-        let text = format!("parse the consumer's subscription failed: {error}");
-        Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, text)
-    })
+    Ok((parse_tags(&subscription.sub_string)?, None))
 }
 
 #[cfg(test)]
@@ -272,6 +232,7 @@ mod tests {
     use raftmq_proto::body::SubscriptionData;
 
     use super::*;
+    use crate::features::subscriptions::expressions::Expressions;
 
     fn rules() -> Rules {
         Rules {

@@ -16,7 +16,6 @@ use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
 use crate::base::request::Refusal;
 use crate::base::time::next_tick;
-use crate::features::metadata_writer::is_forbidden;
 use crate::queues::{self, NotReady};
 
 /// The longest a pull is held, whatever its client asks for: half the idle time of a connection.
@@ -166,11 +165,7 @@ impl PullProcessor {
 
     /// A permission may have been revoked while the pull was held.
     fn check_still_allowed(&self, pull: &Pull) -> Result<(), Refusal> {
-        let (group, topic) = (&pull.group, &pull.topic);
-        if is_forbidden(&self.group.store().state, group, topic) {
-            let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
-            return Err(Refusal::new(response::NO_PERMISSION, text));
-        }
+        self.subscriptions.check_ban(&pull.group, &pull.topic)?;
         self.clients.guard.recheck(&pull.pending)
     }
 

@@ -8,7 +8,6 @@
 
 mod answer;
 pub(crate) mod checks;
-pub(crate) mod expressions;
 pub(crate) mod farewell;
 pub(crate) mod hold;
 mod long_polling;
@@ -35,11 +34,12 @@ use crate::base::runtime::Runtime;
 use crate::config::PullConfig;
 use crate::features::addresses::Addresses;
 use crate::features::clients::Clients;
-use crate::features::metadata_writer::{Change, MetadataWriter};
+use crate::features::metadata_writer::Change;
 use crate::features::offsets::Offsets;
 use crate::features::stats::Stats;
+use crate::features::subscriptions::Subscriptions;
 use crate::queues::{self, Readers};
-use checks::{Allowed, PullContext, PullRefusal, Rules};
+use checks::{Allowed, PullContext, PullRefusal};
 use hold::HoldTable;
 pub(crate) use long_polling::{HOLD_MAX_MS, Waker};
 use read::{Queue, ReadLimits, Reading};
@@ -66,11 +66,10 @@ pub(crate) struct Pull {
 /// Checks, holds and answers pulls.
 pub(crate) struct PullProcessor {
     pub(crate) group: Group,
-    pub(crate) rules: Rules,
+    pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) config: PullConfig,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
-    pub(crate) metadata: MetadataWriter,
     pub(crate) stats: Arc<Stats>,
     pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
     pub(crate) readers: Readers,
@@ -112,7 +111,7 @@ impl PullProcessor {
         let subscription = body.subscription_data;
         if let Some(subscription) = subscription.filter(|wanted| !wanted.is_tag_type()) {
             let (kind, text) = (&subscription.expression_type, &subscription.sub_string);
-            self.rules.expressions.compile(kind, text)?;
+            self.subscriptions.rules.expressions.compile(kind, text)?;
         }
         Ok(RemotingCommand::success())
     }
@@ -160,7 +159,7 @@ impl PullProcessor {
         let processor = Arc::clone(self);
         self.runtime.spawn(async move {
             let missing = Change::MissingGroup(made.clone());
-            if let Err(refusal) = processor.metadata.apply(vec![missing]).await {
+            if let Err(refusal) = processor.subscriptions.metadata.apply(vec![missing]).await {
                 // The limit of consumer groups is reached.
                 if refusal.code == response::NO_PERMISSION {
                     return pending.refuse(refusal);
@@ -263,14 +262,14 @@ impl PullProcessor {
                     .registered(&header.consumer_group, &header.topic),
             },
         };
-        let mut allowed = checks::check(&self.rules, header, facts)?;
+        let mut allowed = checks::check(&self.subscriptions.rules, header, facts)?;
         // As in RocketMQ, a subscription to all retries, which is the default, stays unfiltered.
         if allowed.expression.is_some()
             && name::is_retry_topic(&header.topic)
             && self.config.get().filter_retries
         {
             let subscriptions = self.clients.sql_subscriptions(&header.consumer_group);
-            allowed.filter_retries(&self.rules, subscriptions);
+            allowed.filter_retries(&self.subscriptions.rules, subscriptions);
         }
         Ok(allowed)
     }

@@ -9,7 +9,7 @@ use raftmq_proto::header::PullMessageRequestHeader;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_store::state::Unit;
 
-use super::expressions::Selector;
+use crate::features::subscriptions::expressions::Selector;
 
 /// Units read from the consume queue at a time if there is a filter.
 const CHUNK: usize = 256;

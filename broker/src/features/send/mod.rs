@@ -215,6 +215,15 @@ impl SendProcessor {
         Ok(RemotingCommand::success().with_body(config.to_json()))
     }
 
+    /// Handles `RECALL_MESSAGE` (370). Clients trace a recall with the region in its response.
+    pub(crate) async fn recall(&self, request: &RemotingCommand) -> Outcome {
+        let response = match self.timers.recall(request).await {
+            Err(refusal) if refusal.ask_leader => return Err(refusal),
+            outcome => outcome.unwrap_or_else(Refusal::into_response),
+        };
+        Ok(response.with_field(properties::MSG_REGION, &self.rules.send.get().region))
+    }
+
     pub(crate) fn context(&self, request: &RemotingCommand) -> SendContext {
         SendContext {
             now_ms: self.group.clock().now_ms(),

@@ -6,19 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_proto::body::{ConsumeType, MessageModel};
-use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_remoting::Session;
 use serde::{Deserialize, Serialize};
 
-use super::{ACTION_FIELD, OTHERS_WITHIN, Remedy, peer_request};
+use super::Remedy;
 use crate::features::clients::Clients;
 use crate::features::clients::registry::{Change, Client, ConsumerGroup};
-
-const LIST: &str = "list";
-const NOTIFY: &str = "notify";
-/// The consumer group that the request is about; all groups without it.
-const GROUP_FIELD: &str = "consumerGroup";
+use crate::features::peers::{Peers, Stalled};
 
 /// The consumers of a group that can stall, and the topics that they subscribe to.
 #[derive(Default, Serialize, Deserialize)]
@@ -65,24 +60,11 @@ fn notify_here(clients: &Clients, name: &str) {
     clients.notify(Vec::from_iter(change));
 }
 
-fn request_about(action: &str, group: Option<&str>) -> RemotingCommand {
-    let request = peer_request(action);
-    match group {
-        Some(group) => request.with_field(GROUP_FIELD, group),
-        None => request,
-    }
-}
-
 /// The candidates that any member knows, of one consumer group or of all.
 pub(super) async fn list(clients: &Clients, only: Option<&str>) -> ByGroup {
-    let request = request_about(LIST, only);
-    let responses = clients.group.ask_reachable(&request, OTHERS_WITHIN).await;
-    let reported = responses
-        .into_iter()
-        .filter(|it| it.code == response::SUCCESS)
-        .filter_map(|it| serde_json::from_slice::<ByGroup>(&it.body.to_bytes()).ok());
+    let reported = Peers(&clients.group).stalled::<ByGroup>(only).await;
     let mut all = list_here(clients, only);
-    for (name, more) in reported.flatten() {
+    for (name, more) in reported.into_iter().flatten() {
         let known = all.entry(name).or_default();
         known.ids.extend(more.ids);
         known.topics.extend(more.topics);
@@ -94,24 +76,23 @@ pub(super) async fn list(clients: &Clients, only: Option<&str>) -> ByGroup {
 /// Tells the candidates of a consumer group to rebalance.
 pub(super) fn notify(clients: &Clients, name: &str) {
     notify_here(clients, name);
-    let (group, request) = (clients.group.clone(), request_about(NOTIFY, Some(name)));
+    let (group, name) = (clients.group.clone(), name.to_owned());
     clients.runtime.spawn(async move {
-        group.ask_reachable(&request, OTHERS_WITHIN).await;
+        Peers(&group).rebalance(&name).await;
     });
 }
 
 /// Responds to the leader's request; `None` for any other request.
 pub(crate) fn respond(clients: &Clients, request: &RemotingCommand) -> Option<RemotingCommand> {
-    let group = request.ext_fields.get(GROUP_FIELD);
-    match request.ext_fields.get(ACTION_FIELD)? {
-        LIST => {
+    match Stalled::of(request)? {
+        Stalled::List(group) => {
             let body = serde_json::to_vec(&list_here(clients, group)).ok()?;
             Some(RemotingCommand::success().with_body(body))
         }
-        NOTIFY => {
-            notify_here(clients, group?);
+        Stalled::Notify(group) => {
+            notify_here(clients, group);
             Some(RemotingCommand::success())
         }
-        _ => None,
+        Stalled::Report => None,
     }
 }

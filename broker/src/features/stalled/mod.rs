@@ -22,7 +22,6 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use raftmq_proto::body::perm;
-use raftmq_proto::code::request;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
@@ -57,15 +56,6 @@ const NOTICES: u32 = 4;
 const LOSS_TIME: Duration = Duration::from_millis(50);
 /// Rebalances for one fault. A custom allocation strategy may leave a queue unread on purpose.
 const REBALANCES_MAX: u32 = 3;
-
-/// Marks the requests between members, and says what to do. Older members reject them.
-const ACTION_FIELD: &str = "raftmqStalled";
-/// How long the other members may take to respond.
-const OTHERS_WITHIN: Duration = Duration::from_millis(500);
-
-fn peer_request(action: &str) -> RemotingCommand {
-    RemotingCommand::request(request::NOTIFY_CONSUMER_IDS_CHANGED).with_field(ACTION_FIELD, action)
-}
 
 /// Since this version the Java client fails its pulls when their connection closes.
 const V5_1_3: i32 = 439;
@@ -129,7 +119,7 @@ impl StalledConsumers {
     pub(crate) fn respond(&self, request: &RemotingCommand) -> Outcome {
         candidates::respond(&self.clients, request)
             .or_else(|| self.witness.respond(request))
-            .ok_or_else(|| Refusal::invalid(format!("{ACTION_FIELD} or the body is unknown")))
+            .ok_or_else(|| Refusal::invalid("raftmqStalled or the body is unknown"))
     }
 
     /// Notes a pull that a follower forwarded and no longer waits for. Behind a load balancer, the

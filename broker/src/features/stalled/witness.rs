@@ -24,11 +24,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::{ACTION_FIELD, OTHERS_WITHIN, PULL_TIMEOUT, Remedy, peer_request};
+use super::{PULL_TIMEOUT, Remedy};
 use crate::base::time::next_tick;
 use crate::features::clients::Clients;
+use crate::features::peers::{Peers, Stalled};
 
-const REPORT: &str = "report";
 /// Bounds the rate of reports, and with it their cost.
 const REPORT_PAUSE: Duration = Duration::from_millis(5);
 /// An empty report shows that the member is alive.
@@ -110,7 +110,7 @@ impl Witness {
 
     /// Responds to another member's report; `None` for any other request.
     pub(crate) fn respond(&self, request: &RemotingCommand) -> Option<RemotingCommand> {
-        if request.ext_fields.get(ACTION_FIELD)? != REPORT {
+        if !matches!(Stalled::of(request)?, Stalled::Report) {
             return None;
         }
         let report: Report = serde_json::from_slice(&request.body.to_bytes()).ok()?;
@@ -160,12 +160,10 @@ impl Witness {
             let mut last_pull = Instant::now();
             while last_pull.elapsed() < PULL_TIMEOUT {
                 let pulls = std::mem::take(&mut *self.unreported.lock());
-                let body = serde_json::to_vec(&Report { run, pulls }).unwrap_or_default();
-                let request = peer_request(REPORT).with_body(body);
                 let group = self.clients.group.clone();
                 // A dead member must not delay the reports to a live one.
                 self.clients.runtime.spawn(async move {
-                    group.ask_others(&request, OTHERS_WITHIN).await;
+                    Peers(&group).report_pulls(Report { run, pulls }).await;
                 });
                 sleep(REPORT_PAUSE).await;
                 if timeout(KEEPALIVE, self.has_unreported.notified())

@@ -9,9 +9,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::ViewBrokerStatsDataRequestHeader;
 use raftmq_raft::Group;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -19,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::spans::{Count, History, Span};
 use super::{Key, NAMES_MAX, Stats};
 use crate::base::time::now_ms;
+use crate::features::peers::Peers;
 
 /// Time between two rounds of questions.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -26,16 +26,12 @@ const PERIOD: Duration = Duration::from_secs(10);
 const PERIOD_NEW: Duration = Duration::from_secs(1);
 /// A member that has not got the counts from before its start within this time goes on without them.
 const LEARN_WITHIN: Duration = Duration::from_secs(30);
-/// How long the other members may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How long this member may take to apply what another one had applied when it answered.
 const APPLY_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 /// Most counters of each kind in an answer, the busiest ones. A counter takes some hundred bytes, and up
 /// to 1 KB when everything is asked for.
 const NAMES_TOLD: usize = 2000;
-/// The name of the statistics by which members ask each other for their counters (request 315).
-const SHARE: &str = "RAFTMQ_MEMBER_SHARE";
 
 /// The counts of one counter by slot, for each span of time: messages, bytes and calls.
 type Slots = [Vec<(i64, [u64; 3])>; 3];
@@ -81,20 +77,6 @@ impl PeerCounters {
             known.retain(|_, history| !history.is_over(now_ms));
         }
     }
-}
-
-/// Whether another member asks for this one's counters. Its answer to that is [`Stats::tell`].
-pub(crate) fn is_asked(request: &RemotingCommand) -> bool {
-    request.code == request::VIEW_BROKER_STATS_DATA
-        && request.ext_fields.get("statsName") == Some(SHARE)
-}
-
-fn question(since_ms: i64) -> RemotingCommand {
-    let header = ViewBrokerStatsDataRequestHeader {
-        stats_name: SHARE.to_owned(),
-        stats_key: since_ms.to_string(),
-    };
-    RemotingCommand::request(request::VIEW_BROKER_STATS_DATA).with_header(&header)
 }
 
 fn pack(slots: [Vec<(i64, Count)>; 3]) -> Slots {
@@ -228,15 +210,8 @@ impl Stats {
         let mut since_ms = 0;
         loop {
             let is_whole = self.heard.lock().is_whole;
-            let question = question(if is_whole { since_ms } else { 0 });
-            let answers = group.ask_others(&question, ANSWER_WITHIN).await;
-            let shares = answers
-                .iter()
-                .filter(|answer| answer.code == response::SUCCESS);
-            let shares = shares.filter_map(|answer| {
-                serde_json::from_slice::<CounterReport>(&answer.body.to_bytes()).ok()
-            });
-            let mut shares: Vec<CounterReport> = shares.collect();
+            let from_ms = if is_whole { since_ms } else { 0 };
+            let mut shares: Vec<CounterReport> = Peers(&group).counters(from_ms).await;
             // If other members answer than the last time, the next question is for everything: a member that
             // did not answer lately has more to report.
             let answering: BTreeSet<u64> = shares.iter().map(|share| share.member).collect();

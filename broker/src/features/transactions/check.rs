@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::CheckTransactionStateRequestHeader;
 use raftmq_proto::message::record::{self, RecordRef};
@@ -21,6 +21,7 @@ use crate::base::access::{Action, Resource};
 use crate::base::request::{PendingRequest, Refusal};
 use crate::base::runtime::spawn_blocking;
 use crate::features::leader::{LeaderService, Leadership};
+use crate::features::peers::Peers;
 use crate::queues;
 use crate::queues::MessageCopy;
 
@@ -28,8 +29,6 @@ use crate::queues::MessageCopy;
 const CHUNK: usize = 256;
 /// Bytes after which a chunk is full: relocated half messages are read into memory.
 const CHUNK_BYTES: usize = 8 * 1024 * 1024;
-/// How long the other members may take to ask their producers.
-const OTHERS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Value of a row: how often the producer was asked.
 pub(super) fn value(checks: u32) -> [u8; 4] {
@@ -142,12 +141,7 @@ impl Transactions {
         if !self.clients.registry().producers(group).is_empty() {
             return true;
         }
-        let request = RemotingCommand::request(request::GET_PRODUCER_CONNECTION_LIST);
-        let request = request.with_field("producerGroup", group);
-        let found = self
-            .group
-            .ask_any_reachable(&request, OTHERS_WITHIN, succeeded);
-        found.await.is_some()
+        Peers(&self.group).has_producer(group).await
     }
 
     /// Counts a check of each transaction and frees it. Returns the half messages about which producers are to be asked.
@@ -205,10 +199,7 @@ impl Transactions {
             if self.ask_here(group, question) || !relays {
                 continue;
             }
-            let relayed = self
-                .group
-                .ask_any_reachable(question, OTHERS_WITHIN, succeeded);
-            relays = relayed.await.is_some();
+            relays = Peers(&self.group).relay_check(question).await;
             if !relays {
                 tracing::info!(
                     group,
@@ -248,10 +239,6 @@ impl Transactions {
             "no producer of group {group} is connected to this member"
         )))
     }
-}
-
-fn succeeded(response: &RemotingCommand) -> bool {
-    response.code == response::SUCCESS
 }
 
 /// The producer group of a transaction, if that is its topic.

@@ -110,7 +110,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
           AUTH_CREATE_USER, AUTH_UPDATE_USER, AUTH_DELETE_USER, AUTH_CREATE_ACL, AUTH_UPDATE_ACL,
           AUTH_DELETE_ACL], with(&[]), Needs::SuperUser);
     add(&[CHECK_TRANSACTION_STATE, NOTIFY_CONSUMER_IDS_CHANGED, PUSH_REPLY_MESSAGE_TO_CLIENT,
-          RAFT_AWAIT_RULES], with(&[]), Needs::Member);
+          RAFT_AWAIT_RULES, RAFT_MEMBER_CLIENTS], with(&[]), Needs::Member);
     all
 }
 

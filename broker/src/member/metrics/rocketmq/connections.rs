@@ -7,7 +7,7 @@ use raftmq_metrics::Page;
 
 use super::{flag, is_system_group, labels_of, largest};
 use crate::dispatch::Dispatch;
-use crate::features::clients::census::OTHERS_WITHIN;
+use crate::features::peers;
 
 /// Blocks while it asks the other members; a scrape has a thread of its own.
 pub(super) fn write(page: &mut Page, dispatch: &Dispatch, limit: usize) {
@@ -15,7 +15,10 @@ pub(super) fn write(page: &mut Page, dispatch: &Dispatch, limit: usize) {
     let census = async move { drop(sender.send(clients.census().await)) };
     dispatch.runtime.spawn(census);
     let (mut producers, mut consumers) = (BTreeMap::new(), BTreeMap::new());
-    for client in receiver.recv_timeout(OTHERS_WITHIN * 2).unwrap_or_default() {
+    for client in receiver
+        .recv_timeout(peers::PATIENT * 2)
+        .unwrap_or_default()
+    {
         let software = (client.language, version_label(client.version));
         let count: &mut u64 = match client.mode {
             Some(mode) => consumers.entry((client.group, mode, software)).or_default(),

@@ -1,34 +1,40 @@
 //! The member's configuration (requests 25, 26), and whether the group's members agree on it.
 
+mod drain;
+mod outgrown;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use raftmq_proto::body::{DataVersion, TopicConfig};
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::GetBrokerConfigResponseHeader;
 use raftmq_proto::message::name;
 use raftmq_proto::properties_file;
+use raftmq_raft::Group;
 
-use super::{Admin, outgrown};
-use crate::base::names::follower_id;
+use crate::base::names::{Names, follower_id};
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::base::runtime::{Runtime, spawn_blocking};
 use crate::base::time::now_ms;
+use crate::config::TopicConfigs;
 use crate::config::advertised::{HOST, PORT};
 use crate::config::agreement::{self, MemberSettings};
 use crate::config::running::ChangeError;
-use crate::features::metadata_writer::{Change, put_topic};
+use crate::features::addresses::Addresses;
+use crate::features::metadata_writer::{Change, MetadataWriter, put_topic};
+use crate::features::peers::Peers;
 use crate::features::permission;
+use crate::features::register::KnownTopics;
 use crate::features::system;
 
 /// How often a leader compares the members' settings.
 const COMPARE_PERIOD: Duration = Duration::from_secs(10);
-/// How long the other members may take to report their settings.
-const TOLD_WITHIN: Duration = Duration::from_secs(1);
 /// Begins those lines of a leader's answer to `GET_BROKER_CONFIG` (26) that are no settings, but name one in which the members
 /// differ.
 const DIFFERS: &str = "differs.";
@@ -39,18 +45,36 @@ const OF_TOPICS: [&str; 3] = [
     "traceTopicEnable",
 ];
 
+/// This member's settings, and what keeps them in line with the group's.
+pub(crate) struct Settings {
+    pub(crate) group: Group,
+    pub(crate) names: Names,
+    pub(crate) addresses: Arc<Addresses>,
+    pub(crate) topics: TopicConfigs,
+    pub(crate) metadata: MetadataWriter,
+    pub(crate) registered: Arc<KnownTopics>,
+    /// Every configuration key with the value that it had at the start.
+    pub(crate) at_start: BTreeMap<String, String>,
+    /// Whether `raftJoin=true` was added to the config file since the start.
+    pub(crate) join_saved: AtomicBool,
+    /// `brokerPermission` as the config file has it.
+    pub(crate) configured_permission: i32,
+    pub(crate) adopting_permission: tokio::sync::Mutex<()>,
+    pub(crate) started_ms: i64,
+}
+
 /// Handles `UPDATE_BROKER_CONFIG` (25). It is never forwarded as a whole, as all settings except
 /// the permission belong to the member that was addressed.
-pub(crate) fn update(admin: &Arc<Admin>, runtime: &Runtime, pending: PendingRequest) {
-    let admin = Arc::clone(admin);
+pub(crate) fn update(this: &Arc<Settings>, runtime: &Runtime, pending: PendingRequest) {
+    let this = Arc::clone(this);
     runtime.spawn(async move {
-        let change = admin.change_settings(&pending.request, pending.via_endpoint);
+        let change = this.change_settings(&pending.request, pending.via_endpoint);
         let outcome = change.await;
         pending.finish(outcome);
     });
 }
 
-impl Admin {
+impl Settings {
     async fn change_settings(&self, request: &RemotingCommand, via_endpoint: bool) -> Outcome {
         let running = Arc::clone(self.topics.owner());
         let mut body = request.body.to_bytes().to_vec();
@@ -102,8 +126,8 @@ impl Admin {
     }
 
     /// The config file that this member was started with.
-    pub(super) fn config_file(&self) -> Option<PathBuf> {
-        let file = self.settings.get("brokerConfigPath");
+    fn config_file(&self) -> Option<PathBuf> {
+        let file = self.at_start.get("brokerConfigPath");
         file.filter(|path| !path.is_empty()).map(PathBuf::from)
     }
 
@@ -157,7 +181,7 @@ impl Admin {
 
     /// Every key with its value now.
     fn all_settings(&self) -> MemberSettings {
-        let mut settings = self.settings.clone();
+        let mut settings = self.at_start.clone();
         let changed = self.topics.owner().texts().into_iter();
         settings.extend(changed.map(|(key, value)| (key.to_owned(), value)));
         let (id, role) = match self.group.serves() {
@@ -173,24 +197,24 @@ impl Admin {
     }
 
     /// Compares the members' settings every [`COMPARE_PERIOD`] while this member leads. Returns once the member has ended.
-    pub(crate) async fn compare_settings(admin: Weak<Admin>) {
+    pub(crate) async fn compare_settings(this: Weak<Settings>) {
         let mut led = false;
         loop {
             // No strong reference is held during the pause, so that the member can end.
             tokio::time::sleep(COMPARE_PERIOD).await;
-            let Some(admin) = admin.upgrade() else {
+            let Some(this) = this.upgrade() else {
                 return;
             };
-            let leads = admin.group.role().borrow().serving;
-            if leads && !led && admin.topics.owner().changes().0 > 0 {
-                admin.make_topics().await;
+            let leads = this.group.role().borrow().serving;
+            if leads && !led && this.topics.owner().changes().0 > 0 {
+                this.make_topics().await;
             }
             led = leads;
             let found = match leads {
-                true => agreement::differences(&admin.settings_of_members().await),
+                true => agreement::differences(&this.settings_of_members().await),
                 false => BTreeMap::new(),
             };
-            let mut known = admin.topics.owner().differences();
+            let mut known = this.topics.owner().differences();
             for (key, values) in &found {
                 if known.get(key) != Some(values) {
                     tracing::warn!(
@@ -203,17 +227,8 @@ impl Admin {
     }
 
     /// The settings of this member, and of the others that respond.
-    pub(super) async fn settings_of_members(&self) -> Vec<MemberSettings> {
-        let question = RemotingCommand::request(request::GET_BROKER_CONFIG);
-        let answers = self.group.ask_others(&question, TOLD_WITHIN).await;
-        let told = answers.iter().map(|answer| {
-            let parsed = properties_file::parse(&answer.body.to_bytes());
-            parsed
-                .entries
-                .into_iter()
-                .map(|e| (e.key, e.value))
-                .collect()
-        });
+    async fn settings_of_members(&self) -> Vec<MemberSettings> {
+        let told = Peers(&self.group).settings().await;
         std::iter::once(self.all_settings()).chain(told).collect()
     }
 }

@@ -8,7 +8,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::properties_file;
 use tokio::time::timeout;
 
-use super::Admin;
+use super::Settings;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::now_ms;
@@ -21,7 +21,7 @@ const REPLICATED_WITHIN: Duration = Duration::from_millis(2500);
 /// Shorter than an election, so a new leader enforces the permission from the start.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(200);
 
-impl Admin {
+impl Settings {
     /// Sets the permission of the whole group. `value` has been validated.
     pub(super) async fn set_permission(
         &self,
@@ -74,10 +74,10 @@ impl Admin {
     }
 
     /// Keeps the settings in step with the replicated permission, until the member has stopped.
-    pub(crate) async fn follow_permission(admin: Weak<Admin>) {
-        while let Some(admin) = admin.upgrade() {
-            admin.adopt_permission().await;
-            drop(admin);
+    pub(crate) async fn follow_permission(this: Weak<Settings>) {
+        while let Some(this) = this.upgrade() {
+            this.adopt_permission().await;
+            drop(this);
             tokio::time::sleep(FOLLOW_PERIOD).await;
         }
     }

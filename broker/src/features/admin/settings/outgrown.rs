@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::Admin;
+use super::Settings;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::config::agreement::MemberSettings;
@@ -28,12 +28,12 @@ const PROTECTED_WITHIN: Duration = Duration::from_secs(2);
 const ADVICE: &str = "Set raftJoin=true in its config file or on its command line, or list all \
                       members in dLegerPeers, and restart it";
 
-impl Admin {
+impl Settings {
     /// Keeps this member protected as the membership changes. Returns once the member has stopped.
-    pub(crate) async fn protect_config(admin: Weak<Admin>) {
+    pub(crate) async fn protect_config(this: Weak<Settings>) {
         let mut next_warning = Instant::now();
-        while let Some(admin) = admin.upgrade() {
-            if let Err(why) = admin.persist_join().await
+        while let Some(this) = this.upgrade() {
+            if let Err(why) = this.persist_join().await
                 && Instant::now() >= next_warning
             {
                 next_warning = Instant::now() + WARN_PERIOD;
@@ -42,13 +42,13 @@ impl Admin {
                      was not saved: {why}. {ADVICE}"
                 );
             }
-            drop(admin);
+            drop(this);
             sleep(CHECK_PERIOD).await;
         }
     }
 
     async fn persist_join(&self) -> Result<(), String> {
-        if self.join_saved.load(Relaxed) || !could_form_group(&self.settings, &self.member_ids()) {
+        if self.join_saved.load(Relaxed) || !could_form_group(&self.at_start, &self.member_ids()) {
             return Ok(());
         }
         let (settings, file) = (Arc::clone(self.topics.owner()), self.config_file());
@@ -62,7 +62,7 @@ impl Admin {
     }
 
     /// Rejects a promotion while a member could form a second group.
-    pub(super) async fn require_protected_configs(&self) -> Result<(), Refusal> {
+    pub(crate) async fn require_protected_configs(&self) -> Result<(), Refusal> {
         let deadline = Instant::now() + PROTECTED_WITHIN;
         loop {
             // A failure shows in the settings below, and `protect_config` logs its cause.

@@ -11,6 +11,8 @@
 //!        └▶ another's, or marked ──────────▶ not granted
 //! ```
 
+mod requests;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
