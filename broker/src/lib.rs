@@ -24,7 +24,7 @@ mod listeners;
 mod member;
 mod queues;
 
-pub use features::{filter, timers, transactions};
+pub use features::messaging::{filter, timers, transactions};
 pub use listeners::start_error::StartError;
 pub use member::broker::Broker;
 pub use member::{metrics, options, process};

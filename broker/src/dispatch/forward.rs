@@ -16,8 +16,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::requests::{Hold, Repeated, Row};
 use crate::base::request::{NOT_LEADER_FIELD, PendingRequest, Refusal};
-use crate::features::pull::HOLD_MAX_MS;
-use crate::features::pull::farewell::farewell;
+use crate::features::messaging::pull::HOLD_MAX_MS;
+use crate::features::messaging::pull::farewell::farewell;
 
 /// How long a request waits for a leader. Stock clients give a send 3 s.
 const LEADER_WAIT: Duration = Duration::from_millis(2500);

@@ -28,8 +28,8 @@ use tokio::sync::oneshot;
 use crate::base::principal::Principal;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::dispatch::Dispatch;
-use crate::features::peers::Peers;
-use crate::features::send::checks::{self, Placement};
+use crate::features::cluster::peers::Peers;
+use crate::features::messaging::send::checks::{self, Placement};
 
 /// How long the waiting client may take to acknowledge the reply. The client that sends the reply waits 3 s.
 const PUSH_WITHIN: Duration = Duration::from_secs(2);

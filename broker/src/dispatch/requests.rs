@@ -25,11 +25,11 @@ use crate::base::access::{Access, Resource, Resources, checked_code, checked_req
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::dispatch::Dispatch;
 use crate::features::admin::settings;
-use crate::features::bounds;
-use crate::features::offsets;
-use crate::features::peers;
-use crate::features::pop::add_attempt_id;
-use crate::features::pull::Role;
+use crate::features::cluster::peers;
+use crate::features::messaging::bounds;
+use crate::features::messaging::offsets;
+use crate::features::messaging::pop::add_attempt_id;
+use crate::features::messaging::pull::Role;
 use crate::queues;
 use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
 use Handler::{Later, Now, Take};

@@ -1,29 +1,8 @@
-//! What requests do, a module for each feature.
+//! What requests do. Imports run down this list: `admin`, `messaging`, `clients`, `security`,
+//! `cluster`.
 
-pub(crate) mod access;
-pub(crate) mod addresses;
 pub(crate) mod admin;
-pub(crate) mod bounds;
 pub(crate) mod clients;
-pub mod filter;
-pub(crate) mod guard;
-pub(crate) mod leader;
-pub(crate) mod locks;
-pub(crate) mod metadata_writer;
-pub(crate) mod offsets;
-pub(crate) mod peers;
-pub(crate) mod permission;
-pub(crate) mod pop;
-pub(crate) mod pull;
-pub(crate) mod register;
-pub(crate) mod retention;
-pub(crate) mod send;
-pub(crate) mod spread;
-pub(crate) mod stalled;
-pub(crate) mod stats;
-pub(crate) mod subscriptions;
-pub(crate) mod system;
-pub(crate) mod system_topics;
-pub mod timers;
-pub mod transactions;
-pub(crate) mod unique_key;
+pub(crate) mod cluster;
+pub(crate) mod messaging;
+pub(crate) mod security;

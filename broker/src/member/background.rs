@@ -10,13 +10,13 @@ use tokio::task::JoinHandle;
 use crate::base::runtime::spawn;
 use crate::base::time::now_ms;
 use crate::config::NodeConfig;
-use crate::features::leader::broker_name::BrokerName;
-use crate::features::leader::feature_level::FeatureLevel;
-use crate::features::leader::preferred::Preferred;
-use crate::features::leader::{self, LeaderService};
-use crate::features::retention::relocate::Relocator;
-use crate::features::system;
-use crate::features::system_topics::SystemTopics;
+use crate::features::clients::system_topics::SystemTopics;
+use crate::features::cluster::leader::broker_name::BrokerName;
+use crate::features::cluster::leader::feature_level::FeatureLevel;
+use crate::features::cluster::leader::preferred::Preferred;
+use crate::features::cluster::leader::{self, LeaderService};
+use crate::features::cluster::system;
+use crate::features::messaging::retention::relocate::Relocator;
 use crate::member::processors::Processors;
 
 /// How often counters are sampled.

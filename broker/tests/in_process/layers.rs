@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// A directory imports only those before it.
-const LAYERS: [&str; 7] = [
+const LAYERS: [&str; 11] = [
     "base",
     "config",
     "queues",
-    "features",
+    "features/cluster",
+    "features/security",
+    "features/clients",
+    "features/messaging",
+    "features/admin",
     "dispatch",
     "listeners",
     "member",
@@ -19,7 +23,10 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 /// The layer of a module path, or the feature within that layer.
 fn unit<'a>(mut parts: impl Iterator<Item = &'a str>) -> String {
     match parts.next().unwrap() {
-        "features" => format!("features/{}", parts.next().unwrap_or("mod")),
+        "features" => match parts.next().unwrap() {
+            one @ ("admin" | "clients") => format!("features/{one}"),
+            many => format!("features/{many}/{}", parts.next().unwrap()),
+        },
         layer => layer.to_owned(),
     }
 }
@@ -62,7 +69,7 @@ fn imports_follow_the_layers_and_have_no_cycle() {
     for layer in LAYERS {
         collect(&root, &root.join(layer), &mut imports);
     }
-    assert!(imports["dispatch"].contains("features/pop"));
+    assert!(imports["dispatch"].contains("features/messaging/pop"));
     let rank = |unit: &str| LAYERS.iter().position(|layer| unit.starts_with(layer));
     for (own, used) in &imports {
         // Re-exports of the crate's root, such as `Broker`, count as the top layer.
@@ -81,9 +88,23 @@ fn imports_follow_the_layers_and_have_no_cycle() {
     assert_eq!(imports, Imports::new(), "these import each other");
 }
 
+/// Requires that only the code under `owner` contains these calls, and that it still does.
+fn require_only_in(owner: &str, calls: &[&str]) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut found = BTreeSet::new();
+    for (path, code) in sources(&root) {
+        let code: String = code.split_whitespace().collect();
+        for call in calls.iter().filter(|call| code.contains(**call)) {
+            assert!(path.starts_with(root.join(owner)), "{path:?}: {call}");
+            found.insert(call);
+        }
+    }
+    assert_eq!(found, calls.iter().collect());
+}
+
 #[test]
 fn only_queues_reads_and_appends_messages() {
-    const CALLS: [&str; 8] = [
+    let calls = [
         "state.record(",
         ".record(state)",
         ".record_at(",
@@ -93,14 +114,16 @@ fn only_queues_reads_and_appends_messages() {
         "log.read(",
         "Messages{topic",
     ];
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut found = BTreeSet::new();
-    for (path, code) in sources(&root) {
-        let code: String = code.split_whitespace().collect();
-        for call in CALLS.into_iter().filter(|call| code.contains(call)) {
-            assert!(path.starts_with(root.join("queues")), "{path:?}: {call}");
-            found.insert(call);
-        }
-    }
-    assert_eq!(found.len(), CALLS.len(), "only {found:?} still exist");
+    require_only_in("queues", &calls);
+}
+
+#[test]
+fn only_peers_sends_requests_to_all_members() {
+    let calls = [
+        ".ask_others(",
+        ".ask_reachable(",
+        ".ask_any(",
+        ".ask_any_reachable(",
+    ];
+    require_only_in("features/cluster/peers.rs", &calls);
 }

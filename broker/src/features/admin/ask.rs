@@ -19,7 +19,7 @@ use raftmq_remoting::{ClientError, Session};
 use super::Admin;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::clients::registry::Client;
-use crate::features::peers::{self, Peers};
+use crate::features::cluster::peers::{self, Peers};
 use crate::queues;
 
 /// How long a consumer may take to answer.

@@ -4,7 +4,7 @@ use raftmq_proto::frame::RemotingCommand;
 
 use super::Admin;
 use crate::base::request::{Outcome, Refusal};
-use crate::features::metadata_writer::Change;
+use crate::features::cluster::metadata_writer::Change;
 
 /// How many queues one call of `sweep` looks up. The sweep in the background waits for it to
 /// return.

@@ -20,7 +20,7 @@ use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::base::runtime::spawn;
 use crate::base::time::now_ms;
 use crate::features::clients::registry::Client;
-use crate::features::peers::Peers;
+use crate::features::cluster::peers::Peers;
 
 impl Admin {
     /// Handles requests 203, 204 and 328. A tool gets the clients of all members, because a gRPC

@@ -13,7 +13,7 @@ use super::exports::delay_offsets;
 use super::wire;
 use crate::base::runtime::spawn_blocking;
 use crate::config::later::DelayConfig;
-use crate::features::timers::due::due_of;
+use crate::features::messaging::timers::due::due_of;
 
 /// The console asks every second, and each pending message costs a row.
 const ROWS_MAX: usize = 10_000;

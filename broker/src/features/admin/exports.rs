@@ -19,7 +19,7 @@ use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::now_ms;
 use crate::config::later::DelayConfig;
-use crate::features::timers::due::due_of;
+use crate::features::messaging::timers::due::due_of;
 use crate::queues;
 
 /// How many rows of the timer table are read at a time.

@@ -20,7 +20,7 @@ use super::topics::QUEUES_MAX;
 use crate::base::groups::updated;
 use crate::base::limits::check_length;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
-use crate::features::metadata_writer::{self, Change};
+use crate::features::cluster::metadata_writer::{self, Change};
 
 /// Maximum size of one group's settings in JSON.
 const CONFIG_BYTES_MAX: usize = 64 * 1024;

@@ -47,7 +47,7 @@ impl Admin {
         // does not know them.
         drop(
             tokio::time::timeout(
-                crate::features::offsets::SAVE_WITHIN,
+                crate::features::messaging::offsets::SAVE_WITHIN,
                 self.offsets.save_all(),
             )
             .await,

@@ -11,7 +11,7 @@ use raftmq_store::State;
 
 use super::{Admin, wire};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
-use crate::features::addresses::with_store_host;
+use crate::features::cluster::addresses::with_store_host;
 use crate::queues;
 
 /// Field that marks a query for a unique key. Such a query finds as many messages as the broker's settings allow, whatever it

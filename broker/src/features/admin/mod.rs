@@ -26,14 +26,14 @@ use raftmq_raft::Group;
 use crate::base::names::Names;
 use crate::base::request::wire;
 use crate::config::{QueryConfig, TopicConfigs};
-use crate::features::addresses::Addresses;
 use crate::features::clients::Clients;
-use crate::features::metadata_writer::MetadataWriter;
-use crate::features::offsets::Offsets;
-use crate::features::pull::PullProcessor;
-use crate::features::register::KnownTopics;
-use crate::features::retention::Retention;
-use crate::features::stats::Stats;
+use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::metadata_writer::MetadataWriter;
+use crate::features::cluster::register::KnownTopics;
+use crate::features::cluster::stats::Stats;
+use crate::features::messaging::offsets::Offsets;
+use crate::features::messaging::pull::PullProcessor;
+use crate::features::messaging::retention::Retention;
 use settings::Settings;
 
 /// The parts of the broker that admin requests read and change.

@@ -18,9 +18,9 @@ use raftmq_store::{QueueBounds, State};
 use super::Admin;
 use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::spawn_blocking;
-use crate::features::peers::{self, Peers};
-use crate::features::system::is_system_topic;
-use crate::features::timers::due::due_of;
+use crate::features::cluster::peers::{self, Peers};
+use crate::features::cluster::system::is_system_topic;
+use crate::features::messaging::timers::due::due_of;
 use crate::queues;
 
 const PENDING_SHOWN_MAX: usize = 200;

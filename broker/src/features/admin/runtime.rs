@@ -18,7 +18,7 @@ use crate::base::runtime::Runtime;
 use crate::base::time::{local_hour, now_ms};
 use crate::config::later::DelayConfig;
 use crate::config::running::Live;
-use crate::features::stats::{Key, Totals};
+use crate::features::cluster::stats::{Key, Totals};
 use crate::queues;
 
 /// The release whose protocol this broker speaks.

@@ -8,8 +8,8 @@ use raftmq_proto::header::ViewBrokerStatsDataRequestHeader;
 use super::{Admin, wire};
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::base::time::now_ms;
-use crate::features::stats::Key;
-use crate::features::stats::spans::{Count, Span};
+use crate::features::cluster::stats::Key;
+use crate::features::cluster::stats::spans::{Count, Span};
 
 /// Picks the figure that is summed up: messages or bytes.
 type Value = fn(&Count) -> u64;

@@ -15,7 +15,7 @@ use raftmq_store::State;
 
 use super::Admin;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
-use crate::features::metadata_writer::{Change, FORBIDDEN, ban_key, is_forbidden};
+use crate::features::cluster::metadata_writer::{Change, FORBIDDEN, ban_key, is_forbidden};
 
 /// The bit that marks a forbidden topic in the answer to `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201). RocketMQ:
 /// `PermName.INDEX_PERM_READ`.

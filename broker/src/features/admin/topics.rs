@@ -18,8 +18,8 @@ use raftmq_remoting::log_limited;
 use super::{Admin, wire};
 use crate::base::limits::check_length;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
-use crate::features::metadata_writer::{self, Change};
-use crate::features::system;
+use crate::features::cluster::metadata_writer::{self, Change};
+use crate::features::cluster::system;
 use crate::queues;
 
 /// Maximum number of queues of a topic: route answers and tools walk them one by one.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Clients;
 use super::registry::Client;
 use crate::base::request::{Outcome, Refusal};
-use crate::features::peers::Peers;
+use crate::features::cluster::peers::Peers;
 
 /// A client in one of its groups.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

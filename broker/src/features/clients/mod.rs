@@ -11,6 +11,7 @@ pub(crate) mod ids;
 mod registrations;
 pub(crate) mod registry;
 mod subscriptions;
+pub(crate) mod system_topics;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,9 +38,9 @@ use crate::base::limits;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::base::runtime::Runtime;
-use crate::features::guard::Guard;
-use crate::features::metadata_writer::{Change, MetadataWriter};
-use crate::features::peers::Peers;
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter};
+use crate::features::cluster::peers::Peers;
+use crate::features::security::guard::Guard;
 use ids::{Source, reply_address};
 use registry::{CLIENT_ID_MAX, Client, Registry};
 use subscriptions::PeerSubscriptions;
@@ -60,7 +61,7 @@ pub(crate) struct Clients {
     /// Consumer groups without a heartbeat to this member yet, as other members report them. Emptied once every client must have
     /// sent its first heartbeat.
     pub(crate) subscriptions_from_peers: Mutex<PeerSubscriptions>,
-    /// Consumers that are made to release their queues, see [`crate::features::stalled`].
+    /// Consumers that are made to release their queues, see [`crate::features::messaging::stalled`].
     pub(crate) hidden: hidden::Hidden,
     /// `notifyConsumerIdsChangedEnable`.
     pub(crate) notify_changes: bool,

@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::base::runtime::{spawn, spawn_blocking};
-use crate::features::addresses::Access;
+use crate::features::cluster::addresses::Access;
 use crate::listeners::start_error::StartError;
 pub(crate) use ports::Ports;
 use ports::Serving;

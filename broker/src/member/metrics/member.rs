@@ -19,9 +19,9 @@ use super::top::{NAMES_TOLD, OTHERS, Top};
 use crate::base::counters::Timed;
 use crate::base::time::now_ms;
 use crate::dispatch::Dispatch;
-use crate::features::pop::Pops;
-use crate::features::stats::GroupTopic;
-use crate::features::timers::due::due_of;
+use crate::features::cluster::stats::GroupTopic;
+use crate::features::messaging::pop::Pops;
+use crate::features::messaging::timers::due::due_of;
 use crate::listeners::endpoint::Endpoint;
 use crate::queues;
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use raftmq_metrics::Page;
 
-use crate::features::pop::Pops;
+use crate::features::messaging::pop::Pops;
 
 pub(super) fn write_pop(page: &mut Page, pops: &Pops) {
     let counts = &pops.counts;

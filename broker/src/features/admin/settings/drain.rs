@@ -13,7 +13,7 @@ use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::now_ms;
 use crate::config::running::Live;
-use crate::features::permission::{self, KEY};
+use crate::features::cluster::permission::{self, KEY};
 
 /// Marks the request that a follower sends to the leader, so that it is not passed on again.
 const FOR_LEADER_FIELD: &str = "raftmqForLeader";

@@ -26,12 +26,12 @@ use crate::config::TopicConfigs;
 use crate::config::advertised::{HOST, PORT};
 use crate::config::agreement::{self, MemberSettings};
 use crate::config::running::ChangeError;
-use crate::features::addresses::Addresses;
-use crate::features::metadata_writer::{Change, MetadataWriter, put_topic};
-use crate::features::peers::Peers;
-use crate::features::permission;
-use crate::features::register::KnownTopics;
-use crate::features::system;
+use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter, put_topic};
+use crate::features::cluster::peers::Peers;
+use crate::features::cluster::permission;
+use crate::features::cluster::register::KnownTopics;
+use crate::features::cluster::system;
 
 /// How often a leader compares the members' settings.
 const COMPARE_PERIOD: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use raftmq_metrics::Page;
 
 use super::{flag, is_system_group, labels_of, largest};
 use crate::dispatch::Dispatch;
-use crate::features::peers;
+use crate::features::cluster::peers;
 
 /// Blocks while it asks the other members; a scrape has a thread of its own.
 pub(super) fn write(page: &mut Page, dispatch: &Dispatch, limit: usize) {

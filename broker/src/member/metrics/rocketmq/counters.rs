@@ -7,7 +7,7 @@ use raftmq_proto::message::name;
 
 use super::{OVERFLOW, consumption, flag, labels_of, stored_topic};
 use crate::base::latencies::{CREATION_BOUNDS_MS, Latencies, RPC_BOUNDS_MS};
-use crate::features::stats::rocketmq::{
+use crate::features::cluster::stats::rocketmq::{
     COMMIT_BOUNDS_S, DELAY_BOUNDS_S, RocketMqCounters, SIZE_BOUNDS,
 };
 

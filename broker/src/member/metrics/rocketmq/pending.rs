@@ -11,7 +11,7 @@ use raftmq_raft::Group;
 use raftmq_store::State;
 
 use super::{STORAGE, labels_of, largest, stored_topic};
-use crate::features::timers::due::due_of;
+use crate::features::messaging::timers::due::due_of;
 use crate::member::metrics::member::ROWS_COUNTED;
 use crate::queues;
 

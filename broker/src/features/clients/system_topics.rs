@@ -1,0 +1,43 @@
+//! Creates the topics and groups that always have to exist, and the missing ones of connected
+//! consumers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use raftmq_raft::Group;
+use tokio::sync::watch;
+
+use crate::features::clients::Clients;
+use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter};
+
+/// Pause before another attempt to create the missing topics.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// See the module's description.
+pub(crate) struct SystemTopics {
+    pub(crate) group: Group,
+    pub(crate) metadata: MetadataWriter,
+    pub(crate) clients: Arc<Clients>,
+    /// The topics and groups that always have to exist.
+    pub(crate) wanted: Vec<Change>,
+    /// Becomes true once the topics and groups in `wanted` exist.
+    pub(crate) made: watch::Sender<bool>,
+}
+
+impl LeaderService for SystemTopics {
+    fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // A group counts as new until it has topics, and a new group begins at the newest
+            // feature level. So the level is raised first.
+            self.group.raise_feature_level().await;
+            while let Err(refusal) = self.metadata.apply_exempt(self.wanted.clone()).await {
+                tracing::info!(remark = refusal.remark, "system topics not made yet");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            self.made.send_replace(true);
+            self.clients.make_missing().await;
+        })
+    }
+}

@@ -1,0 +1,11 @@
+//! A member among the others and the nameservers: roles, registration, metadata, statistics.
+
+pub(crate) mod addresses;
+pub(crate) mod leader;
+pub(crate) mod metadata_writer;
+pub(crate) mod peers;
+pub(crate) mod permission;
+pub(crate) mod register;
+pub(crate) mod spread;
+pub(crate) mod stats;
+pub(crate) mod system;

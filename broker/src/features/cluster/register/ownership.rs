@@ -1,0 +1,125 @@
+//! Binds a broker name to one commit log.
+//!
+//! Clients address queues by broker name. If two logs took turns under one name, consumers would
+//! miss the messages of whichever is not in the route. So a nameserver's KV config maps each name
+//! to the [ID of its log](crate::features::cluster::leader::broker_name::log_id), and a member checks that
+//! entry before every registration. The KV config survives restarts, and RocketMQ's nameservers and
+//! tools support it too.
+//!
+//! Invariant: a member registers only at a nameserver that binds its name to its own log, or to
+//! none. Only an operator changes a binding.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{GetKVConfigRequestHeader, PutKVConfigRequestHeader};
+use raftmq_remoting::{Client, log_limited};
+use tokio::time::timeout;
+
+use super::nameserver::{CALL_TIMEOUT, Failure, call};
+
+/// KV namespace of the bindings. Key: broker name. Value: log ID.
+const NAMESPACE: &str = "BROKER_LOG_ID";
+/// Time for each step that precedes a claim. A dead nameserver or a stalled disk delays the first
+/// registration by this much.
+const PREPARE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A member's claim to a broker name.
+pub(super) struct Claim<'a> {
+    pub(super) client: &'a Client,
+    pub(super) name: &'a str,
+    pub(super) log_id: Option<&'a str>,
+}
+
+impl Claim<'_> {
+    /// The log that a nameserver binds the name to.
+    pub(super) async fn owner(&self, address: &str) -> Result<Option<String>, Failure> {
+        let header = GetKVConfigRequestHeader {
+            namespace: NAMESPACE.to_owned(),
+            key: self.name.to_owned(),
+        };
+        let get = RemotingCommand::request(request::GET_KV_CONFIG).with_header(&header);
+        let reply = self.client.invoke(address, get, CALL_TIMEOUT).await?;
+        match reply.code {
+            response::SUCCESS => Ok(reply.ext_fields.get("value").map(str::to_owned)),
+            response::QUERY_NOT_FOUND | response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
+            _ => Err(Failure::rejected(reply)),
+        }
+    }
+
+    /// Binds the name at a nameserver that has no binding, unless the other nameservers know of
+    /// another owner. Returns the owner. `flush` makes the log ID durable: with `ASYNC_FLUSH` a
+    /// power failure could otherwise leave the name bound to an ID that no log has.
+    pub(super) async fn acquire(
+        &self,
+        address: &str,
+        nameservers: &[String],
+        flush: impl Future<Output = bool>,
+    ) -> Result<Option<String>, Failure> {
+        let Some(id) = self.log_id else {
+            return Ok(None);
+        };
+        let others: Vec<_> = nameservers
+            .iter()
+            .filter(|other| *other != address)
+            .collect();
+        let queries = others
+            .iter()
+            .map(|other| timeout(PREPARE_TIMEOUT, self.owner(other)));
+        let queries: Vec<_> = queries.collect();
+        let (mut first, mut owners) = (address, Vec::new());
+        for (other, reply) in others.iter().zip(join_all(queries).await) {
+            if let Ok(Ok(owner)) = reply {
+                first = first.min(other.as_str());
+                owners.extend(owner);
+            }
+        }
+        let durable = timeout(PREPARE_TIMEOUT, flush).await == Ok(true);
+        if durable && owners.is_empty() && first != address {
+            // Groups that start together compete at one nameserver, so that one wins everywhere.
+            owners.extend(self.bind(first, id).await.ok().flatten());
+        }
+        if durable && (owners.is_empty() || owners.iter().any(|owner| owner == id)) {
+            return self.bind(address, id).await;
+        }
+        Ok(owners.into_iter().max_by_key(|owner| owner == id))
+    }
+
+    /// Returns the owner after the attempt. Older and RocketMQ's nameservers ignore `ifAbsent`:
+    /// of simultaneous claims the last one wins, and the loser notices at its next registration.
+    async fn bind(&self, address: &str, id: &str) -> Result<Option<String>, Failure> {
+        if let Some(owner) = self.owner(address).await? {
+            return Ok(Some(owner));
+        }
+        let header = PutKVConfigRequestHeader {
+            namespace: NAMESPACE.to_owned(),
+            key: self.name.to_owned(),
+            value: id.to_owned(),
+        };
+        let put = RemotingCommand::request(request::PUT_KV_CONFIG)
+            .with_header(&header)
+            .with_field("ifAbsent", "true");
+        // A nameserver with a full or read-only disk must still serve routes.
+        if let Err(error) = call(self.client, address, put).await {
+            log_limited!(warn, nameserver = address, %error, "cannot store which log owns the broker name");
+        }
+        self.owner(address).await
+    }
+
+    /// Explains a conflict to the operator.
+    pub(super) fn conflict(&self, owner: &str, nameservers: &[String]) -> String {
+        let (name, all) = (self.name, nameservers.join(";"));
+        let command = match self.log_id {
+            Some(id) => format!("updateKvConfig -n '{all}' -s {NAMESPACE} -k {name} -v {id}"),
+            None => format!("deleteKvConfig -n '{all}' -s {NAMESPACE} -k {name}"),
+        };
+        format!(
+            "brokerName {name} belongs to another commit log ({owner:.64}), so clients get no \
+             route to this broker. Check storePathRootDir and dLegerPeers, or choose another \
+             brokerName. To replace the other broker group, whose messages become unreachable, \
+             stop it and run: mqadmin {command}"
+        )
+    }
+}

@@ -1,0 +1,220 @@
+//! A topic that a client's send has made in one broker group is made in the cluster's other groups too.
+//!
+//! A producer distributes its messages over the groups of its topic's route. With RocketMQ, a group gets queues of a
+//! new topic only if a send happens to reach that group before the route names others. From then on the route names
+//! only the groups that were reached, and the others stay idle.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftmq_proto::body::{ClusterInfo, MessageQueue, TopicConfig, TopicRouteData, perm};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{CreateTopicRequestHeader, GetTopicConfigRequestHeader};
+use raftmq_proto::message::name;
+use raftmq_remoting::{Client, ClientOptions, log_limited};
+use raftmq_store::State;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use crate::base::names::Names;
+use crate::base::request::Refusal;
+use crate::base::runtime::spawn;
+use crate::features::cluster::register::KnownTopics;
+
+/// Most topics that are being created in other groups at a time. A topic beyond that gets queues in the groups
+/// that the next sends happen to reach, as with RocketMQ.
+const AT_A_TIME: usize = 64;
+/// How long a nameserver or a broker may take to answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Attempts at a group, which may be electing a leader, and the time between them.
+const ATTEMPTS: u32 = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+/// Leaves time for a response before a client gives up.
+const ROUTE_WITHIN: Duration = Duration::from_secs(2);
+
+/// Makes topics in other groups.
+pub(crate) struct TopicPropagation {
+    names: Names,
+    registered: Arc<KnownTopics>,
+    has_nameservers: bool,
+    client: Client,
+    places: Arc<Semaphore>,
+}
+
+impl TopicPropagation {
+    /// The sorted queues of a topic in all broker groups; `None` if it has no route.
+    pub(crate) async fn readable_queues(
+        &self,
+        topic: &str,
+        state: &State,
+    ) -> Result<Option<Vec<MessageQueue>>, Refusal> {
+        let queues = |broker: &str, count, permission| {
+            let ids = (0..count).filter(move |_| perm::is_readable(permission));
+            ids.map(|id| MessageQueue::new(topic, broker, id))
+                .collect::<Vec<_>>()
+        };
+        if !self.has_nameservers {
+            let own =
+                |it: Arc<TopicConfig>| queues(&self.names.broker, it.read_queue_nums, it.perm);
+            return Ok(state.topic(topic).map(own));
+        }
+        let query =
+            RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC).with_field("topic", topic);
+        let mut outcome = Err(Refusal::busy(
+            "no nameserver responds with the topic's route",
+        ));
+        for response in self.ask_nameservers(&query, ROUTE_WITHIN).await {
+            if response.code == response::TOPIC_NOT_EXIST {
+                outcome = Ok(None);
+            } else if let Ok(mut route) = TopicRouteData::from_json(&response.body.to_bytes()) {
+                route
+                    .queue_datas
+                    .sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
+                let groups = route.queue_datas.iter();
+                let all =
+                    groups.flat_map(|it| queues(&it.broker_name, it.read_queue_nums, it.perm));
+                return Ok(Some(all.collect()));
+            }
+        }
+        outcome
+    }
+
+    pub(crate) fn new(
+        names: Names,
+        registered: Arc<KnownTopics>,
+        has_nameservers: bool,
+    ) -> TopicPropagation {
+        TopicPropagation {
+            names,
+            registered,
+            has_nameservers,
+            client: Client::new(ClientOptions::default()),
+            places: Arc::new(Semaphore::new(AT_A_TIME)),
+        }
+    }
+
+    /// Uses TLS and credentials. Without them, a group that requires either gets no queues of new
+    /// topics from this one.
+    pub(crate) fn with_client(self, options: ClientOptions) -> TopicPropagation {
+        let client = Client::new(options);
+        TopicPropagation { client, ..self }
+    }
+
+    /// Makes the topic in all other groups, in the background, unless it is a retry or dead-letter topic:
+    /// these belong to the group that has the messages.
+    pub(crate) fn begin(self: &Arc<Self>, topic: &TopicConfig) {
+        let name = &topic.topic_name;
+        if name::is_retry_topic(name) || name::is_dlq_topic(name) {
+            return;
+        }
+        if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
+            let (this, topic) = (Arc::clone(self), topic.clone());
+            let _task = spawn(async move {
+                let _place = place;
+                this.make(&topic).await;
+            });
+        }
+    }
+
+    async fn make(&self, topic: &TopicConfig) {
+        let mut done = Vec::<String>::new();
+        for attempt in 1..=ATTEMPTS {
+            let Some(info) = self.cluster().await else {
+                return;
+            };
+            let names = info.cluster_addr_table.get(&self.names.cluster);
+            let others = names.into_iter().flatten();
+            let others = others.filter(|name| **name != self.names.broker);
+            let missing = Vec::from_iter(others.filter(|name| !done.contains(*name)));
+            // Concurrently, so that a silent group delays no other.
+            let mut attempts = Vec::new();
+            for group in &missing {
+                let members = info.broker_addr_table.get(*group);
+                let leader = members.and_then(|members| members.broker_addrs.get(&0));
+                attempts.push(async move { Some(self.make_at(leader?, topic).await) });
+            }
+            let made = join_all(attempts).await;
+            if made.iter().all(|made| *made == Some(true)) {
+                return;
+            }
+            for (group, made) in missing.into_iter().zip(made) {
+                done.extend((made == Some(true)).then(|| group.clone()));
+            }
+            if attempt < ATTEMPTS {
+                sleep(PAUSE).await;
+            }
+        }
+        tracing::info!(
+            topic = topic.topic_name,
+            "a broker group has no queues of a new topic: it does not answer, or rejects the topic"
+        );
+    }
+
+    async fn cluster(&self) -> Option<ClusterInfo> {
+        let request = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
+        let response = self.ask_nameservers(&request, ANSWER_WITHIN).await.pop()?;
+        ClusterInfo::from_json(&response.body.to_bytes()).ok()
+    }
+
+    /// The responses up to the first successful one.
+    async fn ask_nameservers(
+        &self,
+        request: &RemotingCommand,
+        within: Duration,
+    ) -> Vec<RemotingCommand> {
+        let addresses = self.registered.nameservers();
+        let succeeded = |response: &RemotingCommand| response.code == response::SUCCESS;
+        let outcomes = self
+            .client
+            .invoke_any(&addresses, request, within, succeeded);
+        outcomes.await.into_iter().flat_map(|(_, it)| it).collect()
+    }
+
+    /// Makes the topic in the group of a leader, unless the group has it already. Returns whether the group has the topic now.
+    async fn make_at(&self, leader: &str, topic: &TopicConfig) -> bool {
+        let header = GetTopicConfigRequestHeader {
+            topic: topic.topic_name.clone(),
+            ..GetTopicConfigRequestHeader::default()
+        };
+        let question = RemotingCommand::request(request::GET_TOPIC_CONFIG).with_header(&header);
+        let known = self.client.invoke(leader, question, ANSWER_WITHIN).await;
+        match known {
+            Ok(known) if known.code == response::SUCCESS => return true,
+            Ok(known) if known.code == response::TOPIC_NOT_EXIST => {}
+            Ok(rejection) => return rejected(leader, topic, &rejection),
+            Err(_) => return false,
+        }
+        let header = CreateTopicRequestHeader {
+            topic: topic.topic_name.clone(),
+            default_topic: name::AUTO_CREATE_TOPIC.to_owned(),
+            read_queue_nums: topic.read_queue_nums,
+            write_queue_nums: topic.write_queue_nums,
+            perm: topic.perm,
+            topic_filter_type: topic.topic_filter_type.name().to_owned(),
+            topic_sys_flag: Some(topic.topic_sys_flag),
+            order: topic.order,
+            ..CreateTopicRequestHeader::default()
+        };
+        let change =
+            RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC).with_header(&header);
+        let made = self.client.invoke(leader, change, ANSWER_WITHIN).await;
+        made.is_ok_and(|made| made.code == response::SUCCESS || rejected(leader, topic, &made))
+    }
+}
+
+/// Logs a response that may come from access control. Always false.
+fn rejected(leader: &str, topic: &TopicConfig, response: &RemotingCommand) -> bool {
+    if [response::SYSTEM_ERROR, response::NO_PERMISSION].contains(&response.code) {
+        log_limited!(
+            warn,
+            leader,
+            topic = topic.topic_name,
+            remark = response.remark,
+            "another broker group rejects a new topic; with access control, it has to accept this \
+             member's innerClientAuthenticationCredentials"
+        );
+    }
+    false
+}

@@ -1,0 +1,15 @@
+//! Sending, consuming and keeping messages.
+
+pub(crate) mod bounds;
+pub mod filter;
+pub(crate) mod locks;
+pub(crate) mod offsets;
+pub(crate) mod pop;
+pub(crate) mod pull;
+pub(crate) mod retention;
+pub(crate) mod send;
+pub(crate) mod stalled;
+pub(crate) mod subscriptions;
+pub mod timers;
+pub mod transactions;
+pub(crate) mod unique_key;

@@ -1,0 +1,115 @@
+//! Deletes a topic or a consumer group in the same entry as the offset resets that this implies.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftmq_proto::command::{DeleteTopic, Op, Step, Write};
+use raftmq_proto::table;
+
+use super::Offsets;
+use super::pending_offsets::OffsetKey;
+use super::reset::DELETES_PER_ENTRY;
+use crate::base::request::Refusal;
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter, refusal_of};
+
+impl Offsets {
+    /// Deletes a topic and resets its consumer groups to offset 0, so that they skip nothing if
+    /// the topic is created again, whatever offsets their consumers remember.
+    ///
+    /// This must be one entry: the deletion drops the offsets, and after that no other leader
+    /// could tell which groups consumed the topic.
+    pub(crate) async fn delete_topic(
+        self: &Arc<Self>,
+        metadata: MetadataWriter,
+        topic: String,
+    ) -> Result<(), Refusal> {
+        self.exclusively(move |this, term| async move {
+            let consumers = this.consumers_of(&topic);
+            if consumers.is_empty() && this.group.store().state.topic(&topic).is_none() {
+                return Ok(());
+            }
+            let to_start = |key: &OffsetKey| (key.clone(), 0);
+            let resets: Vec<_> = consumers.iter().map(to_start).collect();
+            let delete = Op::DeleteTopic(DeleteTopic {
+                topic: topic.clone(),
+            });
+            let mut ops = Vec::from_iter(std::iter::once(delete).chain(this.put_rows(&resets)?));
+            for table in [table::POP_CURSORS, table::POP_MODES] {
+                let is_hit =
+                    |_: &str, of: &str, (source, _): (String, i32)| of == topic || source == topic;
+                ops.extend(this.delete_pop_rows(table, &[], is_hit)?);
+            }
+            let changes = ops.into_iter().map(Change::Do).collect();
+            metadata.apply_in_term(term, changes).await?;
+            tracing::info!(topic, resets = resets.len(), "topic deleted");
+            this.announce(resets.into_iter().map(|(key, to)| (key, to, None)));
+            // A group may have pulled for the first time while the entry was in flight.
+            let now = this.consumers_of(&topic);
+            let late: Vec<_> = now.difference(&consumers).map(to_start).collect();
+            this.forget(|key| *key.topic == *topic);
+            this.open_resets(term, late).await?;
+            this.pulled.lock().remove_topic(&topic);
+            Ok(())
+        })
+        .await
+    }
+
+    /// The groups and queues with a committed offset, a pending one, or a pull in a topic.
+    fn consumers_of(&self, topic: &str) -> BTreeSet<OffsetKey> {
+        let state = &self.group.store().state;
+        let mut keys: BTreeSet<_> = self.pulled.lock().of_topic(topic).collect();
+        let of_topic = |key: &&OffsetKey| *key.topic == *topic;
+        keys.extend(self.pending_offsets.lock().keys().filter(of_topic).cloned());
+        for group in state.groups_of_topic(topic) {
+            let of_group = state.offsets_of_group(&group).into_iter();
+            let of_topic = of_group.filter(|(name, ..)| **name == *topic);
+            keys.extend(of_topic.map(|(_, queue_id, _)| OffsetKey::new(&group, topic, queue_id)));
+        }
+        keys
+    }
+
+    /// Applies `changes`, which delete a group with its offsets, and drops its open resets and the
+    /// rows of POP.
+    ///
+    /// Deleting groups is the remedy for full tables, so it must never be too large for an entry.
+    /// Rows beyond [`DELETES_PER_ENTRY`] therefore follow in further entries. They are read from
+    /// the replicated table, so a repeated request finishes the job on any leader.
+    pub(crate) async fn delete_group(
+        self: &Arc<Self>,
+        metadata: MetadataWriter,
+        group: String,
+        mut changes: Vec<Change>,
+    ) -> Result<(), Refusal> {
+        self.exclusively(move |this, term| async move {
+            changes.extend(this.delete_next_rows(&group)?.map(Change::Do));
+            metadata.apply_in_term(term, changes).await?;
+            this.forget(|key| *key.group == *group);
+            this.pulled.lock().remove_group(&group);
+            this.resets.remove_group(&group);
+            while let Some(op) = this.delete_next_rows(&group)? {
+                let deleted = this.propose(term, vec![op]).await;
+                deleted.map_err(|error| refusal_of(&error))?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    fn delete_next_rows(&self, group: &str) -> Result<Option<Op>, Refusal> {
+        let prefix = [group.as_bytes(), &[0]].concat();
+        let state = &self.group.store().state;
+        let mut writes = Vec::new();
+        for table in [table::POP_CURSORS, table::RESETS, table::POP_MODES] {
+            let rows = state.rows(table, &prefix, DELETES_PER_ENTRY - writes.len());
+            let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
+            let own = rows
+                .into_iter()
+                .take_while(|(key, _)| key.starts_with(&prefix));
+            writes.extend(own.map(|(key, _)| Write::delete(table, key)));
+            if writes.len() >= DELETES_PER_ENTRY {
+                break;
+            }
+        }
+        Ok((!writes.is_empty()).then_some(Op::Step(Step { records: 0, writes })))
+    }
+}

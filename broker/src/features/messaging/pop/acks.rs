@@ -1,0 +1,228 @@
+//! Requests that use a receipt handle: acks, changes of the invisible time, and renewals.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftmq_pop::rows::RETRY_QUEUES;
+use raftmq_pop::{HandleError, Receipt};
+use raftmq_proto::body::{BatchAck, BatchAckMessageRequestBody};
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    AckMessageRequestHeader, ChangeInvisibleTimeRequestHeader, ChangeInvisibleTimeResponseHeader,
+};
+use raftmq_proto::message::receipt::ReceiptHandle;
+use raftmq_proto::reason::Reason;
+use tokio::sync::oneshot;
+
+use super::Pops;
+use super::job::{Job, Receipts};
+use crate::base::request::{Outcome, Refusal, header, is_from_front};
+use crate::features::messaging::send::checks::group_not_exist;
+
+/// Longest invisible time, in ms.
+const INVISIBLE_MAX: i64 = 12 * 3600 * 1000;
+/// Entries, and messages, of one batch.
+const BATCH_MAX: usize = 8192;
+/// Bytes of its body.
+const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Checks an invisible time in ms against `min` and [`INVISIBLE_MAX`].
+pub(super) fn invisible_time(ms: i64, min: i64) -> Result<u32, Refusal> {
+    let allowed: RangeInclusive<i64> = min..=INVISIBLE_MAX;
+    let checked = u32::try_from(ms).ok().filter(|_| allowed.contains(&ms));
+    checked.ok_or_else(|| {
+        let text = format!("invisibleTime = {ms} is not allowed: {min} to {INVISIBLE_MAX} ms");
+        Refusal::invalid(text).because(Reason::InvisibleTime)
+    })
+}
+
+pub(super) fn rejection(receipt: Receipt, error: HandleError) -> Refusal {
+    let why = match error {
+        HandleError::Unknown => "was not given out to this group, or its offsets were reset",
+        HandleError::Outdated => "is outdated: the message was delivered again",
+        HandleError::Expired => "has expired: the message's invisible time is over",
+        HandleError::Closed => "is of a message that is acknowledged or a dead letter",
+    };
+    let Receipt { queue, offset, .. } = receipt;
+    let text = format!("the receipt handle for offset {offset} of queue {queue} {why}");
+    Refusal::new(response::NO_MESSAGE, text)
+}
+
+fn malformed(what: &str) -> Refusal {
+    let text = format!("the receipt handle is malformed: {what}");
+    Refusal::new(response::NO_MESSAGE, text)
+}
+
+/// The receipt of a request, and the `revive_qid` of its handle.
+fn receipt(
+    request: &RemotingCommand,
+    handle: &str,
+    queue: i32,
+    offset: i64,
+) -> Result<(Receipt, i32), Refusal> {
+    let handle = ReceiptHandle::parse(handle);
+    let handle = handle.ok_or_else(|| malformed("extraInfo needs eight fields"))?;
+    let receipt = Receipt {
+        queue,
+        offset: u64::try_from(offset).map_err(|_negative| malformed("its offset is negative"))?,
+        pop_time: handle.pop_time,
+        expires: is_from_front(request),
+    };
+    Ok((receipt, handle.revive_qid))
+}
+
+impl Pops {
+    fn check_queue(&self, group: &str, topic: &str, queue: i32) -> Result<(), Refusal> {
+        self.check_level()?;
+        let config = self.state().topic(topic);
+        let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
+        self.state()
+            .group(group)
+            .ok_or_else(|| group_not_exist(group))?;
+        // Open messages outlast a reduction of the topic's queues.
+        let queues = config.read_queue_nums;
+        if (0..queues).contains(&queue)
+            || queue >= RETRY_QUEUES
+            || self.state().next_offset(topic, queue) > 0
+        {
+            return Ok(());
+        }
+        let text = format!(
+            "queueId[{queue}] is illegal, topic:[{topic}] topicConfig.readQueueNums:[{queues}]"
+        );
+        Err(Refusal::illegal(text).because(Reason::ReceiptHandle))
+    }
+
+    /// Waits for the outcome of a change, which a deposed leader may have applied.
+    async fn changed<T>(&self, reply: oneshot::Receiver<Result<T, Refusal>>) -> Result<T, Refusal> {
+        let outcome = self.outcome(reply, Duration::ZERO).await;
+        outcome.map_err(|refusal| match refusal.ask_leader {
+            true => Refusal {
+                ask_leader: true,
+                ..Refusal::error("outcome unknown: another member leads now")
+            },
+            false => refusal,
+        })
+    }
+
+    /// Handles `ACK_MESSAGE` (200051).
+    pub(crate) async fn ack(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let header: AckMessageRequestHeader = header(request)?;
+        let (group, topic) = (&header.consumer_group, &header.topic);
+        self.check_queue(group, topic, header.queue_id)?;
+        let (receipt, _) = receipt(request, &header.extra_info, header.queue_id, header.offset)?;
+        let (reply, outcome) = oneshot::channel();
+        let job = match header.dead_letter {
+            Some(true) => Job::DeadLetter(receipt, reply),
+            _ => Job::Ack(Box::new(std::iter::once(receipt)), reply),
+        };
+        self.send(group, topic, job)?;
+        self.changed(outcome).await?;
+        Ok(RemotingCommand::success())
+    }
+
+    /// Handles `BATCH_ACK_MESSAGE` (200151). It succeeds only if every handle does.
+    pub(crate) async fn batch_ack(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let (mut waiting, mut result) = (Vec::new(), Ok(()));
+        for (batch, receipts) in batches(request)? {
+            let (reply, outcome) = oneshot::channel();
+            match self.send_batch(&batch, Job::Ack(receipts, reply)) {
+                Ok(()) => waiting.push(self.changed(outcome)),
+                rejected => result = result.and(rejected),
+            }
+        }
+        for outcome in futures::future::join_all(waiting).await {
+            // The next leader must get the whole batch.
+            result = match outcome {
+                Err(refusal) if refusal.ask_leader => return Err(refusal),
+                outcome => result.and(outcome),
+            };
+        }
+        result.map(|()| RemotingCommand::success())
+    }
+
+    /// Handles `RAFT_POP_RENEW` (41004). A handle that is not current any more needs no renewal.
+    pub(crate) fn renew(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        for (batch, receipts) in batches(request)? {
+            drop(self.send_batch(&batch, Job::Renew(receipts)));
+        }
+        Ok(RemotingCommand::success())
+    }
+
+    fn send_batch(self: &Arc<Self>, batch: &BatchAck, job: Job) -> Result<(), Refusal> {
+        self.check_queue(&batch.consumer_group, &batch.topic, batch.queue_id)?;
+        self.send(&batch.consumer_group, &batch.topic, job)
+    }
+
+    /// Handles `CHANGE_MESSAGE_INVISIBLETIME` (200053).
+    pub(crate) async fn change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        match self.try_change(request).await {
+            // Java clients decode the header of a rejection too.
+            Err(refusal) if !refusal.ask_leader => {
+                let header = ChangeInvisibleTimeResponseHeader::default();
+                Ok(refusal.into_response().with_header(&header))
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn try_change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let header: ChangeInvisibleTimeRequestHeader = header(request)?;
+        let (group, topic) = (&header.consumer_group, &header.topic);
+        self.check_queue(group, topic, header.queue_id)?;
+        let (receipt, revive_qid) =
+            receipt(request, &header.extra_info, header.queue_id, header.offset)?;
+        let (reply, outcome) = oneshot::channel();
+        let job = Job::Change {
+            receipt,
+            invisible_ms: invisible_time(header.invisible_time, 0)?,
+            suspend: header.suspend,
+            reply,
+        };
+        self.send(group, topic, job)?;
+        Ok(
+            RemotingCommand::success().with_header(&ChangeInvisibleTimeResponseHeader {
+                pop_time: self.changed(outcome).await?,
+                invisible_time: header.invisible_time,
+                revive_qid,
+            }),
+        )
+    }
+}
+
+fn batches(request: &RemotingCommand) -> Result<Vec<(BatchAck, Receipts)>, Refusal> {
+    let too_large = || {
+        Refusal::invalid(format!(
+            "a batch may have {BATCH_MAX} entries, {BATCH_MAX} messages and {BATCH_BYTES_MAX} bytes"
+        ))
+    };
+    if request.body.len() > BATCH_BYTES_MAX {
+        return Err(too_large());
+    }
+    let body = BatchAckMessageRequestBody::from_json(&request.body.to_bytes());
+    let body = body.map_err(|error| Refusal::invalid(format!("batch of acks: {error}")))?;
+    if body.acks.is_empty() {
+        return Err(Refusal::new(response::NO_MESSAGE, "the batch has no acks"));
+    }
+    let (mut left, expires) = (BATCH_MAX, is_from_front(request));
+    let expand = |batch: BatchAck| {
+        let offsets = || {
+            batch
+                .offsets()
+                .ok_or_else(|| malformed("its bit set or offset"))
+        };
+        let count = offsets()?.take(left + 1).count().max(1);
+        left = left.checked_sub(count).ok_or_else(too_large)?;
+        let (queue, pop_time) = (batch.queue_id, batch.pop_time);
+        let receipts = offsets()?.map(move |offset| Receipt {
+            queue,
+            offset,
+            pop_time,
+            expires,
+        });
+        Ok((batch, Box::new(receipts) as Receipts))
+    };
+    body.acks.into_iter().map(expand).collect()
+}

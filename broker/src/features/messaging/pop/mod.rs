@@ -1,0 +1,372 @@
+//! POP: consumers share queues, and acknowledge each message. `docs/pop.md` has the promises.
+//!
+//! ```text
+//! request ─▶ checks ─▶ mailbox ─▶ owner: raftmq_pop decides ─▶ one step ─▶ applied ─▶ responses
+//! ```
+//!
+//! On the leader, each subscription (a consumer group on a topic) has one task that owns its rows.
+//! It has one step in flight; requests that arrive meanwhile share the next one.
+
+mod acks;
+mod assignment;
+mod dead_letters;
+mod job;
+mod owner;
+mod polls;
+mod priority;
+mod queues;
+mod receive;
+mod registry;
+mod source;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{
+    AtomicU64, AtomicUsize,
+    Ordering::{Relaxed, SeqCst},
+};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+use raftmq_pop::rows;
+use raftmq_proto::body::PopStats;
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::PopStatsRequestHeader;
+use raftmq_proto::reason::Reason;
+use raftmq_proto::table;
+use raftmq_raft::Group;
+use raftmq_store::{Arrival, State};
+use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
+use tokio::task::JoinSet;
+use tracing::Instrument as _;
+
+use crate::base::request::{Outcome, Refusal, header};
+use crate::base::time::next_tick;
+use crate::config::PullConfig;
+use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::stats::Stats;
+use crate::features::messaging::offsets::Offsets;
+use crate::features::messaging::subscriptions::Subscriptions;
+use job::Job;
+use owner::Owner;
+pub(crate) use receive::add_attempt_id;
+use registry::{Mailbox, Registry};
+
+/// Subscriptions that a leader keeps in memory.
+const SUBSCRIPTIONS_MAX: usize = 100_000;
+/// Requests that wait for a subscription's next step.
+const MAILBOX_MAX: usize = 16_384;
+/// Memory of all long polls.
+const POLL_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// How long a request that is not held waits for its step.
+const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
+/// How often the leader looks whether the log was trimmed.
+const TRIM_PERIOD: Duration = Duration::from_secs(1);
+
+/// See the module's description.
+pub(crate) struct Pops {
+    group: Group,
+    subscriptions: Arc<Subscriptions>,
+    config: PullConfig,
+    offsets: Arc<Offsets>,
+    stats: Arc<Stats>,
+    addresses: Arc<Addresses>,
+    /// `None` unless this member leads.
+    owners: RwLock<Option<Owners>>,
+    poll_bytes: Semaphore,
+    pub(crate) counts: Counts,
+}
+
+struct Owners {
+    leadership: Leadership,
+    mailboxes: Registry,
+    start: mpsc::UnboundedSender<Owner>,
+}
+
+/// Totals over all subscriptions.
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub(crate) open: AtomicUsize,
+    pub(crate) held: AtomicUsize,
+    pub(crate) redelivered: AtomicU64,
+    pub(crate) dead_letters: AtomicU64,
+    pub(crate) trimmed: AtomicU64,
+    pub(crate) throttled: AtomicU64,
+    pub(crate) rounds: AtomicU64,
+}
+
+impl Pops {
+    pub(crate) fn new(
+        subscriptions: Arc<Subscriptions>,
+        config: PullConfig,
+        offsets: Arc<Offsets>,
+        stats: Arc<Stats>,
+        addresses: Arc<Addresses>,
+    ) -> Pops {
+        Pops {
+            group: subscriptions.group.clone(),
+            subscriptions,
+            config,
+            offsets,
+            stats,
+            addresses,
+            owners: RwLock::default(),
+            poll_bytes: Semaphore::new(POLL_BYTES_MAX),
+            counts: Counts::default(),
+        }
+    }
+
+    fn state(&self) -> &State {
+        &self.group.store().state
+    }
+
+    fn check_level(&self) -> Result<(), Refusal> {
+        let (level, needed) = (self.state().feature_level(), table::FEATURE_LEVEL_POP);
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "POP needs feature level {needed}, and the group has {level} until all its members run \
+             this version without raftFeatureLevelMax (see mqadmin memberStatus)"
+        );
+        Err(Refusal::new(response::NO_PERMISSION, text).because(Reason::Unsupported))
+    }
+
+    /// Gives a job to a subscription's owner, which is started if necessary.
+    ///
+    /// Invariant: jobs are sent under the lock, and an owner retires under it, so none is lost.
+    fn send(self: &Arc<Self>, group: &str, topic: &str, job: Job) -> Result<(), Refusal> {
+        let deliver = |mailbox: &Mailbox, job| {
+            mailbox.jobs.try_send(job).map_err(|_full| {
+                let text = format!("{MAILBOX_MAX} requests of group {group} are waiting already");
+                Refusal::new(response::SYSTEM_BUSY, text)
+            })
+        };
+        if let Some(mailbox) = self
+            .owners
+            .read()
+            .as_ref()
+            .and_then(|it| it.get(group, topic))
+        {
+            return deliver(mailbox, job);
+        }
+        let mut owners = self.owners.write();
+        let owners = owners.as_mut().ok_or_else(deposed)?;
+        if let Some(mailbox) = owners.get(group, topic) {
+            return deliver(mailbox, job);
+        }
+        if owners.mailboxes.count() >= SUBSCRIPTIONS_MAX {
+            let text = format!("{SUBSCRIPTIONS_MAX} subscriptions pop already; add a broker group");
+            return Err(Refusal::new(response::NO_PERMISSION, text));
+        }
+        let (jobs, inbox) = mpsc::channel(MAILBOX_MAX);
+        let mailbox = Arc::new(Mailbox::new(jobs));
+        deliver(&mailbox, job)?;
+        let (group, topic) = (Arc::<str>::from(group), Arc::<str>::from(topic));
+        owners.mailboxes.insert(&group, &topic, &mailbox);
+        let leadership = owners.leadership.clone();
+        let owner = Owner::new(Arc::clone(self), leadership, group, topic, mailbox, inbox);
+        owners.start.send(owner).map_err(|_ended| deposed())
+    }
+
+    /// Removes an owner's mailbox if `is_idle` holds while nobody can send to it.
+    fn retire(&self, group: &str, topic: &str, is_idle: impl FnOnce() -> bool) -> bool {
+        let mut owners = self.owners.write();
+        let Some(owners) = owners.as_mut().filter(|_| is_idle()) else {
+            return false;
+        };
+        owners.mailboxes.remove(group, topic);
+        true
+    }
+
+    /// Waits for an owner's reply, for `held` longer than a step may take.
+    async fn outcome<T>(
+        &self,
+        reply: oneshot::Receiver<Result<T, Refusal>>,
+        held: Duration,
+    ) -> Result<T, Refusal> {
+        match tokio::time::timeout(held + OUTCOME_WITHIN, reply).await {
+            Ok(outcome) => outcome.unwrap_or_else(|_ended| Err(deposed())),
+            Err(_elapsed) => Err(Refusal::error(format!(
+                "outcome unknown: not acknowledged by a quorum within {} ms",
+                OUTCOME_WITHIN.as_millis()
+            ))),
+        }
+    }
+
+    /// Wakes the subscriptions that wait for new messages. Runs on the apply task.
+    pub(crate) fn arrived(&self, arrivals: &[Arrival]) {
+        if self.counts.held.load(SeqCst) == 0 {
+            return;
+        }
+        let has_polls = |mailbox: &&Arc<Mailbox>| mailbox.has_polls.load(SeqCst);
+        self.with_mailboxes(|mailboxes| {
+            for Arrival { topic, .. } in arrivals {
+                for mailbox in mailboxes.of_topic(topic).filter(has_polls) {
+                    mailbox.wake.notify_one();
+                }
+                for mailbox in mailboxes.of_retry_topic(topic).filter(has_polls) {
+                    mailbox.mark_stale();
+                }
+            }
+        });
+    }
+
+    fn with_mailboxes(&self, visit: impl FnOnce(&Registry)) {
+        if let Some(owners) = &*self.owners.read() {
+            visit(&owners.mailboxes);
+        }
+    }
+
+    /// A subscription's open messages, and the acknowledged ones above its offsets.
+    pub(crate) fn open_and_acked(&self, group: &str, topic: &str) -> Option<(u64, u64)> {
+        let owners = self.owners.read();
+        let mailbox = owners.as_ref()?.get(group, topic)?;
+        Some((
+            mailbox.open.load(Relaxed),
+            mailbox.acked_ahead.load(Relaxed),
+        ))
+    }
+
+    /// Handles `RAFT_POP_STATS` (41005).
+    pub(crate) async fn stats(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let header: PopStatsRequestHeader = header(request)?;
+        let prefix = [header.consumer_group.as_bytes(), &[0]].concat();
+        let mut stats = PopStats::default();
+        for (group, topic) in self.subscriptions(table::POP_CURSORS, &prefix)? {
+            let (reply, lag) = oneshot::channel();
+            self.send(&group, &topic, Job::Lag(reply))?;
+            let lag = self.outcome(lag, Duration::ZERO).await?;
+            stats.topics.insert(topic, lag);
+        }
+        Ok(RemotingCommand::success().with_body(stats.to_json()))
+    }
+
+    /// Group and topic of the subscriptions that have rows with a prefix.
+    fn subscriptions(&self, table: u16, prefix: &[u8]) -> Result<BTreeSet<Names>, Refusal> {
+        let (mut found, mut from) = (BTreeSet::new(), prefix.to_vec());
+        loop {
+            let first = self.state().rows(table, &from, 1);
+            let first = first.map_err(|error| Refusal::error(error.to_string()))?;
+            let key = first.first().filter(|(key, _)| key.starts_with(prefix));
+            let Some((group, topic, _)) = key.and_then(|(key, _)| rows::parse(key)) else {
+                return Ok(found);
+            };
+            // Queue IDs are not negative, so this is after all rows of the subscription.
+            from = rows::cursor_key(&rows::prefix(group, topic), -1);
+            found.insert((group.to_owned(), topic.to_owned()));
+        }
+    }
+
+    /// Loads every subscription once, so that limits, offsets and metrics cover idle ones too.
+    async fn load_all(self: &Arc<Self>) {
+        let this = Arc::clone(self);
+        let stored = crate::base::runtime::spawn_blocking(move || {
+            let all = [table::POP_OPEN, table::POP_CURSORS].map(|it| this.subscriptions(it, &[]));
+            all.into_iter().flatten().flatten().collect::<BTreeSet<_>>()
+        });
+        for (group, topic) in stored.await.unwrap_or_default() {
+            drop(self.send(&group, &topic, Job::Lag(oneshot::channel().0)));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Tells the owners when cursors may have been deleted.
+    async fn watch_deletions(&self) {
+        let mut deletions = self.offsets.cursor_deletions();
+        while deletions.changed().await.is_ok() {
+            self.with_mailboxes(|them| them.all().for_each(|it| it.wake.notify_one()));
+        }
+    }
+
+    /// Tells the owners of a group's offset commits, which may come from consumers that pull.
+    async fn watch_offsets(&self) {
+        let mut commits = self.offsets.commits();
+        loop {
+            match commits.recv().await {
+                Ok(batch) => self.with_mailboxes(|them| {
+                    for (key, _) in batch.iter() {
+                        let retries = them.of_retry_topic(&key.topic).map(Arc::as_ref);
+                        let own = them.get(&key.group, &key.topic);
+                        retries.chain(own).for_each(Mailbox::mark_stale);
+                    }
+                }),
+                Err(broadcast::error::RecvError::Lagged(_)) => {
+                    self.with_mailboxes(|them| them.all().for_each(|it| it.mark_stale()));
+                }
+                Err(broadcast::error::RecvError::Closed) => return,
+            }
+        }
+    }
+
+    /// Tells the owners whose open messages retention has deleted.
+    async fn watch_trims(&self) {
+        let mut known = 0;
+        loop {
+            next_tick(TRIM_PERIOD).await;
+            let start = self.state().log_start();
+            if std::mem::replace(&mut known, start) != start {
+                self.with_mailboxes(|them| {
+                    let hit = them
+                        .all()
+                        .filter(|it| it.oldest_position.load(SeqCst) < start);
+                    hit.for_each(|it| it.mark_stale());
+                });
+            }
+        }
+    }
+}
+
+/// Group and topic.
+type Names = (String, String);
+
+impl Owners {
+    fn get(&self, group: &str, topic: &str) -> Option<&Mailbox> {
+        self.mailboxes.get(group, topic)
+    }
+}
+
+/// Every request of POP may be repeated at the next leader.
+fn deposed() -> Refusal {
+    Refusal::not_leader("another member leads")
+}
+
+impl LeaderService for Pops {
+    fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
+        struct Leading(Arc<Pops>);
+        impl Drop for Leading {
+            fn drop(&mut self) {
+                *self.0.owners.write() = None;
+            }
+        }
+        Box::pin(async move {
+            let (start, mut starting) = mpsc::unbounded_channel();
+            *self.owners.write() = Some(Owners {
+                leadership,
+                mailboxes: Registry::default(),
+                start,
+            });
+            let _leading = Leading(Arc::clone(&self));
+            let owners = async {
+                // Dropping the set ends the owners with the leadership.
+                let mut running = JoinSet::new();
+                while let Some(owner) = starting.recv().await {
+                    running.spawn(Box::pin(owner.run()).in_current_span());
+                    while running.try_join_next().is_some() {}
+                }
+            };
+            // The watchers come first: they have subscribed before any owner reads the state.
+            let watchers = async {
+                tokio::join!(
+                    self.watch_deletions(),
+                    self.watch_offsets(),
+                    self.watch_trims()
+                )
+            };
+            tokio::join!(watchers, owners, self.load_all());
+        })
+    }
+}

@@ -1,0 +1,429 @@
+//! The task that owns a subscription's rows on the leader.
+//!
+//! Invariant: a response that depends on the rows is sent after they are applied, or, if they did
+//! not change, after a quorum has confirmed this leader. So a deposed leader delivers nothing, and
+//! judges no receipt.
+//!
+//! An owner has no period. It sleeps until it gets a job, a held poll ends or can be served, or its
+//! mailbox is marked stale. Invariant: a refresh follows any such event within [`REFRESH_PAUSE`],
+//! and is repeated until nothing is left to retry.
+
+use std::collections::{HashMap, VecDeque};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::task;
+use std::time::{Duration, Instant};
+
+use raftmq_pop::{Now, Receipt, Subscription, rows};
+use raftmq_proto::command::Write;
+use raftmq_proto::table;
+use raftmq_raft::{ProposeError, Step};
+use raftmq_remoting::log_limited;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use super::acks::rejection;
+use super::dead_letters::Place;
+use super::job::{Job, Poll, Polled, Reply};
+use super::registry::Mailbox;
+use super::source::Stored;
+use super::{Pops, deposed};
+use crate::base::request::Refusal;
+use crate::base::runtime::spawn_blocking;
+use crate::features::cluster::leader::Leadership;
+use crate::features::cluster::metadata_writer::refusal_of;
+use crate::features::messaging::offsets::rows_with_prefix;
+
+/// Between two refreshes: looks at trims, offsets of pulling consumers and retry topics.
+const REFRESH_PAUSE: Duration = Duration::from_secs(1);
+/// A subscription without open messages is unloaded after this long without a request.
+const IDLE: Duration = Duration::from_secs(30);
+/// Pause before a step is submitted again to a full proposer.
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+/// Bytes of rows in one step, well below the smallest segment.
+const STEP_BYTES_MAX: usize = 256 * 1024;
+/// Jobs that share a step.
+const ROUND_MAX: usize = 4096;
+
+pub(super) struct Owner {
+    pub(super) pops: Arc<Pops>,
+    pub(super) leadership: Leadership,
+    pub(super) group: Arc<str>,
+    pub(super) topic: Arc<str>,
+    pub(super) mailbox: Arc<Mailbox>,
+    inbox: mpsc::Receiver<Job>,
+    /// The origin of the steady clock.
+    born: Instant,
+    pub(super) held: VecDeque<Box<Poll>>,
+    /// The queue that the next pop prefers.
+    pub(super) turn: usize,
+    /// Pops that have delivered messages.
+    pub(super) served: u64,
+    /// The queue count for which all cursors exist, and whether those for gRPC clients do.
+    pub(super) started: Option<(i32, bool)>,
+    /// Offset and cursor of each queue, as `Offsets` has them.
+    pub(super) reported: HashMap<i32, (u64, u64)>,
+    /// The open messages and held polls that the totals include.
+    counted: (usize, usize),
+}
+
+/// What one round has decided, and must not tell yet.
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) pops: Vec<(Box<Poll>, Polled)>,
+    acks: Vec<(Reply<()>, Result<(), Refusal>)>,
+    changes: Vec<(Reply<i64>, Result<i64, Refusal>)>,
+    /// Messages to store as dead letters, with the request that asks for it.
+    pub(super) dead: Vec<(Place, Option<Reply<()>>)>,
+    /// The next round may find more at once.
+    pub(super) continues: bool,
+}
+
+impl Round {
+    fn reject(self, refusal: &Refusal) {
+        let dead = self.dead.into_iter().filter_map(|(_, reply)| reply);
+        for reply in self.acks.into_iter().map(|(reply, _)| reply).chain(dead) {
+            drop(reply.send(Err(refusal.clone())));
+        }
+        for (reply, _) in self.changes {
+            drop(reply.send(Err(refusal.clone())));
+        }
+        for (poll, _) in self.pops {
+            drop(poll.reply.send(Err(refusal.clone())));
+        }
+    }
+}
+
+impl Owner {
+    pub(super) fn new(
+        pops: Arc<Pops>,
+        leadership: Leadership,
+        group: Arc<str>,
+        topic: Arc<str>,
+        mailbox: Arc<Mailbox>,
+        inbox: mpsc::Receiver<Job>,
+    ) -> Owner {
+        Owner {
+            pops,
+            leadership,
+            group,
+            topic,
+            mailbox,
+            inbox,
+            born: Instant::now(),
+            held: VecDeque::new(),
+            turn: 0,
+            served: 0,
+            started: None,
+            reported: HashMap::new(),
+            counted: (0, 0),
+        }
+    }
+
+    pub(super) fn now(&self) -> Now {
+        Now {
+            wall_ms: self.pops.group.clock().now_ms(),
+            steady_ms: i64::try_from(self.born.elapsed().as_millis()).unwrap_or(i64::MAX),
+        }
+    }
+
+    /// The subscription's queues without a filter.
+    pub(super) fn stored(&self) -> Stored<'_> {
+        Stored {
+            state: self.pops.state(),
+            group: &self.group,
+            topic: &self.topic,
+            filter: None,
+            has_keys: false,
+            readable: i32::MAX,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (mut loaded, mut jobs) = (None, Vec::new());
+        let mut deletions = self.pops.offsets.cursor_deletions();
+        let (mut refreshed, mut used) = (None::<Instant>, Instant::now());
+        loop {
+            if !self.inbox.is_empty() {
+                self.inbox.recv_many(&mut jobs, ROUND_MAX).await;
+            }
+            let has_jobs = !jobs.is_empty();
+            if has_jobs || !self.held.is_empty() {
+                used = Instant::now();
+            }
+            let pops = Arc::clone(&self.pops);
+            pops.counts.rounds.fetch_add(1, Relaxed);
+            let no_deletion = pops.offsets.keep_cursors().await;
+            let may_be_deleted = deletions.borrow_and_update().has_changed();
+            let is_refresh =
+                may_be_deleted || refreshed.is_none_or(|at| at.elapsed() >= REFRESH_PAUSE);
+            // Before the state is read: a later change then marks the mailbox again.
+            self.mailbox.is_stale.store(has_jobs || !is_refresh, SeqCst);
+            if is_refresh {
+                refreshed = Some(Instant::now());
+            }
+            let worked = async {
+                let mut core = match loaded.take() {
+                    Some(core) => core,
+                    None => self.load().await?,
+                };
+                if may_be_deleted {
+                    self.drop_deleted(&mut core)?;
+                }
+                if is_refresh {
+                    self.follow_others(&mut core);
+                }
+                let continues = self.round(&mut core, &mut jobs, is_refresh).await?;
+                Ok::<_, Refusal>((core, continues))
+            };
+            let pause = match worked.await {
+                Ok((core, true)) => {
+                    loaded = Some(core);
+                    Some(Duration::ZERO)
+                }
+                Ok((core, false)) => self.pause(loaded.insert(core), refreshed),
+                // Memory is ahead of the rows, so they are read again.
+                Err(refusal) => {
+                    self.fail(&mut jobs, &refusal);
+                    refreshed = None;
+                    Some(REFRESH_PAUSE)
+                }
+            };
+            drop(no_deletion);
+            self.count(loaded.as_ref().map_or(0, Subscription::open));
+            let unload = (self.counted == (0, 0)).then(|| IDLE.saturating_sub(used.elapsed()));
+            let is_idle = unload == Some(Duration::ZERO);
+            if is_idle && pops.retire(&self.group, &self.topic, || self.inbox.is_empty()) {
+                return;
+            }
+            match pause.into_iter().chain(unload).min() {
+                Some(Duration::ZERO) => tokio::task::yield_now().await,
+                pause => self.wait(&mut jobs, pause).await,
+            }
+        }
+    }
+
+    /// Waits for jobs or another reason for a round, without a limit if `pause` is `None`.
+    async fn wait(&mut self, jobs: &mut Vec<Job>, pause: Option<Duration>) {
+        // A poll that nobody waits for holds memory that is no longer accounted for.
+        let abandoned = poll_fn(|context| {
+            let mut polls = self.held.iter_mut();
+            match polls.any(|poll| poll.reply.poll_closed(context).is_ready()) {
+                true => task::Poll::Ready(()),
+                false => task::Poll::Pending,
+            }
+        });
+        tokio::select! {
+            biased;
+            _ = self.inbox.recv_many(jobs, ROUND_MAX) => {}
+            () = self.mailbox.wake.notified() => {}
+            () = abandoned => {}
+            () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+        }
+    }
+
+    async fn load(&mut self) -> Result<Subscription, Refusal> {
+        let (state, now) = (Arc::clone(&self.pops.group.store().state), self.now());
+        let (group, topic) = (Arc::clone(&self.group), Arc::clone(&self.topic));
+        let load = move || {
+            let prefix = rows::prefix(&group, &topic);
+            let cursors = rows_with_prefix(&state, table::POP_CURSORS, &prefix, |_| true)?;
+            let blocks = rows_with_prefix(&state, table::POP_OPEN, &prefix, |_| true)?;
+            Subscription::restore(&group, &topic, cursors, blocks, now).map_err(|key| {
+                Refusal::error(format!(
+                    "the POP row {} is malformed; reset the offsets of group {group}",
+                    key.escape_ascii()
+                ))
+            })
+        };
+        spawn_blocking(load).await.map_err(|_ended| deposed())?
+    }
+
+    /// How long nothing becomes due; `None` if nothing ever does by itself.
+    fn pause(&self, core: &Subscription, refreshed: Option<Instant>) -> Option<Duration> {
+        let now = self.now();
+        let is_stale = self.mailbox.is_stale.load(SeqCst) || !self.is_settled(core, now);
+        let refresh = refreshed.filter(|_| is_stale).map(|at| at + REFRESH_PAUSE);
+        let until = self.held.iter().map(|poll| poll.until).min();
+        // Without a poll, a message that becomes visible needs no work.
+        let visible = until.and_then(|_| core.next_deadline(now));
+        let visible = visible.map(|at| Duration::from_millis(at.abs_diff(now.steady_ms)));
+        let times = refresh.into_iter().chain(until);
+        let pauses = times.map(|at| at.saturating_duration_since(Instant::now()));
+        pauses.chain(visible).min()
+    }
+
+    /// Decides the jobs, applies the rows, and responds. True if more can be done at once.
+    async fn round(
+        &mut self,
+        core: &mut Subscription,
+        jobs: &mut Vec<Job>,
+        is_refresh: bool,
+    ) -> Result<bool, Refusal> {
+        let (mut round, now) = (Round::default(), self.now());
+        for job in jobs.drain(..) {
+            self.decide(core, job, &mut round, now);
+        }
+        // Before the queues are read: a message that arrives later then wakes this task.
+        self.count(core.open());
+        self.serve_polls(core, &mut round, now);
+        let writes = core.take_writes(is_refresh, now);
+        if !writes.is_empty() {
+            if let Err(refusal) = self.apply(writes).await {
+                round.reject(&refusal);
+                return Err(refusal);
+            }
+        } else if !round.acks.is_empty() || !round.changes.is_empty() {
+            let confirmed = self.pops.group.confirm_leadership().await;
+            if confirmed.is_err() {
+                // Dropping the replies redirects the requests. Memory still equals the rows.
+                return Ok(false);
+            }
+        }
+        for (reply, outcome) in round.acks {
+            drop(reply.send(outcome));
+        }
+        for (reply, outcome) in round.changes {
+            drop(reply.send(outcome));
+        }
+        for (poll, polled) in round.pops {
+            if let Err(Ok(Polled { popped, .. })) = poll.reply.send(Ok(polled))
+                && !popped.is_repeated
+            {
+                // The client has gone, so this was no attempt.
+                for message in popped.messages {
+                    let receipt = Receipt {
+                        queue: message.queue,
+                        offset: message.offset,
+                        pop_time: popped.pop_time,
+                        expires: false,
+                    };
+                    round.continues |= core.change(receipt, 0, true, self.now()).is_ok();
+                }
+            }
+        }
+        if !round.dead.is_empty() {
+            round.continues |= self.store_dead_letters(core, round.dead).await?;
+        }
+        self.report(core);
+        Ok(round.continues)
+    }
+
+    fn decide(&mut self, core: &mut Subscription, job: Job, round: &mut Round, now: Now) {
+        match job {
+            Job::Poll(poll) => {
+                // A repeated poll replaces the first, whose response nobody waits for.
+                self.cancel(|it| {
+                    (it.pop.attempt_id, it.is_notification)
+                        == (poll.pop.attempt_id, poll.is_notification)
+                });
+                self.held.push_back(poll);
+            }
+            Job::Cancel(id) => self.cancel(|it| it.pop.attempt_id == id),
+            Job::Ack(receipts, reply) => {
+                let mut outcome = Ok(());
+                for receipt in receipts {
+                    if let (Err(error), Ok(())) = (core.ack(receipt, now), &outcome) {
+                        outcome = Err(rejection(receipt, error));
+                    }
+                }
+                round.acks.push((reply, outcome));
+            }
+            Job::Renew(receipts) => receipts.for_each(|receipt| core.renew(receipt, now)),
+            Job::Change {
+                receipt,
+                invisible_ms,
+                suspend,
+                reply,
+            } => {
+                let outcome = core.change(receipt, invisible_ms, suspend, now);
+                let outcome = outcome.map_err(|error| rejection(receipt, error));
+                round.changes.push((reply, outcome));
+            }
+            Job::DeadLetter(receipt, reply) => match core.check(receipt, now) {
+                Ok(()) => round
+                    .dead
+                    .push(((receipt.queue, receipt.offset), Some(reply))),
+                Err(raftmq_pop::HandleError::Closed) => round.acks.push((reply, Ok(()))),
+                Err(error) => round.acks.push((reply, Err(rejection(receipt, error)))),
+            },
+            Job::Peek {
+                queue_id,
+                count,
+                reply,
+            } => drop(reply.send(Ok(self.peek(core, queue_id, count)))),
+            Job::CountPolls(queue_id, reply) => {
+                let polls = self
+                    .held
+                    .iter()
+                    .filter(|it| it.queue_id == queue_id.max(-1));
+                drop(reply.send(Ok(polls.count())));
+            }
+            Job::Lag(reply) => drop(reply.send(Ok(self.lag(core)))),
+        }
+    }
+
+    fn cancel(&mut self, is_hit: impl Fn(&Poll) -> bool) {
+        for poll in &mut self.held {
+            poll.is_cancelled |= is_hit(poll);
+        }
+    }
+
+    /// Applies rows in order. A full proposer only delays them: acks relieve an overloaded group.
+    async fn apply(&mut self, mut writes: Vec<Write>) -> Result<(), Refusal> {
+        while !writes.is_empty() {
+            let mut bytes = 0;
+            let fitting = writes.iter().take_while(|write| {
+                bytes += write.key.len() + write.value.as_ref().map_or(0, Vec::len);
+                bytes <= STEP_BYTES_MAX
+            });
+            let count = fitting.count().max(1);
+            let step = Step {
+                writes: writes[..count].to_vec(),
+                ..Step::default()
+            };
+            match self.leadership.apply(step).await {
+                Ok(_) => drop(writes.drain(..count)),
+                Err(ProposeError::Busy { .. }) => sleep(BUSY_PAUSE).await,
+                Err(error) => return Err(failure(&error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects what waits.
+    fn fail(&mut self, jobs: &mut Vec<Job>, refusal: &Refusal) {
+        if !refusal.ask_leader {
+            let (group, topic) = (&*self.group, &*self.topic);
+            log_limited!(warn, group, topic, refusal.remark, "POP requests failed");
+        }
+        for job in jobs.drain(..).chain(self.held.drain(..).map(Job::Poll)) {
+            job.reject(refusal.clone());
+        }
+    }
+
+    /// Brings the totals up to date.
+    pub(super) fn count(&mut self, open: usize) {
+        let (counts, now) = (&self.pops.counts, (open, self.held.len()));
+        let before = std::mem::replace(&mut self.counted, now);
+        counts.open.fetch_add(now.0.wrapping_sub(before.0), Relaxed);
+        self.mailbox.has_polls.store(now.1 > 0, SeqCst);
+        counts.held.fetch_add(now.1.wrapping_sub(before.1), SeqCst);
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.held.clear();
+        self.count(0);
+    }
+}
+
+/// What a failed step means for its requests.
+pub(super) fn failure(error: &ProposeError) -> Refusal {
+    match error {
+        ProposeError::Unknown | ProposeError::Closed => deposed(),
+        error => refusal_of(error),
+    }
+}

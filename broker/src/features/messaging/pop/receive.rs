@@ -1,0 +1,395 @@
+//! Requests that look for messages: pops, notifications, peeks and polling info.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftmq_pop::rows::RETRY_QUEUES;
+use raftmq_pop::{BATCH_MAX, Pop, Received};
+use raftmq_proto::body::{SubscriptionGroupConfig, perm};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    NotificationRequestHeader, NotificationResponseHeader, PeekMessageRequestHeader,
+    PollingInfoRequestHeader, PollingInfoResponseHeader, PopMessageRequestHeader,
+    PopMessageResponseHeader,
+};
+use raftmq_proto::message::name;
+use raftmq_proto::message::receipt::ORDERLY;
+use raftmq_proto::message::record::{self, RecordRef};
+use raftmq_remoting::{log_limited, weight};
+use tokio::sync::oneshot;
+
+use super::acks::invisible_time;
+use super::job::{Filter, Job, Poll, Polled};
+use super::{POLL_BYTES_MAX, Pops};
+use crate::base::groups::is_ordered;
+use crate::base::names::is_of_type;
+use crate::base::request::{
+    Outcome, PendingRequest, Redirect, Refusal, header, is_from_front, unless_closed,
+};
+use crate::features::messaging::pull::HOLD_MAX_MS;
+use crate::features::messaging::subscriptions::rules::filter_of;
+use crate::queues::MessageCopy;
+
+const ATTEMPT_ID: &str = "attemptId";
+/// RocketMQ's text for any filter that it cannot use.
+const PARSE_FAILED: &str = "parse the consumer's subscription failed";
+/// Estimated memory of a long poll: its task, and how much a compiled filter exceeds its text.
+const POLL_OVERHEAD: usize = 3072;
+const FILTER_EXPANSION: usize = 100;
+
+/// Gives a poll an ID, under which the next leader delivers the same messages if the response of
+/// this one is lost.
+pub(crate) fn add_attempt_id(request: &mut RemotingCommand) {
+    if request.ext_fields.get(ATTEMPT_ID).is_none_or(str::is_empty) {
+        let random = RandomState::new().hash_one(());
+        request.ext_fields.insert_display(ATTEMPT_ID, random);
+    }
+}
+
+/// FNV-1a, which is stored in rows. Never 0.
+fn attempt_hash(id: Option<&str>) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    id.map_or(0, |id| id.bytes().fold(0xcbf2_9ce4_8422_2325, step).max(1))
+}
+
+fn count(wanted: i32) -> Result<usize, Refusal> {
+    let text = || format!("maxMsgNums = {wanted} is not allowed: 1 to {BATCH_MAX}");
+    match usize::try_from(wanted) {
+        Ok(count @ 1..=BATCH_MAX) => Ok(count),
+        Ok(0) | Err(_) => Err(Refusal::invalid(text())),
+        Ok(_) => Err(Refusal::invalid(format!(
+            "pop message's num is greater than {BATCH_MAX}: {}",
+            text()
+        ))),
+    }
+}
+
+impl Pops {
+    /// Checks that a group may read a queue.
+    async fn readable(
+        &self,
+        group: &str,
+        topic: &str,
+        queue: i32,
+    ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
+        self.check_level()?;
+        let forbidden = |text: String| Err(Refusal::new(response::NO_PERMISSION, text));
+        let rules = &self.subscriptions.rules;
+        if !perm::is_readable(rules.send.get().permission) {
+            return forbidden(format!(
+                "the broker[{}] pop message is forbidden",
+                rules.host
+            ));
+        }
+        let config = self.state().topic(topic);
+        let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
+        if !perm::is_readable(config.perm) {
+            return forbidden(format!("the topic[{topic}] peeking message is forbidden"));
+        }
+        if queue >= config.read_queue_nums {
+            return Err(Refusal::invalid(format!(
+                "queueId[{queue}] is illegal, topic:[{topic}] topicConfig.readQueueNums:[{}]",
+                config.read_queue_nums
+            )));
+        }
+        let known = self.subscriptions.group_for(group, topic).await?;
+        if !known.consume_enable {
+            return forbidden(format!("subscription group no permission, {group}"));
+        }
+        if !known.consume_message_orderly && is_of_type(&config, "FIFO") {
+            log_limited!(
+                warn,
+                group,
+                topic,
+                "a consumer group pops a FIFO topic out of order; use mqadmin updateSubGroup -o true"
+            );
+        }
+        Ok(known)
+    }
+
+    /// Handles `POP_MESSAGE` (200050) and `NOTIFICATION` (200054). If another member leads by
+    /// then, the request goes back to `dispatch`.
+    pub(crate) fn process(
+        self: &Arc<Self>,
+        mut pending: PendingRequest,
+        dispatch: Arc<dyn Redirect>,
+    ) {
+        add_attempt_id(&mut pending.request);
+        pending.hold(|_| None);
+        let pops = Arc::clone(self);
+        self.subscriptions.clients.runtime.spawn(async move {
+            let polled = pops.poll(&pending.request, pending.arrived());
+            let outcome = tokio::select! {
+                biased;
+                refusal = pops.subscriptions.clients.guard.revoked(&pending) => Some(Err(refusal)),
+                outcome = unless_closed(pending.session().cloned(), polled) => outcome,
+            };
+            match outcome {
+                Some(Err(refusal)) if refusal.ask_leader => dispatch.again(pending),
+                Some(outcome) => pending.finish(outcome),
+                None => {}
+            }
+        });
+    }
+
+    async fn poll(self: &Arc<Self>, request: &RemotingCommand, arrived: Instant) -> Outcome {
+        if request.code == request::NOTIFICATION {
+            return self.notify(request, arrived).await;
+        }
+        let header: PopMessageRequestHeader = header(request)?;
+        let (code, polled) = match self.hold(request, &header, arrived).await {
+            Ok(polled) if polled.is_ready => (response::SUCCESS, polled),
+            Ok(polled) => (response::POLLING_TIMEOUT, polled),
+            Err(full) if full.code == response::POLLING_FULL => (full.code, Polled::default()),
+            Err(refusal) => return Err(refusal),
+        };
+        self.respond(code, &header, polled)
+    }
+
+    async fn notify(self: &Arc<Self>, request: &RemotingCommand, arrived: Instant) -> Outcome {
+        let header: NotificationRequestHeader = header(request)?;
+        let as_pop = PopMessageRequestHeader {
+            consumer_group: header.consumer_group,
+            topic: header.topic,
+            queue_id: header.queue_id,
+            max_msg_nums: 1,
+            invisible_time: 1,
+            poll_time: header.poll_time,
+            exp_type: header.exp_type,
+            exp: header.exp,
+            order: header.order,
+            attempt_id: header.attempt_id,
+            ..PopMessageRequestHeader::default()
+        };
+        let (has_msg, polling_full) = match self.hold(request, &as_pop, arrived).await {
+            Ok(polled) => (polled.is_ready, false),
+            Err(full) if full.code == response::POLLING_FULL => (false, true),
+            Err(refusal) => return Err(refusal),
+        };
+        Ok(
+            RemotingCommand::success().with_header(&NotificationResponseHeader {
+                has_msg,
+                polling_full,
+            }),
+        )
+    }
+
+    async fn hold(
+        self: &Arc<Self>,
+        request: &RemotingCommand,
+        header: &PopMessageRequestHeader,
+        arrived: Instant,
+    ) -> Result<Polled, Refusal> {
+        let (group, topic) = (&header.consumer_group, &header.topic);
+        let text = header.exp.as_deref().unwrap_or_default();
+        let filter = filter_of(&self.subscriptions.rules, header.exp_type.as_deref(), text);
+        let (tags, expression) = filter.map_err(|refusal| Refusal {
+            code: response::SUBSCRIPTION_PARSE_FAILED,
+            remark: match refusal.remark.starts_with(PARSE_FAILED) {
+                true => refusal.remark,
+                false => format!("{PARSE_FAILED}: {}", refusal.remark),
+            },
+            ..refusal
+        })?;
+        let bytes = POLL_OVERHEAD + 2 * weight(request) + FILTER_EXPANSION * text.len();
+        let room = self
+            .poll_bytes
+            .try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let _room = room.map_err(|_full| {
+            let text = format!("long polls take their limit of {POLL_BYTES_MAX} bytes");
+            Refusal::new(response::POLLING_FULL, text)
+        })?;
+        let (count, invisible_ms) = (count(header.max_msg_nums)?, header.invisible_time);
+        let invisible_ms = invisible_time(invisible_ms, 1)?;
+        let config = self.readable(group, topic, header.queue_id).await?;
+        let is_from_front = is_from_front(request);
+        let topic_config = self.state().topic(topic);
+        let is_ordered = topic_config.is_some_and(|it| is_ordered(&config, &it));
+        let by_key = is_from_front && is_ordered && !header.order;
+        let is_renewable = header.renew == Some(true);
+        // The push consumers of an orderly group work through a response serially, and retry in
+        // memory. A failing message would block the rest, although this topic has no order.
+        let is_serial = is_renewable && config.consume_message_orderly && !is_ordered;
+        let count = if is_serial { 1 } else { count };
+        let held = u64::try_from(header.poll_time)
+            .unwrap_or(0)
+            .min(HOLD_MAX_MS);
+        let until = arrived + Duration::from_millis(held);
+        let (reply, outcome) = oneshot::channel();
+        let poll = Poll {
+            pop: Pop {
+                count,
+                invisible_ms,
+                attempt_id: attempt_hash(header.attempt_id.as_deref()),
+                is_orderly: by_key || header.order,
+                looks_ahead: by_key,
+                is_renewable,
+                attempts_max: u32::try_from(config.retry_max_times).unwrap_or(0) + 1,
+                ..Pop::default()
+            },
+            queue_id: header.queue_id.max(-1),
+            filter: Filter { tags, expression },
+            is_notification: request.code == request::NOTIFICATION,
+            is_from_front,
+            starts_at_min: header.init_mode == 0,
+            until,
+            is_new: true,
+            is_cancelled: false,
+            reply,
+        };
+        self.send(group, topic, Job::Poll(Box::new(poll)))?;
+        let held = until.saturating_duration_since(Instant::now());
+        self.outcome(outcome, held).await
+    }
+
+    /// Ends a poll that the member which forwarded it no longer waits for.
+    pub(crate) fn cancel(&self, request: &RemotingCommand) {
+        let field = |name| request.ext_fields.get(name);
+        let owners = self.owners.read();
+        let names = field("consumerGroup").zip(field("topic"));
+        if let Some(mailbox) = names.and_then(|(group, topic)| owners.as_ref()?.get(group, topic)) {
+            // Otherwise its messages return after their invisible time.
+            drop(
+                mailbox
+                    .jobs
+                    .try_send(Job::Cancel(attempt_hash(field(ATTEMPT_ID)))),
+            );
+        }
+    }
+
+    fn respond(&self, code: i32, request: &PopMessageRequestHeader, polled: Polled) -> Outcome {
+        let Polled { popped, rest, .. } = polled;
+        let topic = Arc::<str>::from(&*request.topic);
+        let kind = u8::from(name::is_retry_topic(&topic));
+        let (mut starts, mut offsets, mut counts) = (Vec::new(), Vec::new(), Vec::new());
+        // The header has one item per queue, although a priority topic's retries stand apart.
+        let mut by_queue: Vec<_> = popped.messages.iter().collect();
+        by_queue.sort_by_key(|one| popped.messages.iter().position(|it| it.queue == one.queue));
+        for of_queue in by_queue.chunk_by(|a, b| a.queue == b.queue) {
+            let queue = of_queue[0].queue;
+            // A batch ack counts its offsets from this one.
+            let start = of_queue.iter().map(|it| it.offset).min().unwrap_or(0);
+            let listed: Vec<_> = of_queue.iter().map(|it| it.offset.to_string()).collect();
+            starts.push(format!("{kind} {queue} {start}"));
+            offsets.push(format!("{kind} {queue} {}", listed.join(",")));
+            if request.order {
+                for it in of_queue.iter().filter(|it| it.attempts > 1) {
+                    counts.push(format!(
+                        "{kind} qo{queue}%{} {}",
+                        it.offset,
+                        it.attempts - 1
+                    ));
+                }
+                let least = of_queue.iter().map(|it| it.attempts - 1).min();
+                counts.push(format!("{kind} {queue} {}", least.unwrap_or(0)));
+            }
+        }
+        let retried = popped.messages.iter().filter(|it| it.attempts > 1).count();
+        self.counts.redelivered.fetch_add(retried as u64, Relaxed);
+        let records = popped.messages.into_iter().map(|it| delivered(it, &topic));
+        let records = records.collect::<Result<Vec<_>, _>>()?;
+        let stats = &self.stats;
+        match records.is_empty() {
+            true => stats.missed(),
+            false => stats.popped(&Arc::from(&*request.consumer_group), &topic, &records),
+        }
+        let header = PopMessageResponseHeader {
+            pop_time: match records.is_empty() {
+                true => self.group.clock().now_ms(),
+                false => popped.pop_time,
+            },
+            invisible_time: request.invisible_time,
+            revive_qid: if request.order { ORDERLY } else { 0 },
+            rest_num: rest.cast_signed(),
+            start_offset_info: Some(starts.join(";")),
+            msg_offset_info: Some(offsets.join(";")),
+            order_count_info: request.order.then(|| counts.join(";")),
+        };
+        Ok(found(code, &header, records))
+    }
+
+    /// Handles `PEEK_MESSAGE` (200052).
+    pub(crate) async fn peek(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let header: PeekMessageRequestHeader = header(request)?;
+        let (group, topic) = (&header.consumer_group, &header.topic);
+        let (count, queue_id) = (count(header.max_msg_nums)?, header.queue_id);
+        self.readable(group, topic, queue_id).await?;
+        let (reply, outcome) = oneshot::channel();
+        let job = Job::Peek {
+            queue_id,
+            count,
+            reply,
+        };
+        self.send(group, topic, job)?;
+        let (records, rest) = self.outcome(outcome, Duration::ZERO).await?;
+        let header = PopMessageResponseHeader {
+            rest_num: rest.cast_signed(),
+            ..PopMessageResponseHeader::default()
+        };
+        let code = match records.is_empty() {
+            true => response::PULL_NOT_FOUND,
+            false => response::SUCCESS,
+        };
+        Ok(found(code, &header, records))
+    }
+
+    /// Handles `POLLING_INFO` (200055).
+    pub(crate) async fn polling_info(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let header: PollingInfoRequestHeader = header(request)?;
+        let (group, topic) = (&header.consumer_group, &header.topic);
+        let config = self.readable(group, topic, header.queue_id).await?;
+        // Tools find a group's brokers by the route of its retry topic.
+        let missing = self
+            .subscriptions
+            .clients
+            .missing_for(std::iter::once(&**group));
+        if is_from_front(request) && !missing.is_empty() {
+            drop(self.subscriptions.metadata.apply(missing).await);
+        }
+        let (reply, outcome) = oneshot::channel();
+        self.send(group, topic, Job::CountPolls(header.queue_id, reply))?;
+        let polls = self.outcome(outcome, Duration::ZERO).await?;
+        let response = RemotingCommand::success().with_header(&PollingInfoResponseHeader {
+            polling_num: i32::try_from(polls).unwrap_or(i32::MAX),
+        });
+        Ok(match is_from_front(request) {
+            true => response.with_body(config.to_json()),
+            false => response,
+        })
+    }
+}
+
+fn found(code: i32, header: &PopMessageResponseHeader, records: Vec<Bytes>) -> RemotingCommand {
+    let remark = match records.is_empty() {
+        true => "NO_MESSAGE_IN_QUEUE",
+        false => "FOUND",
+    };
+    let response = RemotingCommand::response(code, Some(remark.to_owned()));
+    response.with_header(header).with_body(records)
+}
+
+/// The record as the consumer gets it: with its attempts, and in the popped topic.
+fn delivered(message: Received, topic: &Arc<str>) -> Result<Bytes, Refusal> {
+    if message.attempts == 1 && message.queue < RETRY_QUEUES {
+        return Ok(message.record);
+    }
+    let unreadable = |error: record::RecordError| Refusal::error(error.to_string());
+    let stored = RecordRef::parse(&message.record).map_err(unreadable)?;
+    let mut copy = MessageCopy::new(stored, Arc::clone(topic), message.queue);
+    copy.reconsume_times = copy
+        .reconsume_times
+        .saturating_add_unsigned(message.attempts - 1);
+    copy.half = stored.prepared_transaction_offset().cast_unsigned();
+    let mut bytes = copy
+        .messages(stored.store_host())
+        .map_err(unreadable)?
+        .records;
+    record::stamp_queue_offset(&mut bytes, message.offset);
+    record::stamp_physical_offset(&mut bytes, stored.physical_offset());
+    record::stamp_store_timestamp(&mut bytes, stored.store_timestamp());
+    Ok(bytes.freeze())
+}

@@ -1,0 +1,79 @@
+//! What pulls and pops share: who may read a topic, with which filter, and in which consumer group.
+
+pub(crate) mod expressions;
+pub(crate) mod rules;
+
+use std::sync::Arc;
+
+use raftmq_proto::body::{SubscriptionGroupConfig, perm};
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::PullMessageResponseHeader;
+use raftmq_raft::Group;
+
+use crate::base::groups::auto_created;
+use crate::base::names::is_of_type;
+use crate::base::request::Refusal;
+use crate::features::clients::Clients;
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter, is_forbidden};
+use crate::features::messaging::send::checks::group_not_exist;
+use rules::Rules;
+
+/// Tells the consumer why its pull is refused: its group must not read the topic. RocketMQ: `ForbiddenType`.
+const SUBSCRIPTION_FORBIDDEN: i32 = 5;
+
+pub(crate) struct Subscriptions {
+    pub(crate) group: Group,
+    pub(crate) rules: Rules,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) metadata: MetadataWriter,
+}
+
+impl Subscriptions {
+    /// A consumer group, which is created on demand: for a FIFO topic as an orderly one.
+    pub(crate) async fn group_for(
+        &self,
+        group: &str,
+        topic: &str,
+    ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
+        let state = &self.group.store().state;
+        if state.group(group).is_none() && self.clients.may_create(group) {
+            let is_fifo = state.topic(topic).is_some_and(|it| is_of_type(&it, "FIFO"));
+            let missing = Change::MissingGroup(auto_created(group, is_fifo));
+            self.metadata.apply(vec![missing]).await?;
+        }
+        state.group(group).ok_or_else(|| Refusal {
+            remark: format!("subscription group [{group}] does not exist"),
+            ..group_not_exist(group)
+        })
+    }
+
+    /// Checked for each delivery, as a permission may be revoked while a poll is held.
+    pub(crate) fn may_read(&self, group: &str, topic: &str) -> bool {
+        let state = &self.group.store().state;
+        perm::is_readable(self.rules.send.get().permission)
+            && state
+                .topic(topic)
+                .is_some_and(|it| perm::is_readable(it.perm))
+            && !is_forbidden(state, group, topic)
+    }
+
+    /// Rejects a consumer group that an operator has banned from a topic.
+    pub(crate) fn check_ban(&self, group: &str, topic: &str) -> Result<(), Refusal> {
+        if !is_forbidden(&self.group.store().state, group, topic) {
+            return Ok(());
+        }
+        let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
+        Err(Refusal::new(response::NO_PERMISSION, text))
+    }
+
+    /// The response for a consumer group that fails [`check_ban`](Self::check_ban).
+    pub(crate) fn read_ban(&self, group: &str, topic: &str) -> Option<RemotingCommand> {
+        let refusal = self.check_ban(group, topic).err()?;
+        let header = PullMessageResponseHeader {
+            forbidden_type: Some(SUBSCRIPTION_FORBIDDEN),
+            ..PullMessageResponseHeader::default()
+        };
+        Some(refusal.into_response().with_header(&header))
+    }
+}

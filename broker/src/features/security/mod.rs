@@ -1,0 +1,4 @@
+//! Access control: its rules, and the check of each request.
+
+pub(crate) mod access;
+pub(crate) mod guard;
