@@ -78,6 +78,8 @@ struct Missing {
     unflushed: usize,
     /// Recovering voters: they may have had the entries and lost them.
     forgotten: usize,
+    /// The voters, recovering or not, that lack the entries and have no corruption there.
+    intact: Vec<u64>,
 }
 
 /// What a member sent for a hole.
@@ -179,7 +181,7 @@ impl LogRepair {
                         let trimmed = hole.first_index < trimmed_to;
                         if before_start
                             && !stays
-                            && self.cannot_be_committed(hole, &missing)
+                            && self.cannot_be_committed(hole, &missing, &answers)
                             && self.cut(hole, tell, trimmed)
                         {
                             break;
@@ -322,6 +324,7 @@ impl LogRepair {
             if !voters.contains(&peer) {
                 continue;
             }
+            missing.intact.extend((!fetched.damaged).then_some(peer));
             let never_flushed = !fetched.damaged || fetched.unflushed;
             match (fetched.recovering, fetched.damaged) {
                 (true, _) => missing.forgotten += usize::from(never_flushed),
@@ -448,8 +451,16 @@ impl LogRepair {
     /// - No voter has the entries, and none says that they were flushed. A power cut of all members
     ///   in the middle of a write leaves a log like that: the entry is on no member, and what
     ///   follows it on some. Acknowledged or not, nothing can bring it back.
+    /// - No voter has the entries, and one of them has an intact log that is at least as up to date
+    ///   as this one. It has either trimmed them, or has entries of a leader that was elected
+    ///   without them. That log would also be chosen over this one if the hole were repaired.
     /// - An operator gives up what was lost (`raftVoteDespiteLoss`).
-    fn cannot_be_committed(&self, hole: &Hole, missing: &Missing) -> bool {
+    fn cannot_be_committed(
+        &self,
+        hole: &Hole,
+        missing: &Missing,
+        surveys: &[(u64, pb::SurveyReply)],
+    ) -> bool {
         if self.has_applied(hole.first_index) {
             return false;
         }
@@ -459,8 +470,12 @@ impl LogRepair {
         let voters = self.network.links.voters();
         let others = voters.iter().filter(|id| **id != self.options.self_id);
         let without = missing.lacking + missing.unflushed + missing.forgotten;
-        let none_flushed = !hole.flushed && without == others.count();
-        none_flushed || voters.len().saturating_sub(missing.lacking) < voters.len() / 2 + 1
+        let own = self.store.log.last().map(|last| (last.term, last.index));
+        let superseded = surveys.iter().any(|(id, survey)| {
+            missing.intact.contains(id) && survey.last.map(|last| (last.term, last.index)) >= own
+        });
+        let is_obsolete = (superseded || !hole.flushed) && without == others.count();
+        is_obsolete || voters.len().saturating_sub(missing.lacking) < voters.len() / 2 + 1
     }
 
     /// Truncates the log at a hole; false if that fails. Some of the removed entries may have been

@@ -83,6 +83,14 @@ fn what_was_found_stays_mended() {
         "70 --outages",
         // A group forgot that it had been formed.
         "395 --outages",
+    ];
+    replay(&seeds, &["--messages-only"]);
+}
+
+/// Seeds whose violation needs timers, or a lost or corrupt store.
+#[test]
+fn seeds_with_partial_faults_stay_fixed() {
+    let seeds = [
         // A member adopted the group time that another had guessed from one slow clock.
         "2318",
         // Corruption from an applied entry to an uncommitted one kept a member from starting.
@@ -91,12 +99,20 @@ fn what_was_found_stays_mended() {
         "6770",
         // A wiped founder formed the group again, and took a vote for its lost store as its own.
         "7965",
+        // A member waited for corrupt entries that a later leader had replaced, while a second
+        // member was recovering.
+        "9277", "17935",
     ];
+    replay(&seeds, &[]);
+}
+
+fn replay(seeds: &[&str], options: &[&str]) {
     for words in seeds {
         let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
         simulation
             .args(words.split(' '))
-            .args(["--messages-only", "--quiet"]);
+            .args(options)
+            .arg("--quiet");
         let output = simulation.output();
         let output = output.expect("the simulation");
         let said = String::from_utf8_lossy(&output.stdout);
