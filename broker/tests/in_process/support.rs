@@ -174,6 +174,12 @@ impl Member {
         Member::start_in(folder, conf, port).await
     }
 
+    /// Restarts with further configuration lines.
+    pub(crate) async fn restart_with(mut self, more: &str) -> Member {
+        self.conf += more;
+        self.restart().await
+    }
+
     /// Starts again with an empty store, and does not wait for a role.
     pub(crate) async fn restart_empty(self) -> Member {
         let (conf, port) = (self.conf.clone(), self.port);

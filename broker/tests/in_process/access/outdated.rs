@@ -75,3 +75,20 @@ async fn an_empty_store_does_not_revive_the_configured_password() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn authentication_can_be_enabled_on_a_follower_first() {
+    let user = ENFORCED.lines().last().unwrap();
+    let mut members = Member::start_three_with(&format!("{user}\n")).await;
+    members.sort_by_cached_key(|member| !member.leads());
+    let [leader, _other, follower] = members;
+    let follower = follower.restart_with("authenticationEnabled=true\n").await;
+    let config = || command(request::GET_BROKER_CONFIG, &[]);
+    within("a login", async {
+        while follower.ask(signed("root", config())).await.code != 0 {}
+    })
+    .await;
+    assert!(is_denied(&follower.ask(config()).await));
+    assert!(!follower.leads());
+    succeeds(&leader, config()).await;
+}

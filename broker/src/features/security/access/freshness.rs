@@ -18,8 +18,11 @@ use super::query::field;
 use crate::base::request::Refusal;
 use crate::features::cluster::peers::VERSION_FIELD;
 
-/// Field of the response to 41009: milliseconds since the version was confirmed.
+/// Field of the response to 41009: milliseconds since the version was confirmed. Absent if the
+/// member does not authenticate, and therefore confirms nothing.
 const AGE_FIELD: &str = "ageMillis";
+/// The age that a member reports before its first confirmation.
+const UNCONFIRMED: Duration = Duration::from_millis(u32::MAX as u64);
 /// A follower's confirmation is at most two of these old, which leaves time for an election.
 const CONFIRM_PERIOD: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
@@ -67,9 +70,10 @@ impl AccessRules {
         let confirmed = *self.confirmed.borrow();
         let version = self.current().version().counter;
         let response = response.with_field(VERSION_FIELD, version.to_string());
-        match confirmed {
-            Some(at) => response.with_field(AGE_FIELD, (at.elapsed().as_millis() + 1).to_string()),
-            None => response,
+        let age_ms = confirmed.map_or(UNCONFIRMED, |at| at.elapsed()).as_millis() + 1;
+        match self.config.authenticate {
+            true => response.with_field(AGE_FIELD, age_ms.to_string()),
+            false => response,
         }
     }
 
@@ -107,7 +111,10 @@ impl AccessRules {
         let number = |name| field(&reply, name).and_then(|text| text.parse::<u64>().ok());
         match (reply.code, number(VERSION_FIELD)) {
             (response::SUCCESS, Some(version)) => {
-                let at = began.checked_sub(Duration::from_millis(number(AGE_FIELD)?))?;
+                // Authentication is enabled member by member. A leader that still lacks it is
+                // believed until it steps down: it lets any client in anyway.
+                let age = Duration::from_millis(number(AGE_FIELD).unwrap_or(0));
+                let at = began.checked_sub(age).filter(|_| age < UNCONFIRMED)?;
                 self.reach(version).await;
                 Some(at)
             }
