@@ -50,7 +50,11 @@ pub(crate) fn get(port: u16, path: &str) -> Result<(u16, String)> {
 
 impl MeteredCluster {
     fn start() -> Result<MeteredCluster> {
-        let mut cluster = Cluster::prepare(Options::default())?;
+        Self::start_with(Options::default())
+    }
+
+    fn start_with(options: Options) -> Result<MeteredCluster> {
+        let mut cluster = Cluster::prepare(options)?;
         let mut ports = Vec::new();
         for member in &cluster.members {
             let port = free_port()?;
@@ -296,4 +300,27 @@ fn a_given_port_that_is_taken_keeps_the_broker_from_starting() -> Result<()> {
         bail!("{}: {said}", output.status);
     }
     Ok(())
+}
+
+#[test]
+fn ages_ignore_a_wrong_clock_on_the_leader() -> Result<()> {
+    let mut metered = MeteredCluster::start_with(Options {
+        faulty: true,
+        ..Options::default().steady()
+    })?;
+    metered.cluster.create_topic(TOPIC, 1)?;
+    let leader = metered.cluster.wait_leader()?;
+    metered.send(leader, 2)?;
+    let broker = &mut metered.connect(leader)?;
+    calls::update_offset(broker, GROUP, TOPIC, 0, 1)?;
+    let delay = raftmq_tests::later::properties(&[("TIMER_DELAY_SEC", 1800)]);
+    calls::send(broker, &calls::send_request(TOPIC, 0, &delay, b"x"))?;
+    metered.cluster.library()?.set_clock(leader, 3_600_000)?;
+    let labels = format!("consumer_group=\"{GROUP}\",topic=\"{TOPIC}\"");
+    metered.wait_figure(leader, "raftmq_consumer_lag_messages", &labels, 1.0)?;
+    let lag = metered.figure(leader, "raftmq_consumer_lag_seconds", &labels)?;
+    ensure!(lag < 600.0, "a lag of {lag} s");
+    let late = metered.figure(leader, "raftmq_timers_late_seconds", "")?;
+    ensure!(late == 0.0, "{late} s late");
+    metered.cluster.passed()
 }

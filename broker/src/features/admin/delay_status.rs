@@ -46,7 +46,7 @@ fn fields(
     now_ms: i64,
 ) -> raftmq_store::Result<Vec<(String, String)>> {
     let (mut fields, mut with_level) = (Vec::new(), 0);
-    for (level, next) in delay_offsets(state, delays)?.offset_table {
+    for (level, next) in delay_offsets(state, delays, now_ms)?.offset_table {
         let end = wire(state.next_offset(SCHEDULE_TOPIC, level - 1));
         if end > 0 {
             with_level += (end - next).max(0);

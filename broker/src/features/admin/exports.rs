@@ -59,7 +59,8 @@ impl Admin {
     /// Answers `GET_ALL_DELAY_OFFSET` (45).
     pub(crate) async fn all_delay_offsets(&self, delays: &DelayConfig) -> Outcome {
         let (state, delays) = (self.group.store().state.clone(), delays.clone());
-        let found = spawn_blocking(move || delay_offsets(&state, &delays)).await;
+        let now_ms = self.group.clock().now_ms();
+        let found = spawn_blocking(move || delay_offsets(&state, &delays, now_ms)).await;
         let found = found.map_err(|error| Refusal::error(error.to_string()))?;
         let body = found.map_err(|error| Refusal::error(error.to_string()))?;
         Ok(RemotingCommand::success().with_body(body.to_json()))
@@ -80,12 +81,13 @@ fn version(state: &State) -> DataVersion {
 pub(super) fn delay_offsets(
     state: &State,
     delays: &DelayConfig,
+    group_time_ms: i64,
 ) -> raftmq_store::Result<DelayOffsetSerializeWrapper> {
     // Messages are delivered in the order of their due times: whatever was due before the first waiting message has been
     // delivered.
     let first = state.rows(table::TIMERS, &[], 1)?;
     let first_due = first.first().and_then(|(key, _)| due_of(key));
-    let done_until = first_due.unwrap_or(i64::MAX).min(now_ms());
+    let done_until = first_due.unwrap_or(i64::MAX).min(group_time_ms);
     let mut body = DelayOffsetSerializeWrapper {
         data_version: version(state),
         ..DelayOffsetSerializeWrapper::default()

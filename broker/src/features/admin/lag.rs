@@ -15,7 +15,6 @@ use raftmq_proto::header::{
 
 use super::{Admin, wire};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
-use crate::base::time::now_ms;
 use crate::queues;
 
 impl Admin {
@@ -106,7 +105,7 @@ impl Admin {
                 min_time_stamp: first,
                 max_time_stamp: stored(bounds.max.checked_sub(1)),
                 consume_time_stamp: next.checked_sub(1).map_or(first, |last| stored(Some(last))),
-                delay_time: waits.map_or(0, |since| now_ms() - since),
+                delay_time: waits.map_or(0, |since| self.group.clock().now_ms() - since),
             }
         };
         let body = QueryConsumeTimeSpanBody {

@@ -17,7 +17,6 @@ use super::pop::write_pop;
 use super::security::write_security;
 use super::top::{NAMES_TOLD, OTHERS, Top};
 use crate::base::counters::Timed;
-use crate::base::time::now_ms;
 use crate::dispatch::Dispatch;
 use crate::features::cluster::stats::GroupTopic;
 use crate::features::messaging::pop::Pops;
@@ -91,12 +90,12 @@ impl MemberFigures {
         write_disk(page, &dispatch.group);
         self.write_clients(page, &dispatch);
         self.write_messages(page, &dispatch);
-        write_later(page, &dispatch.group.store().state);
+        write_later(page, &dispatch.group);
         write_dead_letters(page, &dispatch.group);
         write_pop(page, &dispatch.pops);
         write_security(page, &dispatch);
         if dispatch.group.serves() {
-            write_lag(page, &dispatch.group.store().state, &dispatch.pops);
+            write_lag(page, &dispatch.group, &dispatch.pops);
         }
         true
     }
@@ -411,7 +410,8 @@ fn write_disk(page: &mut Page, group: &Group) {
 }
 
 /// Delayed messages and open transactions. All members have the same rows.
-fn write_later(page: &mut Page, state: &State) {
+fn write_later(page: &mut Page, group: &Group) {
+    let (state, now_ms) = (&group.store().state, group.clock().now_ms());
     let rows = |table| state.rows(table, &[], ROWS_COUNTED).ok();
     if let Some(open) = rows(table::TRANSACTIONS) {
         let help = "Transactions that have not ended, counted up to 10,000.";
@@ -421,7 +421,7 @@ fn write_later(page: &mut Page, state: &State) {
         let help = "Messages that wait for their time, counted up to 10,000.";
         page.gauge("raftmq_timers_waiting", help, &[], waiting.len());
         let first = waiting.first().and_then(|(key, _)| due_of(key));
-        let late_ms = first.map_or(0, |due_ms| (now_ms() - due_ms).max(0));
+        let late_ms = first.map_or(0, |due_ms| (now_ms - due_ms).max(0));
         let help = "How long ago the first of them should have been delivered.";
         page.gauge(
             "raftmq_timers_late_seconds",
@@ -475,12 +475,12 @@ pub(super) fn largest_lags(state: &State, pops: &Pops) -> Vec<Lag> {
 
 /// How far consumer groups are behind. Only the leader reports this: a sum over all members would count each message several
 /// times.
-fn write_lag(page: &mut Page, state: &State, pops: &Pops) {
+fn write_lag(page: &mut Page, group: &Group, pops: &Pops) {
+    let (state, now_ms) = (&group.store().state, group.clock().now_ms());
     let mut lags = largest_lags(state, pops);
     let rest = lags.split_off(lags.len().min(NAMES_TOLD));
     let help = "Messages that a consumer group has not consumed, by topic: the 50 largest, and all others together; from the leader.";
     let age_help = "How long the oldest of them has waited.";
-    let now_ms = now_ms();
     let age = |lag: &Lag| {
         let stored = lag.behind.iter().filter_map(|(queue_id, offset)| {
             queues::store_time_at(state, &lag.name.1, *queue_id, *offset)
