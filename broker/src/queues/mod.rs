@@ -3,10 +3,12 @@
 mod append;
 mod copy;
 mod read;
+mod readers;
 
 pub(crate) use append::batch;
 pub(crate) use copy::MessageCopy;
 pub(crate) use read::{
-    NotReady, Readers, earliest_store_time, message_at, now, offset_by_time, pending_record,
-    record, record_at, store_time_at, units,
+    NotReady, earliest_store_time, message_at, now, offset_by_time, pending_record, record,
+    record_at, records, store_time_at, units,
 };
+pub(crate) use readers::Readers;

@@ -2,21 +2,15 @@
 //!
 //! Invariant: no event loop waits for the disk. A read that has to wait first hands its thread's
 //! other tasks to another thread, so it delays only its own task. A task that serves many requests,
-//! such as a connection's, reads within [`now`] and leaves what is [`NotReady`] to [`Readers`].
-
-use std::sync::Arc;
+//! such as a connection's, reads within [`now`] and leaves what is [`NotReady`] to
+//! [`Readers`](super::Readers).
 
 use bytes::Bytes;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_store::pending::PendingRow;
 use raftmq_store::{Boundary, CommitLog, Result, State, StoredEntry, Unit, cached};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
 
-use crate::base::runtime::{Runtime, spawn_blocking};
-
-/// Threads of a member that wait for the disk on behalf of pulls.
-const READERS: usize = 16;
 /// Records that are fetched together with one that is not in memory.
 const PREFETCHED_MAX: usize = 256;
 
@@ -29,27 +23,6 @@ pub(crate) fn now<T>(read: impl FnOnce() -> T) -> std::result::Result<T, NotRead
     cached::only(read).ok_or(NotReady)
 }
 
-/// Runs work that was [`NotReady`] on a bounded number of threads, in the order of its arrival.
-pub(crate) struct Readers {
-    runtime: Runtime,
-    threads: Arc<Semaphore>,
-}
-
-impl Readers {
-    pub(crate) fn new(runtime: Runtime) -> Readers {
-        let threads = Arc::new(Semaphore::new(READERS));
-        Readers { runtime, threads }
-    }
-
-    pub(crate) fn spawn(&self, work: impl FnOnce() + Send + 'static) {
-        let threads = Arc::clone(&self.threads);
-        self.runtime.spawn(async move {
-            let _permit = threads.acquire().await;
-            drop(spawn_blocking(work).await);
-        });
-    }
-}
-
 fn waiting<T>(read: impl Fn() -> T) -> T {
     if cached::is_required() {
         return read();
@@ -57,6 +30,10 @@ fn waiting<T>(read: impl Fn() -> T) -> T {
     cached::only(&read).unwrap_or_else(|| off_the_event_loop(read))
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the pure cores call back for records, so their callers cannot await"
+)]
 fn off_the_event_loop<T>(read: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(read),
@@ -92,6 +69,22 @@ pub(crate) fn record<'a>(
         Err(_) if unit.physical_offset < state.log_start() => Ok(None),
         record => record.map(Some),
     }
+}
+
+/// The records of ascending units; `None` if one was trimmed.
+pub(crate) fn records(state: &State, units: &[Unit]) -> Result<Option<Vec<Bytes>>> {
+    let mut records = Vec::with_capacity(units.len());
+    while let rest @ [unit, next @ ..] = &units[records.len()..] {
+        let run = state.cached_records(rest);
+        if !run.is_empty() {
+            records.extend(run);
+        } else if let Some(record) = record(state, unit, next.iter())? {
+            records.push(record);
+        } else {
+            return Ok(None);
+        }
+    }
+    Ok(Some(records))
 }
 
 /// See [`State::record_at`].

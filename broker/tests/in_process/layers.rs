@@ -108,6 +108,7 @@ fn only_queues_reads_and_appends_messages() {
         "state.record(",
         ".record(state)",
         ".record_at(",
+        ".cached_records(",
         "state.units(",
         ".store_time_at(",
         ".offset_by_time(",

@@ -6,6 +6,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::cached;
 use crate::error::Result;
 
@@ -14,6 +16,9 @@ use super::{CommitLog, Shared};
 
 /// Bytes of a record that are read at once.
 const PIECE: u32 = 64 * 1024;
+/// Records with at most this between them are verified with one system call, which costs about as
+/// much as copying the gap.
+const RUN_GAP_MAX: u64 = 4 * 1024;
 /// Records with less than this between them are fetched in one request to the device.
 const GAP_MAX: u64 = 32 * 1024;
 /// Bytes fetched after records that are that close, as their reader needs most of the log.
@@ -29,6 +34,42 @@ pub(crate) fn checksum(record: &[u8]) -> u32 {
 }
 
 impl CommitLog {
+    /// The first of these ascending records, as many as are close together, in the page cache and
+    /// intact. Each is a range of the log with its checksum. A record that is not returned has to
+    /// be read with [`record_at`](Self::record_at), which knows what to do about it.
+    pub(crate) fn cached_run(
+        &self,
+        records: impl Iterator<Item = (Range<u64>, u32)> + Clone,
+        limit: u64,
+    ) -> Option<Vec<Bytes>> {
+        let start = records.clone().next()?.0.start;
+        let segment = self.shared().segment(start)?;
+        // Trusted records need no read at all.
+        let limit = limit.min(segment.end()).min(self.shared().trusted_from());
+        let limit = limit.min(start + u64::from(PIECE));
+        let (mut end, mut count) = (start, 0);
+        for (record, checksum) in records.clone() {
+            let is_close = (end..=end + RUN_GAP_MAX).contains(&record.start);
+            if checksum == 0 || !is_close || record.end > limit {
+                break;
+            }
+            (end, count) = (record.end, count + 1);
+        }
+        if count < 2 {
+            return None;
+        }
+        self.shared().require_file(&segment).ok()?;
+        let mut run = vec![0; (end - start) as usize];
+        let file = segment.file_for_records().ok()?;
+        file.read_cached(&mut run, start - segment.start).ok()?;
+        let intact = records.take(count).map_while(|(record, expected)| {
+            let bytes = &run[(record.start - start) as usize..(record.end - start) as usize];
+            let slice = segment.slice(record.start - segment.start, record.end - record.start);
+            slice.filter(|_| checksum(bytes) == expected)
+        });
+        Some(intact.collect())
+    }
+
     /// Has the device read these ascending ranges of the log concurrently, without waiting for it.
     pub(crate) fn prefetch(&self, records: impl Iterator<Item = Range<u64>>) {
         for range in plan(records) {
@@ -183,6 +224,25 @@ mod tests {
             assert_eq!(read().unwrap().len(), size as usize);
             assert_eq!(log.holes(), []);
         }
+    }
+
+    #[test]
+    fn a_run_ends_before_a_corrupt_or_uncommitted_record() {
+        let disk = MemoryDisk::new();
+        let (log, position, _) = filled(&disk, 20);
+        let entries = log.read(0, 3, None).unwrap();
+        let intact: Vec<_> = entries.iter().map(|entry| entry.records()).collect();
+        let records = entries.iter().map(|entry| {
+            let (start, record) = (entry.position + HEADER as u64, entry.records_slice());
+            (start..start + record.len() as u64, checksum(record))
+        });
+        let records: Vec<_> = records.collect();
+        let run = |limit| log.cached_run(records.iter().cloned(), limit).unwrap();
+        assert_eq!(run(u64::MAX), intact);
+        assert_eq!(run(records[2].0.end - 1), intact[..2]);
+        let flipped = [intact[1][30] ^ 1];
+        disk.damage(&Path::new(DIR).join(file_name(0)), position + 30, &flipped);
+        assert_eq!(run(u64::MAX), intact[..1]);
     }
 
     fn records(count: u64, every: u64) -> impl Iterator<Item = Range<u64>> + Clone {

@@ -39,6 +39,11 @@ pub struct Unit {
 }
 
 impl Unit {
+    /// The record's place in the log.
+    pub(crate) fn range(&self) -> std::ops::Range<u64> {
+        self.physical_offset..self.physical_offset + u64::from(self.size)
+    }
+
     pub(crate) fn encode(&self) -> [u8; UNIT] {
         let mut out = [0; UNIT];
         let (physical_offset, rest) = out.split_at_mut(8);

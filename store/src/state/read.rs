@@ -205,12 +205,24 @@ impl State {
         self.inner.record(unit.physical_offset, Some(known))
     }
 
+    /// The records of the first of these ascending units, if they can be verified together and
+    /// without the disk; possibly none. This saves a system call for each record of a dense queue.
+    pub fn cached_records(&self, units: &[Unit]) -> Vec<Bytes> {
+        let log_start = self.log_start();
+        let units = units
+            .iter()
+            .take_while(move |unit| unit.physical_offset >= log_start);
+        let records = units.map(|unit| (unit.range(), unit.checksum));
+        let limit = self.inner.applied_end.load(Ordering::Acquire);
+        let run = self.inner.log.cached_run(records, limit);
+        run.unwrap_or_default()
+    }
+
     /// Has the disk read the records of these ascending units concurrently. Does not wait for it.
     pub fn prefetch<'a>(&self, units: impl Iterator<Item = &'a Unit>) {
         // Without a checksum, a read needs the entries around the record, and fetches them itself.
         let units = units.filter(|unit| unit.checksum != 0);
-        let range = |unit: &Unit| unit.physical_offset..unit.physical_offset + u64::from(unit.size);
-        self.inner.log.prefetch(units.map(range));
+        self.inner.log.prefetch(units.map(Unit::range));
     }
 
     /// The applied record at a physical offset, as a slice of the log.

@@ -113,7 +113,8 @@ impl PullProcessor {
     /// As [`read_again`](Self::read_again), on a thread that may wait for the disk.
     pub(super) fn read_from_disk(self: &Arc<Self>, pull: Pull, may_hold: bool) {
         let processor = Arc::clone(self);
-        self.readers.spawn(move || {
+        let log_end = self.group.store().log.end_position();
+        self.readers.spawn(log_end, move || {
             let is_abandoned = pull.pending.session().is_some_and(|it| !it.is_open());
             if !is_abandoned && let Some(pull) = processor.check_again(pull) {
                 let outcome = processor.read(&pull);

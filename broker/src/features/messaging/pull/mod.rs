@@ -101,6 +101,10 @@ impl Queue for AppliedQueue<'_> {
     fn record(&self, unit: &Unit, next: &[Unit]) -> Result<Option<Bytes>, String> {
         queues::record(self.state, unit, next.iter()).map_err(|error| error.to_string())
     }
+
+    fn records(&self, units: &[Unit]) -> Result<Option<Vec<Bytes>>, String> {
+        queues::records(self.state, units).map_err(|error| error.to_string())
+    }
 }
 
 impl PullProcessor {

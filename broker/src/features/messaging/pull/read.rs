@@ -26,6 +26,10 @@ pub(crate) trait Queue {
     /// The record of a unit; `None` if the log was trimmed beyond it, an error when it cannot be read.
     /// `next` are the units whose records are likely to be read afterwards.
     fn record(&self, unit: &Unit, next: &[Unit]) -> Result<Option<Bytes>, String>;
+    /// The records of all these units, as by [`record`](Self::record).
+    fn records(&self, units: &[Unit]) -> Result<Option<Vec<Bytes>>, String> {
+        units.iter().map(|unit| self.record(unit, &[])).collect()
+    }
 }
 
 /// What a pull asks for.
@@ -169,7 +173,7 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
     }
     let Selection {
         units,
-        mut records,
+        records,
         examined,
         end,
         ..
@@ -182,12 +186,11 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
         true => Status::NoMatchedMessage,
         false => Status::Found,
     };
-    for (nth, (unit, record)) in units.iter().zip(&mut records).enumerate() {
-        if record.is_none() {
-            *record = queue.record(unit, &units[nth + 1..])?;
-        }
-    }
-    let Some(records) = records.into_iter().collect() else {
+    let records = match records.into_iter().collect() {
+        Some(evaluated) => Some(evaluated),
+        None => queue.records(&units)?,
+    };
+    let Some(records) = records else {
         // The log was trimmed in the meantime. The next pull from this offset is told where the queue begins now.
         return Ok(nothing(Status::MessageWasRemoving, from));
     };
