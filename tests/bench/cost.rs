@@ -46,6 +46,20 @@ impl Cost {
         Ok(cost)
     }
 
+    /// The sum with a later cost, whose memory counts.
+    pub(crate) fn plus(self, later: &Cost) -> Cost {
+        Cost {
+            client: self.client + later.client,
+            servers: self.servers + later.servers,
+            memory: later.memory,
+            written: self.written + later.written,
+            reads: Reads {
+                requested: self.reads.requested + later.reads.requested,
+                from_device: self.reads.from_device + later.reads.from_device,
+            },
+        }
+    }
+
     /// What was used since then; the memory is that of now.
     pub(crate) fn since(self, before: &Cost) -> Cost {
         Cost {

@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::crate_dir;
+use raftmq_tests::page_cache::{Files, files_below};
 use raftmq_tests::ports::free_port;
 use raftmq_tests::process::{Process, spawn_piped, tail};
 
-use crate::work::{BACKLOG, BATCH, Outcome, Work};
+use crate::shared::shared_arguments;
+use crate::work::{BACKLOG, BATCH, Outcome, SHARED_TOPICS, Work};
 
 const RELEASE: &str = "4.4.0";
 /// Any cluster id will do.
@@ -120,6 +122,7 @@ impl Kafka {
         };
         Ok(KafkaClient {
             process,
+            folder: self.folder.clone(),
             driver: Arc::new(Mutex::new(driver)),
         })
     }
@@ -172,6 +175,7 @@ fn succeed(mut command: Command) -> Result<()> {
 #[derive(Clone)]
 pub(crate) struct KafkaClient {
     pub(crate) process: u32,
+    folder: PathBuf,
     driver: Arc<Mutex<Driver>>,
 }
 
@@ -223,6 +227,24 @@ impl KafkaClient {
         Ok(())
     }
 
+    pub(crate) async fn store_shared(&self, each: usize) -> Result<Files> {
+        let numbers = vec![SHARED_TOPICS as u64, each as u64];
+        self.wait("spread", numbers).await?;
+        let mut files = files_below(&self.folder, "/shared")?;
+        files.retain(|path, _| path.extension().is_some_and(|it| it == "log"));
+        Ok(files)
+    }
+
+    pub(crate) async fn replay(&self, topic: usize, count: usize) -> Result<Outcome> {
+        self.wait("replay", vec![topic as u64, count as u64]).await
+    }
+
+    /// `replayed` is the backlog of each topic, or 0 for no replay.
+    pub(crate) async fn shared_sends(&self, replayed: usize, time: Duration) -> Result<Outcome> {
+        let numbers = shared_arguments(replayed, time);
+        self.wait("shared", numbers).await
+    }
+
     pub(crate) async fn run(&self, work: Work, time: Duration) -> Result<Outcome> {
         let seconds = time.as_secs();
         let (what, numbers) = match work {
@@ -231,8 +253,8 @@ impl KafkaClient {
             Work::Topics { .. } => ("topics", vec![64, seconds]),
             Work::Drain => ("drain", vec![BACKLOG as u64]),
             Work::Pop(_) => anyhow::bail!("the Kafka driver does not acknowledge messages"),
-            Work::Sparse { .. } | Work::Shared { .. } => anyhow::bail!("no driver for {work:?}"),
-            Work::Latency { rate } => ("latency", vec![rate, seconds]),
+            Work::Sparse { .. } | Work::Shared { .. } => anyhow::bail!("{work:?} needs backlogs"),
+            Work::Latency { rate, groups } => ("latency", vec![rate, seconds, groups]),
         };
         self.wait(what, numbers).await
     }

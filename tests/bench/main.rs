@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Sides: `ours`, with `SYNC_FLUSH`; `ours-async`, with `ASYNC_FLUSH`; `grpc`, sends over gRPC;
-//! `earlier`; `original`, RocketMQ in DLedger mode, with the
+//! `earlier`; `original` and `controller`, RocketMQ in DLedger and in Controller mode, with the
 //! same client as ours; `kafka`, which does not flush; `nats`, JetStream with three replicas; `echo`, a quorum without log, disk or
 //! codec: the floor.
 //! `nats-sync` and `echo-sync` are the last two with an fsync before they acknowledge.
@@ -29,12 +29,13 @@ mod pop;
 mod replay;
 mod report;
 mod rocket;
+mod rocket_shared;
 mod secure;
 mod shared;
 mod side;
 mod work;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -101,7 +102,7 @@ fn main() -> Result<()> {
     // Last, because it replaces the processes whose cost is measured.
     let mut failovers = BTreeMap::<Kind, Series>::new();
     for _ in 0..matches.get_one("kills").copied().unwrap_or(0_u64) {
-        for Running { side, load } in &mut running {
+        for Running { side, load, .. } in &mut running {
             if let (Servers::Ours(cluster), Some(producer)) = (&mut side.servers, load.producer()) {
                 let name = side.kind.name();
                 match runtime.block_on(failover::measure(cluster, producer)) {
@@ -173,12 +174,12 @@ fn command() -> Command {
         .about("RaftMQ and others at the same work, in turn on this machine")
         .arg(list(
             "sides",
-            "Only these: ours, ours-async, signed, policies, tls, grpc, earlier, original, kafka, \
-             nats, nats-sync, echo, echo-sync",
+            "Only these: ours, ours-async, signed, policies, tls, grpc, earlier, original, \
+             controller, kafka, nats, nats-sync, echo, echo-sync",
         ))
         .arg(list(
             "works",
-            "Only these: send, batch, drain, pop, latency, topics, sparse, shared",
+            "Only these: send, batch, drain, pop, latency, fanout, topics, sparse, shared",
         ))
         .arg(
             Arg::new("security")
@@ -245,6 +246,7 @@ fn chosen<T>(
 struct Running {
     side: Side,
     load: Load,
+    rehearsed: BTreeSet<Work>,
 }
 
 impl Running {
@@ -252,7 +254,11 @@ impl Running {
         let mut load = Load::new(&side, seconds).await?;
         // Opens connections, fetches routes, and has JVMs compile their code.
         load.warm_up().await?;
-        Ok(Running { side, load })
+        Ok(Running {
+            side,
+            load,
+            rehearsed: BTreeSet::new(),
+        })
     }
 
     /// Does a piece of work, if this side knows it: what came of it, and what it cost.
@@ -260,10 +266,14 @@ impl Running {
         if !self.load.prepare(work).await? {
             return Ok(None);
         }
+        if self.load.rehearses(work) && self.rehearsed.insert(work) {
+            self.load.run(work).await?;
+        }
         let client = self.load.process();
         let before = Cost::now(&self.side.processes, client)?;
         let outcome = self.load.run(work).await?;
         let cost = Cost::now(&self.side.processes, client)?.since(&before);
+        let cost = outcome.cost.unwrap_or(cost);
         Ok(Some(Figures::new(work, outcome, cost)))
     }
 }

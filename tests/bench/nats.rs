@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::crate_dir;
+use raftmq_tests::page_cache::{Files, files_below};
 use raftmq_tests::ports::free_port;
 use raftmq_tests::process::{Process, bound_to_parent};
 
-use crate::work::{BACKLOG, BATCH, Outcome, RECEIVERS, Work};
+use crate::shared::shared_arguments;
+use crate::work::{BACKLOG, BATCH, Outcome, RECEIVERS, SHARED_TOPICS, Work};
 
 /// Three servers with their stores.
 pub(crate) struct Nats {
@@ -65,6 +67,7 @@ impl Nats {
         NatsClient {
             program: self.program.clone(),
             address: self.address.clone(),
+            folder: self.folder.clone(),
         }
     }
 }
@@ -82,6 +85,7 @@ impl Drop for Nats {
 pub(crate) struct NatsClient {
     program: PathBuf,
     address: String,
+    folder: PathBuf,
 }
 
 impl NatsClient {
@@ -108,6 +112,22 @@ impl NatsClient {
         Ok(!matches!(work, Work::Batch | Work::Topics { .. }))
     }
 
+    pub(crate) async fn store_shared(&self, each: usize) -> Result<Files> {
+        let numbers = vec![SHARED_TOPICS as u64, each as u64];
+        self.wait("spread", numbers).await?;
+        files_below(&self.folder, "/shared")
+    }
+
+    pub(crate) async fn replay(&self, topic: usize, count: usize) -> Result<Outcome> {
+        self.wait("replay", vec![topic as u64, count as u64]).await
+    }
+
+    /// `replayed` is the backlog of each topic, or 0 for no replay.
+    pub(crate) async fn shared_sends(&self, replayed: usize, time: Duration) -> Result<Outcome> {
+        let numbers = shared_arguments(replayed, time);
+        self.wait("shared", numbers).await
+    }
+
     pub(crate) async fn run(&self, work: Work, time: Duration) -> Result<Outcome> {
         let seconds = time.as_secs();
         match work {
@@ -121,7 +141,9 @@ impl NatsClient {
                 self.wait("pop", numbers.map(|number| number as u64).to_vec())
                     .await
             }
-            Work::Latency { rate } => self.wait("latency", vec![rate, seconds]).await,
+            Work::Latency { rate, groups } => {
+                self.wait("latency", vec![rate, seconds, groups]).await
+            }
             Work::Batch | Work::Topics { .. } | Work::Sparse { .. } | Work::Shared { .. } => {
                 Ok(Outcome::default())
             }

@@ -61,6 +61,6 @@ pub(crate) async fn receive(
     Ok(Outcome {
         messages,
         time,
-        latencies: Vec::new(),
+        ..Outcome::default()
     })
 }

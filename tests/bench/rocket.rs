@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use raftmq_client::{
     ConsumeFrom, ConsumeStatus, Instance, InstanceOptions, Message, MessageExt, Producer,
     ProducerOptions, PushConsumer, PushConsumerOptions, Security, Subscription,
@@ -14,7 +14,7 @@ use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
 use tokio::sync::mpsc;
 
-use crate::shared::SharedBroker;
+use crate::rocket_shared::SharedTopics;
 use crate::work::{BACKLOG, BATCH, Outcome, Work, micros, repeat};
 
 pub(crate) const TOPIC: &str = "Bench";
@@ -28,6 +28,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// verifies everything that it reads.
 pub(crate) const A_MOMENT: Duration = Duration::from_secs(3);
 
+/// Without a message for this long, new consumers have reached the end of their queues.
+const QUIET: Duration = Duration::from_millis(500);
+
 /// A producer, and consumers as the work asks for them.
 pub(crate) struct RocketClient {
     nameservers: String,
@@ -36,7 +39,7 @@ pub(crate) struct RocketClient {
     groups: usize,
     /// Topics of [`Work::Topics`].
     topics: Arc<[String]>,
-    shared: Option<SharedBroker>,
+    pub(crate) shared: SharedTopics,
 }
 
 impl RocketClient {
@@ -46,22 +49,17 @@ impl RocketClient {
             ..ProducerOptions::new("bench")
         };
         let instance = Instance::start_secure(&InstanceOptions::new(nameservers), security)?;
+        let producer = Producer::within(instance, options)?;
         Ok(RocketClient {
             nameservers: nameservers.to_owned(),
-            producer: Producer::within(instance, options)?,
+            shared: SharedTopics::new(nameservers, &producer),
+            producer,
             groups: 0,
             topics: Arc::default(),
-            shared: None,
         })
     }
 
-    /// `servers` are the side's processes, and `time` is the length of a round.
-    pub(crate) async fn prepare(
-        &mut self,
-        work: Work,
-        servers: &[u32],
-        time: Duration,
-    ) -> Result<()> {
+    pub(crate) async fn prepare(&mut self, work: Work) -> Result<()> {
         match work {
             Work::Drain => {
                 let turn = Arc::new(AtomicUsize::new(0));
@@ -83,15 +81,10 @@ impl RocketClient {
                 }
                 tokio::time::sleep(A_MOMENT).await;
             }
-            Work::Topics { count } if self.topics.is_empty() => {
+            Work::Topics { count } if self.topics.len() < count => {
                 self.topics = (0..count).map(|nth| format!("Bench{nth}")).collect();
                 let (nameserver, topics) = (self.nameservers.clone(), self.topics.clone());
                 tokio::task::spawn_blocking(move || create(&nameserver, &topics)).await??;
-            }
-            _ if work.shares_broker() && self.shared.is_none() => {
-                let (address, producer) = (&self.nameservers, &self.producer);
-                let filled = SharedBroker::fill(address, producer, servers, time);
-                self.shared = Some(filled.await?);
             }
             _ => {}
         }
@@ -121,13 +114,13 @@ impl RocketClient {
                 };
                 repeat(16, time, BATCH as u64, send).await
             }
-            Work::Topics { .. } => {
+            Work::Topics { count } => {
                 let (topics, turn) = (self.topics.clone(), Arc::new(AtomicUsize::new(0)));
                 let send = move |_| {
                     let nth = turn.fetch_add(1, Ordering::Relaxed);
                     let (producer, topics) = (producer.clone(), topics.clone());
                     async move {
-                        let topic = topics.get(nth % topics.len()).context("no topic")?;
+                        let topic = topics.get(nth % count).context("no topic")?;
                         producer.send(Message::new(topic, vec![7; 1024])).await?;
                         Ok(())
                     }
@@ -140,18 +133,9 @@ impl RocketClient {
                 let group = format!("bench{}", self.groups);
                 crate::pop::receive(&self.nameservers, group, DRAINED, acks).await
             }
-            Work::Latency { rate } => self.latency(rate, time).await,
-            Work::Sparse { is_cold } => self.shared()?.backlog(is_cold, time).await,
-            Work::Shared { replays } => {
-                self.groups += 1;
-                let group = format!("bench{}", self.groups);
-                self.shared()?.sends(&group, replays, time).await
-            }
+            Work::Latency { rate, groups } => self.latency(rate, groups, time).await,
+            Work::Sparse { .. } | Work::Shared { .. } => bail!("{work:?} needs backlogs"),
         }
-    }
-
-    fn shared(&self) -> Result<&SharedBroker> {
-        self.shared.as_ref().context("the topics are not filled")
     }
 
     async fn consumer<T: Send + 'static>(
@@ -159,9 +143,9 @@ impl RocketClient {
         topic: &str,
         from: ConsumeFrom,
         take: fn(&[MessageExt]) -> T,
-    ) -> Result<(PushConsumer, mpsc::UnboundedReceiver<T>)> {
+        tell: mpsc::UnboundedSender<T>,
+    ) -> Result<PushConsumer> {
         self.groups += 1;
-        let (tell, told) = mpsc::unbounded_channel();
         let mut options = PushConsumerOptions::new(format!("bench{}", self.groups));
         options.subscriptions = vec![Subscription::tags(topic, "*")];
         options.from = from;
@@ -173,13 +157,13 @@ impl RocketClient {
         };
         let security = self.producer.instance().security();
         let instance = Instance::start_secure(&InstanceOptions::new(&self.nameservers), security)?;
-        let consumer = PushConsumer::within(instance, options, listener).await?;
-        Ok((consumer, told))
+        Ok(PushConsumer::within(instance, options, listener).await?)
     }
 
     async fn drain(&mut self) -> Result<Outcome> {
         let (from, count) = (ConsumeFrom::FirstOffset, <[MessageExt]>::len);
-        let (consumer, mut counts) = self.consumer(DRAINED, from, count).await?;
+        let (tell, mut counts) = mpsc::unbounded_channel();
+        let consumer = self.consumer(DRAINED, from, count, tell).await?;
         let (mut seen, mut started) = (0, None);
         while seen < BACKLOG / BATCH / 16 * 16 * BATCH {
             let count = tokio::time::timeout(PATIENCE, counts.recv()).await;
@@ -194,25 +178,29 @@ impl RocketClient {
         Ok(Outcome {
             messages: seen as u64,
             time,
-            latencies: Vec::new(),
+            ..Outcome::default()
         })
     }
 
-    async fn latency(&mut self, rate: u64, time: Duration) -> Result<Outcome> {
+    async fn latency(&mut self, rate: u64, groups: u64, time: Duration) -> Result<Outcome> {
         let arrived = |messages: &[MessageExt]| {
             let now = Instant::now();
             let bodies = messages.iter().map(|message| message.body.clone());
             (now, bodies.collect::<Vec<_>>())
         };
-        let (consumer, mut arrivals) = self
-            .consumer(STEADY, ConsumeFrom::LastOffset, arrived)
-            .await?;
+        let (tell, mut arrivals) = mpsc::unbounded_channel();
+        let mut consumers = Vec::new();
+        for _ in 0..groups {
+            let consumer = self.consumer(STEADY, ConsumeFrom::LastOffset, arrived, tell.clone());
+            consumers.push(consumer.await?);
+        }
         // After these sends and the pause each queue has a held pull.
         for _ in 0..QUEUES * 4 {
             self.producer.send(Message::new(STEADY, vec![0; 8])).await?;
         }
         tokio::time::sleep(A_MOMENT).await;
-        while arrivals.try_recv().is_ok() {}
+        // RocketMQ starts a new group at the first message while that is in memory.
+        while tokio::time::timeout(QUIET, arrivals.recv()).await.is_ok() {}
         let producer = self.producer.clone();
         let started = Instant::now();
         let count = rate * time.as_secs();
@@ -232,7 +220,7 @@ impl RocketClient {
             sends
         });
         let mut latencies = Vec::new();
-        while (latencies.len() as u64) < count {
+        while (latencies.len() as u64) < count * groups {
             let arrival = tokio::time::timeout(PATIENCE, arrivals.recv()).await;
             let arrival = arrival.with_context(|| format!("{} came", latencies.len()))?;
             let (at, bodies) = arrival.context("the consumer ended")?;
@@ -245,11 +233,15 @@ impl RocketClient {
         for sent in sending.await?.join_all().await {
             sent?;
         }
-        consumer.shutdown().await;
+        let time = started.elapsed();
+        for consumer in consumers {
+            consumer.shutdown().await;
+        }
         Ok(Outcome {
-            messages: count,
-            time: started.elapsed(),
+            messages: count * groups,
+            time,
             latencies,
+            cost: None,
         })
     }
 

@@ -1,156 +1,152 @@
-//! The workloads of a broker that many topics share, for the sides that speak RocketMQ's protocol.
+//! The workloads of a broker that many topics share. Each side's client stores, replays and sends;
+//! the pauses and the state of the page cache are the same for all.
 
+use std::fs::File;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
-use raftmq_client::{
-    ConsumeFrom, ConsumeStatus, Instance, InstanceOptions, Message, MessageExt, Producer,
-    PushConsumer, PushConsumerOptions, Subscription,
-};
-use raftmq_tests::wait::pause;
-use tokio::task::{JoinSet, spawn_blocking};
+use anyhow::{Context, Result, bail, ensure};
+use raftmq_tests::page_cache::{Files, evict};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
-use crate::replay::Replay;
-use crate::rocket::{A_MOMENT, create, leader};
-use crate::work::{Outcome, SHARED_RATE, SHARED_TOPICS, micros};
+use crate::cost::Cost;
+use crate::rocket::A_MOMENT;
+use crate::work::{Client, Outcome, SHARED_RATE, SHARED_TOPICS};
 
-const SENDERS: usize = 256;
-/// Messages of each topic's backlog, for each second of a round, and at most.
-const BACKLOG_PER_SECOND: usize = 100;
-const BACKLOG_MAX: usize = 1000;
+/// Topics are written in turn, so neighbours share pages. Replays advance by so many topics.
+pub(crate) const STRIDE: usize = 7;
+/// Messages of each topic, and the same in rounds of under [`SHORT_ROUND`].
+const BACKLOG: usize = 2000;
+const SHORT_BACKLOG: usize = 80;
+const SHORT_ROUND: Duration = Duration::from_secs(3);
+/// Without this pause before a replay, it would profit from what a server remembers of the last
+/// one, as if one consumer read the whole log.
+const FORGOTTEN_AFTER: Duration = Duration::from_millis(1100);
+/// Sooner than a continuous replay returns to the pages that it has loaded.
+const EVICT_EVERY: Duration = Duration::from_millis(500);
 
-/// Topics that each have a backlog.
-pub(crate) struct SharedBroker {
-    nameservers: String,
-    producer: Producer,
-    servers: Vec<u32>,
-    topics: Arc<[String]>,
+/// A backlog in each of [`SHARED_TOPICS`] topics.
+pub(crate) struct Backlogs {
+    servers: Arc<[u32]>,
+    /// Only the backlogs: the end of the log stays in the page cache, as it would in production.
+    files: Arc<Files>,
+    messages: usize,
+    topic: usize,
 }
 
-impl SharedBroker {
-    /// Creates the topics, and sends to them in turn.
-    pub(crate) async fn fill(
-        nameservers: &str,
-        producer: &Producer,
+impl Backlogs {
+    /// Stores the backlogs, and replays them for `warm_up`.
+    pub(crate) async fn store(
+        client: &Client,
         servers: &[u32],
         round: Duration,
-    ) -> Result<SharedBroker> {
-        let topics = (0..SHARED_TOPICS).map(|nth| format!("Shared{nth}"));
-        let topics: Arc<[String]> = topics.collect();
-        let (address, created) = (nameservers.to_owned(), topics.clone());
-        spawn_blocking(move || create(&address, &created)).await??;
-        let each = BACKLOG_MAX.min(BACKLOG_PER_SECOND * usize::try_from(round.as_secs())?);
-        let (turn, mut senders) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
-        for _ in 0..SENDERS {
-            let (producer, topics, turn) = (producer.clone(), topics.clone(), turn.clone());
-            senders.spawn(async move {
-                while let nth = turn.fetch_add(1, Relaxed)
-                    && nth < each * SHARED_TOPICS
-                {
-                    producer.send(message(&topics, nth)).await?;
-                }
-                anyhow::Ok(())
-            });
+        warm_up: Duration,
+    ) -> Result<Backlogs> {
+        let messages = match round < SHORT_ROUND {
+            true => SHORT_BACKLOG,
+            false => BACKLOG,
+        };
+        let files = match client {
+            Client::Rocket(client) => client.shared.store(messages, servers).await?,
+            Client::Kafka(client) => client.store_shared(messages).await?,
+            Client::Nats(client) => client.store_shared(messages).await?,
+            Client::Grpc(_) | Client::Echo(_) => bail!("this client only sends"),
+        };
+        ensure!(!files.is_empty(), "the store's files were not found");
+        sleep(A_MOMENT).await;
+        for file in files.keys().filter_map(|path| File::open(path).ok()) {
+            file.sync_data().context("flush a file of the store")?;
         }
-        let sent = senders.join_all().await;
-        sent.into_iter().collect::<Result<()>>()?;
-        tokio::time::sleep(A_MOMENT).await;
-        Ok(SharedBroker {
-            nameservers: nameservers.to_owned(),
-            producer: producer.clone(),
-            servers: servers.to_vec(),
-            topics,
-        })
+        let mut backlogs = Backlogs {
+            servers: servers.into(),
+            files: Arc::new(files),
+            messages,
+            topic: 0,
+        };
+        let started = Instant::now();
+        while started.elapsed() < warm_up {
+            backlogs.replay_next(client).await?;
+        }
+        Ok(backlogs)
     }
 
-    fn start_replay(
-        &self,
+    async fn replay_next(&mut self, client: &Client) -> Result<Outcome> {
+        self.topic = (self.topic + STRIDE) % SHARED_TOPICS;
+        self.replay(client).await
+    }
+
+    async fn replay(&self, client: &Client) -> Result<Outcome> {
+        match client {
+            Client::Rocket(client) => client.shared.replay(self.topic).await,
+            Client::Kafka(client) => client.replay(self.topic, self.messages).await,
+            Client::Nats(client) => client.replay(self.topic, self.messages).await,
+            Client::Grpc(_) | Client::Echo(_) => bail!("this client only sends"),
+        }
+    }
+
+    async fn evict(&self) -> Result<()> {
+        let (servers, files) = (self.servers.clone(), self.files.clone());
+        spawn_blocking(move || evict(&servers, &files)).await?
+    }
+
+    /// Replays one topic for each second of `time`. Only the replays count, for time and cost.
+    pub(crate) async fn sparse(
+        &mut self,
+        client: &Client,
         is_cold: bool,
         time: Duration,
-        stop: Arc<AtomicBool>,
-    ) -> tokio::task::JoinHandle<Result<Outcome>> {
-        let (nameservers, topics) = (self.nameservers.clone(), self.topics.to_vec());
-        let evicted = self.servers.iter().copied().filter(|_| is_cold).collect();
-        spawn_blocking(move || {
-            let replay = Replay {
-                leader: leader(&nameservers)?,
-                topics,
-                evicted,
-            };
-            replay.run(time, &stop)
-        })
+    ) -> Result<Outcome> {
+        let (mut outcome, mut cost) = (Outcome::default(), Cost::default());
+        for _ in 0..time.as_secs() {
+            // An earlier workload may have evicted this topic.
+            self.replay_next(client).await?;
+            sleep(FORGOTTEN_AFTER).await;
+            if is_cold {
+                self.evict().await?;
+            }
+            let before = Cost::now(&self.servers, client.process())?;
+            let replayed = self.replay(client).await?;
+            cost = cost.plus(&Cost::now(&self.servers, client.process())?.since(&before));
+            outcome.messages += replayed.messages;
+            outcome.time += replayed.time;
+        }
+        outcome.cost = Some(cost);
+        Ok(outcome)
     }
 
-    /// Replays one topic's backlog after the other.
-    pub(crate) async fn backlog(&self, is_cold: bool, time: Duration) -> Result<Outcome> {
-        self.start_replay(is_cold, time, Arc::default()).await?
-    }
-
-    /// The latencies of sends at a steady rate to all topics, which each have a live consumer.
+    /// The latencies of sends at a steady rate to all topics, which each have a live consumer. With
+    /// `replays`, another consumer reads one cold backlog after the other as fast as it can.
     pub(crate) async fn sends(
         &self,
-        group: &str,
+        client: &Client,
         replays: bool,
         time: Duration,
     ) -> Result<Outcome> {
-        let received = Arc::new(AtomicUsize::new(0));
-        let consumer = self.consumer(group, received.clone()).await?;
-        tokio::time::sleep(A_MOMENT).await;
-        let stop = Arc::new(AtomicBool::new(false));
-        let replay = replays.then(|| self.start_replay(true, Duration::MAX, stop.clone()));
-        let outcome = self.send_steadily(time).await;
-        stop.store(true, Relaxed);
-        if let Some(replay) = replay {
-            replay.await??;
-        }
-        consumer.shutdown().await;
-        ensure!(received.load(Relaxed) > 0, "the consumer got nothing");
-        outcome
-    }
-
-    async fn consumer(&self, group: &str, received: Arc<AtomicUsize>) -> Result<PushConsumer> {
-        let mut options = PushConsumerOptions::new(group);
-        let subscribe = |topic: &String| Subscription::tags(topic, "*");
-        options.subscriptions = self.topics.iter().map(subscribe).collect();
-        options.from = ConsumeFrom::LastOffset;
-        let listener = move |messages: Vec<MessageExt>| {
-            received.fetch_add(messages.len(), Relaxed);
-            std::future::ready(ConsumeStatus::Success)
-        };
-        let security = self.producer.instance().security();
-        let instance = Instance::start_secure(&InstanceOptions::new(&self.nameservers), security)?;
-        Ok(PushConsumer::within(instance, options, listener).await?)
-    }
-
-    /// A latency counts from the time at which its send was due.
-    async fn send_steadily(&self, time: Duration) -> Result<Outcome> {
-        let (producer, topics) = (self.producer.clone(), self.topics.clone());
-        let (started, count) = (Instant::now(), SHARED_RATE * time.as_secs());
-        // Tokio's timers would start each send up to a millisecond late.
-        let sends = spawn_blocking(move || {
-            let mut sends = JoinSet::new();
-            for (nth, number) in (0..count).zip(0..) {
-                let due = started + Duration::from_micros(nth * 1_000_000 / SHARED_RATE);
-                pause(due.saturating_duration_since(Instant::now()));
-                let (producer, message) = (producer.clone(), message(&topics, number));
-                sends.spawn(async move {
-                    producer.send(message).await?;
-                    anyhow::Ok(micros(due.elapsed()))
-                });
+        let replayed = if replays { self.messages } else { 0 };
+        let sends = async {
+            match client {
+                Client::Rocket(client) => client.shared.sends(replays, time).await,
+                Client::Kafka(client) => client.shared_sends(replayed, time).await,
+                Client::Nats(client) => client.shared_sends(replayed, time).await,
+                Client::Grpc(_) | Client::Echo(_) => bail!("this client only sends"),
             }
-            sends
-        });
-        let latencies = sends.await?.join_all().await;
-        Ok(Outcome {
-            messages: count,
-            time: started.elapsed(),
-            latencies: latencies.into_iter().collect::<Result<_>>()?,
-        })
+        };
+        let evictions = async {
+            loop {
+                self.evict().await?;
+                sleep(EVICT_EVERY).await;
+            }
+        };
+        tokio::select! {
+            outcome = sends => outcome,
+            failure = evictions, if replays => failure,
+        }
     }
 }
 
-fn message(topics: &[String], nth: usize) -> Message {
-    Message::new(&topics[nth % topics.len()], vec![7; 1024])
+/// The arguments of the request `shared` of the drivers in Go and Java.
+pub(crate) fn shared_arguments(replayed: usize, time: Duration) -> Vec<u64> {
+    let [topics, replayed, stride] = [SHARED_TOPICS, replayed, STRIDE].map(|it| it as u64);
+    vec![topics, SHARED_RATE, time.as_secs(), replayed, stride]
 }

@@ -29,6 +29,7 @@ pub(crate) enum Kind {
     Grpc,
     Earlier,
     RocketMqCluster,
+    Controller,
     Kafka,
     Nats,
     NatsSync,
@@ -37,7 +38,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 13] = [
+    pub(crate) const ALL: [Kind; 14] = [
         Kind::Ours,
         Kind::OursAsync,
         Kind::Signed,
@@ -46,6 +47,7 @@ impl Kind {
         Kind::Grpc,
         Kind::Earlier,
         Kind::RocketMqCluster,
+        Kind::Controller,
         Kind::Kafka,
         Kind::Nats,
         Kind::NatsSync,
@@ -67,6 +69,7 @@ impl Kind {
             Kind::Grpc => "grpc",
             Kind::Earlier => "earlier",
             Kind::RocketMqCluster => "original",
+            Kind::Controller => "controller",
             Kind::Kafka => "kafka",
             Kind::Nats => "nats",
             Kind::NatsSync => "nats-sync",
@@ -134,9 +137,13 @@ impl Side {
                 let (cluster, url) = crate::grpc::start(options)?;
                 (url, Servers::Ours(Box::new(cluster)))
             }
-            Kind::RocketMqCluster => {
-                let root = std::env::temp_dir().join(format!("bench-{}", std::process::id()));
-                let mut original = RocketMqCluster::start(root, &options)?;
+            Kind::RocketMqCluster | Kind::Controller => {
+                let name = format!("bench-{}-{}", kind.name(), std::process::id());
+                let root = std::env::temp_dir().join(name);
+                let mut original = match kind {
+                    Kind::Controller => RocketMqCluster::start_with_controller(root, &options)?,
+                    _ => RocketMqCluster::start(root, &options)?,
+                };
                 for topic in TOPICS {
                     original.create_topic(topic, QUEUES)?;
                 }

@@ -4,13 +4,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use raftmq_client::Producer;
+use raftmq_tests::figures::say;
 use serde_json::Value;
 
+use crate::cost::Cost;
 use crate::echo::EchoClient;
 use crate::grpc::GrpcClient;
 use crate::kafka::KafkaClient;
 use crate::nats::NatsClient;
 use crate::rocket::RocketClient;
+use crate::shared::Backlogs;
 use crate::side::{Kind, Servers, Side};
 
 /// Messages that wait for a consumer in [`Work::Drain`].
@@ -22,6 +25,10 @@ pub(crate) const BATCH: usize = 32;
 pub(crate) const SHARED_TOPICS: usize = 200;
 /// Sends per second in [`Work::Shared`].
 pub(crate) const SHARED_RATE: u64 = 1000;
+
+/// A JVM's rate is steady once [`STEADY_STEPS`] steps in a row have not beaten the best by 5 %.
+const WARM_UP_STEP: Duration = Duration::from_secs(10);
+const STEADY_STEPS: u32 = 4;
 
 /// Concurrent receivers in [`Work::Pop`].
 pub(crate) const RECEIVERS: usize = 16;
@@ -62,8 +69,9 @@ pub(crate) enum Work {
     /// A new consumer receives a backlog of 1 KiB messages in batches of [`BATCH`], and
     /// acknowledges them.
     Pop(Acks),
-    /// Messages of 1 KiB at a steady rate, from the time each was to be sent until the consumer has it.
-    Latency { rate: u64 },
+    /// Messages of 1 KiB at a steady rate, from the time each was to be sent until each of so many
+    /// consumer groups has it.
+    Latency { rate: u64, groups: u64 },
     /// A consumer replays the backlog of one of [`SHARED_TOPICS`] topics.
     Sparse { is_cold: bool },
     /// Sends at [`SHARED_RATE`] to those topics, each with a live consumer, with or without a cold
@@ -86,16 +94,24 @@ impl Work {
                 bytes: 1024,
             },
             Work::Batch,
-            Work::Topics { count: 200 },
             Work::Drain,
             Work::Pop(Acks::Batch),
             Work::Pop(Acks::Concurrent),
             Work::Pop(Acks::Sequential),
-            Work::Latency { rate: 1000 },
+            Work::Latency {
+                rate: 1000,
+                groups: 1,
+            },
+            Work::Latency {
+                rate: 200,
+                groups: 100,
+            },
             Work::Sparse { is_cold: false },
             Work::Sparse { is_cold: true },
             Work::Shared { replays: false },
             Work::Shared { replays: true },
+            Work::Topics { count: 200 },
+            Work::Topics { count: 2000 },
         ]);
         all
     }
@@ -116,7 +132,8 @@ impl Work {
             Work::Topics { .. } => "topics",
             Work::Drain => "drain",
             Work::Pop(_) => "pop",
-            Work::Latency { .. } => "latency",
+            Work::Latency { groups: 1, .. } => "latency",
+            Work::Latency { .. } => "fanout",
             Work::Sparse { .. } => "sparse",
             Work::Shared { .. } => "shared",
         }
@@ -132,7 +149,10 @@ impl Work {
             Work::Pop(Acks::Batch) => "receive 32 × 1 KiB, batch ack".to_owned(),
             Work::Pop(Acks::Concurrent) => "receive 32 × 1 KiB, concurrent acks".to_owned(),
             Work::Pop(Acks::Sequential) => "receive 32 × 1 KiB, sequential acks".to_owned(),
-            Work::Latency { rate } => format!("end to end at {rate} a second, 1 KiB"),
+            Work::Latency { rate, groups: 1 } => format!("end to end at {rate} a second, 1 KiB"),
+            Work::Latency { rate, groups } => {
+                format!("{groups} consumer groups at {rate} a second")
+            }
             Work::Sparse { is_cold } => {
                 let cache = if *is_cold { "cold" } else { "warm" };
                 format!("backlog of 1 of {SHARED_TOPICS} topics, {cache}")
@@ -158,6 +178,8 @@ pub(crate) struct Outcome {
     pub(crate) time: Duration,
     /// Microseconds of each, in any order; none for a drain.
     pub(crate) latencies: Vec<u32>,
+    /// The cost of `time`, if the work paused in between.
+    pub(crate) cost: Option<Cost>,
 }
 
 impl Outcome {
@@ -171,6 +193,7 @@ impl Outcome {
             latencies: micros
                 .filter_map(|micros| u32::try_from(micros.as_u64()?).ok())
                 .collect(),
+            cost: None,
         })
     }
 }
@@ -180,7 +203,9 @@ pub(crate) struct Load {
     client: Client,
     servers: Vec<u32>,
     time: Duration,
-    warm_up: Duration,
+    is_java: bool,
+    is_ours: bool,
+    backlogs: Option<Backlogs>,
     /// Whether the side takes part in [`Work::Pop`].
     pops: bool,
     /// Whether it takes part in [`Work::Topics`], whose setup cannot sign.
@@ -190,12 +215,22 @@ pub(crate) struct Load {
     has_backlog: bool,
 }
 
-enum Client {
+pub(crate) enum Client {
     Rocket(Box<RocketClient>),
     Grpc(GrpcClient),
     Echo(EchoClient),
     Kafka(KafkaClient),
     Nats(NatsClient),
+}
+
+impl Client {
+    /// The client, where it is a process of its own that lasts.
+    pub(crate) fn process(&self) -> Option<u32> {
+        match self {
+            Client::Kafka(client) => Some(client.process),
+            _ => None,
+        }
+    }
 }
 
 impl Load {
@@ -209,18 +244,16 @@ impl Load {
             Servers::Kafka(kafka) => Client::Kafka(kafka.client()?),
             Servers::Nats(nats) => Client::Nats(nats.client()),
         };
-        let warm_up = match &side.servers {
-            // For so long the Java processes compile their code, which takes processor time from the other sides.
-            Servers::RocketMqCluster(_) => 100,
-            // Its client is a fourth JVM. After 150 s compilers still had a third of the CPU time.
-            Servers::Kafka(_) => 240,
-            _ => seconds.min(3),
-        };
         Ok(Load {
             client,
             servers: side.processes.clone(),
             time: Duration::from_secs(seconds),
-            warm_up: Duration::from_secs(warm_up),
+            is_java: matches!(
+                side.servers,
+                Servers::RocketMqCluster(_) | Servers::Kafka(_)
+            ),
+            is_ours: matches!(side.servers, Servers::Ours(_)),
+            backlogs: None,
             pops: matches!(side.kind, Kind::Ours | Kind::OursAsync | Kind::Nats),
             creates_topics: !side.kind.is_secure(),
             drains: side.kind != Kind::NatsSync,
@@ -233,8 +266,18 @@ impl Load {
             callers: 64,
             bytes: 1024,
         };
-        let time = std::mem::replace(&mut self.time, self.warm_up);
+        let time = self.time;
+        self.time = time.min(Duration::from_secs(3));
         self.run(work).await?;
+        self.time = WARM_UP_STEP;
+        let (mut best, mut steady) = (0.0, 0);
+        while self.is_java && steady < STEADY_STEPS {
+            let outcome = self.run(work).await?;
+            let rate = outcome.messages as f64 / outcome.time.as_secs_f64();
+            say(format!("  warming up: {rate:.0} a second"));
+            steady = if rate > best * 1.05 { 0 } else { steady + 1 };
+            best = rate.max(best);
+        }
         self.time = time;
         if matches!(self.client, Client::Kafka(_)) {
             // Its consumer is compiled as well: the third drain is three times as fast as the first.
@@ -242,7 +285,6 @@ impl Load {
             for _ in 0..3 {
                 self.run(Work::Drain).await?;
             }
-            self.run(Work::Latency { rate: 1000 }).await?;
         }
         Ok(())
     }
@@ -252,8 +294,12 @@ impl Load {
         if work.has_many_topics() && !self.creates_topics {
             return Ok(false);
         }
-        if work.shares_broker() && !matches!(self.client, Client::Rocket(_)) {
+        // The Java systems need many minutes to create that many queues.
+        if matches!(work, Work::Topics { count } if count > SHARED_TOPICS) && !self.is_ours {
             return Ok(false);
+        }
+        if work.shares_broker() {
+            return self.store_backlogs().await;
         }
         if work == Work::Drain && !self.drains {
             return Ok(false);
@@ -266,17 +312,38 @@ impl Load {
         }
         self.has_backlog |= work == Work::Drain;
         match &mut self.client {
-            Client::Rocket(client) => {
-                let prepared = client.prepare(work, &self.servers, self.time);
-                prepared.await.map(|()| true)
-            }
+            Client::Rocket(client) => client.prepare(work).await.map(|()| true),
             Client::Echo(_) | Client::Grpc(_) => Ok(matches!(work, Work::Send { .. })),
             Client::Kafka(client) => client.prepare(work).await.map(|()| true),
             Client::Nats(client) => client.prepare(work).await,
         }
     }
 
+    async fn store_backlogs(&mut self) -> Result<bool> {
+        if !self.drains || matches!(self.client, Client::Echo(_) | Client::Grpc(_)) {
+            return Ok(false);
+        }
+        if self.backlogs.is_none() {
+            let warm_up = WARM_UP_STEP * 2 * u32::from(self.is_java);
+            let stored = Backlogs::store(&self.client, &self.servers, self.time, warm_up);
+            self.backlogs = Some(stored.await?);
+        }
+        Ok(true)
+    }
+
+    /// Whether the first run of a workload is discarded: it has JVMs compile their code, and
+    /// clients fetch routes.
+    pub(crate) fn rehearses(&self, work: Work) -> bool {
+        self.is_java || matches!(work, Work::Topics { .. })
+    }
+
     pub(crate) async fn run(&mut self, work: Work) -> Result<Outcome> {
+        let (client, time) = (&self.client, self.time);
+        match (work, &mut self.backlogs) {
+            (Work::Sparse { is_cold }, Some(it)) => return it.sparse(client, is_cold, time).await,
+            (Work::Shared { replays }, Some(it)) => return it.sends(client, replays, time).await,
+            _ => {}
+        }
         match &mut self.client {
             Client::Rocket(client) => client.run(work, self.time).await,
             Client::Grpc(client) => client.run(work, self.time).await,
@@ -286,12 +353,8 @@ impl Load {
         }
     }
 
-    /// The client, where it is a process of its own that lasts.
     pub(crate) fn process(&self) -> Option<u32> {
-        match &self.client {
-            Client::Kafka(client) => Some(client.process),
-            _ => None,
-        }
+        self.client.process()
     }
 
     pub(crate) fn producer(&self) -> Option<&Producer> {

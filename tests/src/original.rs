@@ -52,7 +52,7 @@ struct Server {
     memory: &'static [&'static str],
     site: Site,
     port: u16,
-    /// The port on which DLedger of the other members connects; only brokers use it.
+    /// The port on which DLedger of the other members connects, or slaves, or the controller listens.
     peer_port: u16,
     store: PathBuf,
     home: PathBuf,
@@ -113,6 +113,8 @@ pub struct RocketMqCluster {
     disks: Vec<Disk>,
     /// The library that injects faults into the members, with [`Options::faulty`].
     library: Option<Library>,
+    /// In Controller mode instead of DLedger mode. The first nameserver is the controller.
+    has_controller: bool,
     passed: bool,
 }
 
@@ -120,6 +122,15 @@ impl RocketMqCluster {
     /// Starts everything in a new folder `root` and waits until the group serves. Of the options it takes the numbers of
     /// members and nameservers, sites, segment size, disks, the library of faults and further lines of the members' confs.
     pub fn start(root: PathBuf, options: &Options) -> Result<RocketMqCluster> {
+        Self::start_in_mode(root, options, false)
+    }
+
+    /// As [`start`](Self::start), in Controller mode. A send waits for all replicas in sync.
+    pub fn start_with_controller(root: PathBuf, options: &Options) -> Result<RocketMqCluster> {
+        Self::start_in_mode(root, options, true)
+    }
+
+    fn start_in_mode(root: PathBuf, options: &Options, has_controller: bool) -> Result<Self> {
         let jars = jars()?;
         let jars = jars.with_context(|| {
             format!("the jars of RocketMQ {RELEASE} are neither cached nor to be fetched")
@@ -132,6 +143,7 @@ impl RocketMqCluster {
             members: Vec::new(),
             disks: Vec::new(),
             library: None,
+            has_controller,
             passed: false,
         };
         original.prepare(options)?;
@@ -184,7 +196,18 @@ impl RocketMqCluster {
             let class = "org.apache.rocketmq.namesrv.NamesrvStartup";
             let server =
                 self.server(&format!("namesrv{number}"), class, NAMESERVER_MEMORY, site)?;
-            let text = format!("listenPort={}\n", server.port);
+            let mut text = format!("listenPort={}\n", server.port);
+            if self.has_controller && number == 0 {
+                write!(
+                    text,
+                    "enableControllerInNamesrv=true\ncontrollerDLegerGroup=controllers\n\
+                     controllerDLegerPeers=n0-{}:{}\ncontrollerDLegerSelfId=n0\n\
+                     controllerStorePath={}\nmappedFileSize=16777216\n",
+                    server.site.host,
+                    server.peer_port,
+                    server.store.display()
+                )?;
+            }
             std::fs::write(&server.conf, text).context("write a nameserver's conf")?;
             self.nameservers.push(server);
         }
@@ -227,10 +250,22 @@ impl RocketMqCluster {
             &member.store.join("commitlog").display(),
         );
         line("mappedFileSizeCommitLog", &options.segment_bytes);
-        line("enableDLegerCommitLog", &true);
-        line("dLegerGroup", &GROUP);
-        line("dLegerPeers", &peers.join(";"));
-        line("dLegerSelfId", &format!("n{number}"));
+        if let Some(first) = self.nameservers.first().filter(|_| self.has_controller) {
+            let controller = format!("{}:{}", first.site.host, first.peer_port);
+            line("enableControllerMode", &true);
+            line("controllerAddr", &controller);
+            line("brokerId", &-1);
+            line("brokerRole", &"SLAVE");
+            line("brokerIP2", &member.site.host);
+            line("haListenPort", &member.peer_port);
+            line("allAckInSyncStateSet", &true);
+            line("minInSyncReplicas", &2);
+        } else {
+            line("enableDLegerCommitLog", &true);
+            line("dLegerGroup", &GROUP);
+            line("dLegerPeers", &peers.join(";"));
+            line("dLegerSelfId", &format!("n{number}"));
+        }
         line("sendMessageThreadPoolNums", &16);
         for (key, value) in &options.conf {
             line(key, value);
@@ -265,7 +300,12 @@ impl RocketMqCluster {
 
 impl Subject for RocketMqCluster {
     fn name(&self) -> String {
-        format!("RocketMQ {RELEASE} in DLedger mode")
+        let mode = if self.has_controller {
+            "Controller"
+        } else {
+            "DLedger"
+        };
+        format!("RocketMQ {RELEASE} in {mode} mode")
     }
 
     fn members(&self) -> usize {

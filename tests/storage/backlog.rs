@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::figures::say;
-use raftmq_tests::page_cache::{Reads, evict};
+use raftmq_tests::page_cache::{Reads, commit_log, evict};
 use raftmq_tests::pop::{Subscription, popped};
 use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -71,7 +71,7 @@ pub(crate) fn reads_only_its_messages() -> Result<()> {
         anyhow::Ok([reads.requested, reads.from_device].map(|bytes| bytes / MESSAGES as u64))
     };
     let [warm, _] = measure()?;
-    evict(process)?;
+    evict(&[process], &commit_log(process, u64::MAX)?)?;
     let [_, cold] = measure()?;
     say(format!("a message takes {warm} B warm, {cold} B cold"));
     ensure!((KIB..=4 * KIB).contains(&warm), "{warm} B are read");

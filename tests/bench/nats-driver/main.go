@@ -1,7 +1,7 @@
 // NATS JetStream for the benchmark: a server of a cluster of three, and the client that does the work.
 //
 //	driver server NAME PORT PEER_PORT ROUTES FOLDER sync|async
-//	driver prepare|fill|send|drain|pop|latency URLS NUMBER…    prints one line of JSON
+//	driver prepare|fill|send|drain|pop|latency|spread|replay|shared URLS NUMBER…    prints one line of JSON
 package main
 
 import (
@@ -13,6 +13,7 @@ import (
 	"log"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -93,15 +94,21 @@ func run(what, urls string, numbers []int) (outcome, error) {
 	case "prepare":
 		return outcome{}, prepare(ctx, stream)
 	case "fill":
-		return fill(stream, numbers[0])
+		return fill(stream, numbers[0], func(int) string { return "backlog" })
 	case "send":
 		return send(ctx, stream, numbers[0], numbers[1], time.Duration(numbers[2])*time.Second)
 	case "drain":
-		return drain(ctx, stream, numbers[0])
+		return drain(ctx, stream, "backlog", numbers[0])
 	case "pop":
 		return pop(ctx, stream, numbers[0], numbers[1], numbers[2], numbers[3])
 	case "latency":
-		return latency(ctx, stream, numbers[0], numbers[0]*numbers[1])
+		return latency(ctx, stream, numbers[0], numbers[0]*numbers[1], numbers[2])
+	case "spread":
+		return fill(stream, numbers[0]*numbers[1], func(nth int) string { return sharedSubject(nth % numbers[0]) })
+	case "replay":
+		return drain(ctx, stream, sharedSubject(numbers[0]), numbers[1])
+	case "shared":
+		return sharedSends(ctx, stream, numbers[0], numbers[1], numbers[2], numbers[3], numbers[4])
 	}
 	return outcome{}, fmt.Errorf("there is no work %q", what)
 }
@@ -109,8 +116,11 @@ func run(what, urls string, numbers []int) (outcome, error) {
 // Creates the streams, once the three servers have found each other.
 func prepare(ctx context.Context, stream jetstream.JetStream) error {
 	until := time.Now().Add(patience)
-	for _, name := range []string{"bench", "backlog", "steady"} {
+	for _, name := range []string{"bench", "backlog", "steady", sharedStream} {
 		config := jetstream.StreamConfig{Name: name, Subjects: []string{name}, Replicas: 3}
+		if name == sharedStream {
+			config.Subjects = []string{name + ".*"}
+		}
 		for {
 			// No server answers before they have elected a leader.
 			soon, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -128,11 +138,11 @@ func prepare(ctx context.Context, stream jetstream.JetStream) error {
 	return nil
 }
 
-func fill(stream jetstream.JetStream, count int) (outcome, error) {
+func fill(stream jetstream.JetStream, count int, subject func(int) string) (outcome, error) {
 	body := make([]byte, 1024)
-	for range count {
+	for nth := range count {
 		// Waits by itself when too many are under way.
-		if _, err := stream.PublishAsync("backlog", body, jetstream.WithStallWait(patience)); err != nil {
+		if _, err := stream.PublishAsync(subject(nth), body, jetstream.WithStallWait(patience)); err != nil {
 			return outcome{}, err
 		}
 	}
@@ -174,8 +184,12 @@ func send(ctx context.Context, stream jetstream.JetStream, callers, size int, la
 	return done, failed
 }
 
-func consume(ctx context.Context, stream jetstream.JetStream, name string, from jetstream.DeliverPolicy, each func(jetstream.Msg)) (jetstream.ConsumeContext, error) {
+func consume(ctx context.Context, stream jetstream.JetStream, subject string, from jetstream.DeliverPolicy, each func(jetstream.Msg)) (jetstream.ConsumeContext, error) {
 	config := jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, DeliverPolicy: from}
+	name, _, isShared := strings.Cut(subject, ".")
+	if isShared {
+		config.FilterSubject = subject
+	}
 	consumer, err := stream.CreateConsumer(ctx, name, config)
 	if err != nil {
 		return nil, err
@@ -183,10 +197,10 @@ func consume(ctx context.Context, stream jetstream.JetStream, name string, from 
 	return consumer.Consume(each)
 }
 
-func drain(ctx context.Context, stream jetstream.JetStream, count int) (outcome, error) {
+func drain(ctx context.Context, stream jetstream.JetStream, subject string, count int) (outcome, error) {
 	seen, ended := 0, make(chan outcome, 1)
 	var started time.Time
-	consuming, err := consume(ctx, stream, "backlog", jetstream.DeliverAllPolicy, func(jetstream.Msg) {
+	consuming, err := consume(ctx, stream, subject, jetstream.DeliverAllPolicy, func(jetstream.Msg) {
 		if seen == 0 {
 			started = time.Now()
 		}
@@ -206,21 +220,23 @@ func drain(ctx context.Context, stream jetstream.JetStream, count int) (outcome,
 	}
 }
 
-// Measures the time from when a message was to be sent until a consumer has it.
-func latency(ctx context.Context, stream jetstream.JetStream, rate, count int) (outcome, error) {
-	arrived := make(chan int64, count)
+// Measures the time from when a message was to be sent until each of so many consumers has it.
+func latency(ctx context.Context, stream jetstream.JetStream, rate, count, groups int) (outcome, error) {
+	arrived := make(chan int64, count*groups)
 	var started time.Time
 	due := func(nth int) time.Time {
 		return started.Add(time.Duration(nth) * time.Second / time.Duration(rate))
 	}
-	consuming, err := consume(ctx, stream, "steady", jetstream.DeliverNewPolicy, func(message jetstream.Msg) {
-		nth := int(binary.BigEndian.Uint64(message.Data()))
-		arrived <- time.Since(due(nth)).Microseconds()
-	})
-	if err != nil {
-		return outcome{}, err
+	for range groups {
+		consuming, err := consume(ctx, stream, "steady", jetstream.DeliverNewPolicy, func(message jetstream.Msg) {
+			nth := int(binary.BigEndian.Uint64(message.Data()))
+			arrived <- time.Since(due(nth)).Microseconds()
+		})
+		if err != nil {
+			return outcome{}, err
+		}
+		defer consuming.Stop()
 	}
-	defer consuming.Stop()
 	time.Sleep(time.Second)
 	started = time.Now()
 	failures := make(chan error, count)
@@ -234,15 +250,15 @@ func latency(ctx context.Context, stream jetstream.JetStream, rate, count int) (
 			}
 		}()
 	}
-	done := outcome{Messages: count}
-	for range count {
+	done := outcome{Messages: count * groups}
+	for range done.Messages {
 		select {
 		case micros := <-arrived:
 			done.Micros = append(done.Micros, micros)
 		case err := <-failures:
 			return done, err
 		case <-time.After(patience):
-			return done, fmt.Errorf("%d of %d came", len(done.Micros), count)
+			return done, fmt.Errorf("%d of %d came", len(done.Micros), done.Messages)
 		}
 	}
 	done.Seconds = time.Since(started).Seconds()
