@@ -24,7 +24,7 @@ pub(crate) fn replay<'a>(
         };
         let readers: Vec<_> = (0..).zip(connections).map(start).collect();
         let counts = readers.into_iter().map(|reader| reader.join());
-        let counts = counts.map(|count| count.map_err(|_| anyhow!("a reader panicked"))?);
+        let counts = counts.map(|count| count.map_err(|_panic| anyhow!("a reader panicked"))?);
         counts.sum::<Result<u64>>()
     })?;
     ensure!(messages > 0, "no message was replayed");

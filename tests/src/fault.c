@@ -111,7 +111,7 @@ static void hold_read(int fd) {
 
 HELD(ssize_t, pread64, (int fd, void *data, size_t n, off64_t at), (fd, data, n, at), hold_read(fd))
 HELD(ssize_t, preadv2, (int fd, const struct iovec *data, int n, off_t at, int flags),
-     (fd, data, n, at, flags), if (*reads_held && is_log(fd)) return errno = EAGAIN, -1)
+     (fd, data, n, at, flags), if (*reads_held && is_log(fd)) return (errno = EAGAIN, -1))
 
 /* Whether the flush is to fail, after the time that it is to take. */
 static int hampered(int fd) {
