@@ -312,6 +312,7 @@ fn ages_ignore_a_wrong_clock_on_the_leader() -> Result<()> {
     let leader = metered.cluster.wait_leader()?;
     metered.send(leader, 2)?;
     let broker = &mut metered.connect(leader)?;
+    calls::pull(broker, GROUP, TOPIC, 0, 0, Duration::ZERO)?;
     calls::update_offset(broker, GROUP, TOPIC, 0, 1)?;
     let delay = raftmq_tests::later::properties(&[("TIMER_DELAY_SEC", 1800)]);
     calls::send(broker, &calls::send_request(TOPIC, 0, &delay, b"x"))?;

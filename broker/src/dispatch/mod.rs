@@ -231,6 +231,19 @@ impl Dispatch {
         self.answer_later(pending, None, save, Role::Leader, true);
     }
 
+    /// Handles `VIEW_MESSAGE_BY_ID` (33) on a follower, on a task that may wait for the disk. Only
+    /// this member's response has the ID that was asked for, so the leader is the fallback.
+    pub(crate) fn view_on_follower(self: &Arc<Self>, pending: PendingRequest, row: Row) {
+        let dispatch = Arc::clone(self);
+        self.runtime.spawn(async move {
+            let allowed = dispatch.check_record(&pending, row.record);
+            match allowed.and_then(|()| dispatch.admin.view_message(&pending)) {
+                Ok(response) => pending.answer(response),
+                Err(_) => dispatch.ask_leader(pending, row, false),
+            }
+        });
+    }
+
     /// Answers `PULL_MESSAGE` (11) and `LITE_PULL_MESSAGE` (361) on a follower, if clients are told to read from followers
     /// (`slaveReadEnable`), or if it hears no leader. Returns the pull if the leader has to answer it, for example because this
     /// follower lags and lacks the messages.

@@ -30,7 +30,6 @@ use crate::features::messaging::bounds;
 use crate::features::messaging::offsets;
 use crate::features::messaging::pop::add_attempt_id;
 use crate::features::messaging::pull::Role;
-use crate::queues;
 use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
 use Handler::{Later, Now, Take};
 use Repeated::{Idempotent, Never, Reads};
@@ -425,16 +424,8 @@ const VIEW_HERE: Row = row(
 .on(Read, records::by_offset);
 
 const VIEW: Row = Row {
-    // A follower responds if it has the message in memory.
     follower_first: Some(|d, r| {
-        let view = || {
-            d.check_record(&r, VIEW_HERE.record)
-                .and_then(|()| d.admin.view_message(&r))
-        };
-        let Ok(Ok(response)) = queues::now(view) else {
-            return Some(r);
-        };
-        r.answer(response);
+        d.view_on_follower(r, VIEW_HERE);
         None
     }),
     ..VIEW_HERE
