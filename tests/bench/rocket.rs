@@ -23,7 +23,7 @@ const STEADY: &str = "Steady";
 pub(crate) const TOPICS: [&str; 3] = [TOPIC, DRAINED, STEADY];
 pub(crate) const QUEUES: i32 = 8;
 /// How long to wait for the next message before the run fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// A member reads what it wrote in the last second without verifying it. After this time it
 /// verifies everything that it reads.
 pub(crate) const A_MOMENT: Duration = Duration::from_secs(3);
