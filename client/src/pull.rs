@@ -8,7 +8,7 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     GetMaxOffsetRequestHeader, GetMaxOffsetResponseHeader, GetMinOffsetRequestHeader, Header,
-    IS_PROGRESS_FIELD, PullMessageRequestHeader, PullMessageResponseHeader,
+    IS_PROGRESS_FIELD, LARGE_PULL_FIELD, PullMessageRequestHeader, PullMessageResponseHeader,
     QueryConsumerOffsetRequestHeader, SearchOffsetRequestHeader, UpdateConsumerOffsetRequestHeader,
 };
 use raftmq_proto::message::pull_sys_flag;
@@ -25,6 +25,8 @@ const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 const OFFSET_ATTEMPT: Duration = Duration::from_secs(2);
 /// The answer must come this long after the end of the broker's hold at the latest.
 const BEYOND_HOLD: Duration = Duration::from_secs(10);
+/// By default, a broker responds to an ordinary pull with at most this many messages.
+const STOCK_MESSAGES_MAX: i32 = 32;
 
 /// What a pull found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +123,10 @@ impl Inner {
             expression_type: Some(pull.subscription.expression_type.clone()),
             ..PullMessageRequestHeader::default()
         };
-        let request = RemotingCommand::request(request::PULL_MESSAGE).with_header(&header);
+        let mut request = RemotingCommand::request(request::PULL_MESSAGE).with_header(&header);
+        if pull.max_messages > STOCK_MESSAGES_MAX {
+            request = request.with_field(LARGE_PULL_FIELD, "true");
+        }
         let plan = Plan {
             follow_leader: pull.broker_id == 0,
             accepts: |code| {

@@ -87,7 +87,8 @@ pub struct PushConsumerOptions {
     pub model: MessageModel,
     /// Where a new group begins. Default the last offset, as in RocketMQ.
     pub from: ConsumeFrom,
-    /// Most messages of one pull. Default 32.
+    /// Most messages of one pull. Default 256. RocketMQ returns 32 at most, unless its
+    /// `maxTransferCountOnMessageInMemory` is raised.
     pub pull_batch: i32,
     /// Most messages handed to the listener at once. Default 1.
     pub consume_batch: usize,
@@ -100,7 +101,7 @@ pub struct PushConsumerOptions {
 }
 
 impl PushConsumerOptions {
-    /// RocketMQ's defaults for this group.
+    /// RocketMQ's defaults for this group, with larger pulls.
     #[must_use]
     pub fn new(group: impl Into<String>) -> PushConsumerOptions {
         PushConsumerOptions {
@@ -108,7 +109,7 @@ impl PushConsumerOptions {
             subscriptions: Vec::new(),
             model: MessageModel::Clustering,
             from: ConsumeFrom::LastOffset,
-            pull_batch: 32,
+            pull_batch: 256,
             consume_batch: 1,
             save_every: Duration::from_secs(5),
             hold: Duration::from_secs(15),

@@ -519,6 +519,7 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
     let request_mode =
         request_mode.ok_or_else(|| refused("defaultMessageRequestMode", mode, "PULL or POP"))?;
     let pop_share = values.number("defaultPopShareQueueNum", -1, i32::MAX.into());
+    let messages_max = count(values, "maxTransferCountOnMessageInMemory", 1, 10_000);
     Ok(PullSettings {
         request_mode,
         pop_share: i32::try_from(pop_share).unwrap_or(-1),
@@ -529,7 +530,11 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
                 .unsigned_abs(),
             retries_by_queue: values.flag("useSeparateRetryQueue"),
         },
-        messages_max: count(values, "maxTransferCountOnMessageInMemory", 1, 10_000),
+        messages_max,
+        large_messages_max: match values.is_given("maxTransferCountOnMessageInMemory") {
+            true => messages_max,
+            false => 256,
+        },
         bytes_max: count(values, "maxTransferBytesOnMessageInMemory", 1, 8 * MIB),
         examine_max: count(values, "maxFilterMessageSize", 20, 20 * 100_000) / 20,
         long_polling: values.flag("longPollingEnable"),

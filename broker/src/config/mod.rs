@@ -290,6 +290,8 @@ pub struct SendSettings {
 pub struct PullSettings {
     /// `maxTransferCountOnMessageInMemory`: messages of one answer.
     pub messages_max: usize,
+    /// The same for a pull with [`LARGE_PULL_FIELD`](raftmq_proto::header::LARGE_PULL_FIELD).
+    pub large_messages_max: usize,
     /// `maxTransferBytesOnMessageInMemory`: bytes of one answer; its first message always passes.
     pub bytes_max: usize,
     /// `maxFilterMessageSize` in consume queue units of 20 bytes: how many one pull may examine.

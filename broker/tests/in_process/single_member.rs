@@ -12,9 +12,9 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::command::{Command, Op};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    CreateTopicRequestHeader, GetMaxOffsetRequestHeader, Header, PullMessageRequestHeader,
-    RaftChangeMembersRequestHeader, ResetOffsetRequestHeader, SendMessageRequestHeader,
-    SendMessageResponseHeader, ViewMessageRequestHeader,
+    CreateTopicRequestHeader, GetMaxOffsetRequestHeader, Header, LARGE_PULL_FIELD,
+    PullMessageRequestHeader, RaftChangeMembersRequestHeader, ResetOffsetRequestHeader,
+    SendMessageRequestHeader, SendMessageResponseHeader, ViewMessageRequestHeader,
 };
 use raftmq_proto::message::batch::{BatchItem, encode_batch};
 use raftmq_proto::message::id::parse_offset_message_id;
@@ -22,6 +22,29 @@ use raftmq_proto::message::pull_sys_flag::{COMMIT_OFFSET, SUBSCRIPTION, SUSPEND}
 use raftmq_proto::message::record::records;
 use raftmq_proto::table;
 use raftmq_store::EntryKind;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_pull_exceeds_only_the_default_limit() {
+    let header = PullMessageRequestHeader {
+        max_msg_nums: 1000,
+        ..pull_header("T", 0)
+    };
+    let ordinary = RemotingCommand::request(request::PULL_MESSAGE).with_header(&header);
+    let large = ordinary.clone().with_field(LARGE_PULL_FIELD, "true");
+    let mut member = Member::start("").await;
+    for _ in 0..257 {
+        send(&member, "T", 0, vec![7]).await;
+    }
+    let count = async |member: &Member, request: &RemotingCommand| {
+        records(&member.ask(request.clone()).await.body.into_bytes()).count()
+    };
+    assert_eq!(count(&member, &ordinary).await, 32);
+    assert_eq!(count(&member, &large).await, 256);
+    member = member
+        .restart_with("\nmaxTransferCountOnMessageInMemory=32\n")
+        .await;
+    assert_eq!(count(&member, &large).await, 32);
+}
 
 /// A send creates its topic and returns the next offset of the queue, and the message can be pulled as it was sent. This
 /// holds for both kinds of send headers and for a batch.

@@ -2,6 +2,10 @@
 
 use super::headers;
 
+/// Extension field of a pull that wants all its `maxMsgNums`, although that exceeds the default of
+/// `maxTransferCountOnMessageInMemory`. A limit that the operator has set still applies.
+pub const LARGE_PULL_FIELD: &str = "raftmqLargePull";
+
 headers! {
     /// A pull (11, 361). `subscription` counts only with the SUBSCRIPTION bit of `sysFlag`.
     PullMessageRequestHeader {

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use raftmq_proto::body::{CheckClientRequestBody, SubscriptionGroupConfig};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{Header, PullMessageRequestHeader};
+use raftmq_proto::header::{Header, LARGE_PULL_FIELD, PullMessageRequestHeader};
 use raftmq_proto::message::{name, pull_sys_flag};
 use raftmq_raft::Group;
 use raftmq_store::state::{State, Unit};
@@ -307,15 +307,18 @@ impl PullProcessor {
             .max_msg_bytes
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0);
+        let config = self.config.get();
+        let messages_max = match pull.pending.request.ext_fields.get(LARGE_PULL_FIELD) {
+            Some("true") => config.large_messages_max,
+            _ => config.messages_max,
+        };
         let wish = ReadLimits {
             offset: header.queue_offset,
             filter: &allowed.filter,
             expression: allowed.expression.as_ref(),
-            messages_max: wanted.min(self.config.get().messages_max),
-            bytes_max: of_client
-                .unwrap_or(usize::MAX)
-                .min(self.config.get().bytes_max),
-            examine_max: self.config.get().examine_max,
+            messages_max: wanted.min(messages_max),
+            bytes_max: of_client.unwrap_or(usize::MAX).min(config.bytes_max),
+            examine_max: config.examine_max,
         };
         let state = &self.group.store().state;
         read::read(
