@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use raftmq_tests::page_cache::{Files, evict};
+use raftmq_tests::page_cache::{Files, evict, load};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -20,8 +20,8 @@ pub(crate) const STRIDE: usize = 7;
 const BACKLOG: usize = 2000;
 const SHORT_BACKLOG: usize = 80;
 const SHORT_ROUND: Duration = Duration::from_secs(3);
-/// Without this pause before a replay, it would profit from what a server remembers of the last
-/// one, as if one consumer read the whole log.
+/// Without this pause before a cold replay, it would profit from what a server remembers of the
+/// last one, as if one consumer read the whole log.
 const FORGOTTEN_AFTER: Duration = Duration::from_millis(1100);
 /// Sooner than a continuous replay returns to the pages that it has loaded.
 const EVICT_EVERY: Duration = Duration::from_millis(500);
@@ -73,10 +73,6 @@ impl Backlogs {
 
     async fn replay_next(&mut self, client: &Client) -> Result<Outcome> {
         self.topic = (self.topic + STRIDE) % SHARED_TOPICS;
-        self.replay(client).await
-    }
-
-    async fn replay(&self, client: &Client) -> Result<Outcome> {
         match client {
             Client::Rocket(client) => client.shared.replay(self.topic).await,
             Client::Kafka(client) => client.replay(self.topic, self.messages).await,
@@ -90,23 +86,26 @@ impl Backlogs {
         spawn_blocking(move || evict(&servers, &files)).await?
     }
 
-    /// Replays one topic for each second of `time`. Only the replays count, for time and cost.
+    /// Replays one topic after the other for `time`. Only the replays count, for time and cost.
     pub(crate) async fn sparse(
         &mut self,
         client: &Client,
         is_cold: bool,
         time: Duration,
     ) -> Result<Outcome> {
+        if !is_cold {
+            let files = self.files.clone();
+            spawn_blocking(move || load(&files)).await??;
+        }
         let (mut outcome, mut cost) = (Outcome::default(), Cost::default());
-        for _ in 0..time.as_secs() {
-            // An earlier workload may have evicted this topic.
-            self.replay_next(client).await?;
-            sleep(FORGOTTEN_AFTER).await;
+        let started = Instant::now();
+        while started.elapsed() < time {
             if is_cold {
+                sleep(FORGOTTEN_AFTER).await;
                 self.evict().await?;
             }
             let before = Cost::now(&self.servers, client.process())?;
-            let replayed = self.replay(client).await?;
+            let replayed = self.replay_next(client).await?;
             cost = cost.plus(&Cost::now(&self.servers, client.process())?.since(&before));
             outcome.messages += replayed.messages;
             outcome.time += replayed.time;

@@ -109,6 +109,18 @@ pub fn evict(processes: &[u32], files: &Files) -> Result<()> {
     Ok(())
 }
 
+/// Reads these files into the page cache.
+pub fn load(files: &Files) -> Result<()> {
+    for (path, bytes) in files {
+        // A file may have been deleted meanwhile.
+        if let Ok(file) = File::open(path) {
+            let mut part = std::io::Read::take(file, *bytes);
+            std::io::copy(&mut part, &mut std::io::sink()).context("read a file of the store")?;
+        }
+    }
+    Ok(())
+}
+
 fn unmap(process: u32, files: &Files) -> Result<()> {
     // SAFETY: a system call without pointers.
     let handle = i32::try_from(unsafe { libc::syscall(libc::SYS_pidfd_open, process, 0) })?;
