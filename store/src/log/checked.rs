@@ -34,10 +34,10 @@ pub(crate) fn checksum(record: &[u8]) -> u32 {
 }
 
 impl CommitLog {
-    /// The first of these ascending records, as many as are close together, in the page cache and
+    /// The first of these ascending records, as many as are in one segment, in the page cache and
     /// intact. Each is a range of the log with its checksum. A record that is not returned has to
     /// be read with [`record_at`](Self::record_at), which knows what to do about it.
-    pub(crate) fn cached_run(
+    pub(crate) fn cached_records(
         &self,
         records: impl Iterator<Item = (Range<u64>, u32)> + Clone,
         limit: u64,
@@ -46,28 +46,42 @@ impl CommitLog {
         let segment = self.shared().segment(start)?;
         // Trusted records need no read at all.
         let limit = limit.min(segment.end()).min(self.shared().trusted_from());
-        let limit = limit.min(start + u64::from(PIECE));
-        let (mut end, mut count) = (start, 0);
-        for (record, checksum) in records.clone() {
-            let is_close = (end..=end + RUN_GAP_MAX).contains(&record.start);
-            if checksum == 0 || !is_close || record.end > limit {
+        let is_checkable = |(record, checksum): &(Range<u64>, u32)| {
+            *checksum != 0 && record.end <= limit && record.end - record.start <= PIECE.into()
+        };
+        let in_segment = |(record, checksum): (Range<u64>, u32)| {
+            let start = record.start.checked_sub(segment.start)?;
+            Some((start..record.end - segment.start, checksum))
+        };
+        let records: Vec<_> = records
+            .take_while(is_checkable)
+            .map_while(in_segment)
+            .collect();
+        records.first()?;
+        self.shared().require_file(&segment).ok()?;
+        let file = segment.file_for_records().ok()?;
+        let (mut intact, mut buffer) = (Vec::with_capacity(records.len()), Vec::new());
+        while let rest @ [(first, _), ..] = &records[intact.len()..] {
+            let run = &rest[..run_length(rest)];
+            let size = (run[run.len() - 1].0.end - first.start) as usize;
+            buffer.resize(buffer.len().max(size), 0);
+            if file.read_cached(&mut buffer[..size], first.start).is_err() {
                 break;
             }
-            (end, count) = (record.end, count + 1);
+            for (record, expected) in run {
+                let (at, size) = (
+                    (record.start - first.start) as usize,
+                    record.end - record.start,
+                );
+                match segment.slice(record.start, size) {
+                    Some(slice) if checksum(&buffer[at..][..size as usize]) == *expected => {
+                        intact.push(slice);
+                    }
+                    _ => return Some(intact),
+                }
+            }
         }
-        if count < 2 {
-            return None;
-        }
-        self.shared().require_file(&segment).ok()?;
-        let mut run = vec![0; (end - start) as usize];
-        let file = segment.file_for_records().ok()?;
-        file.read_cached(&mut run, start - segment.start).ok()?;
-        let intact = records.take(count).map_while(|(record, expected)| {
-            let bytes = &run[(record.start - start) as usize..(record.end - start) as usize];
-            let slice = segment.slice(record.start - segment.start, record.end - record.start);
-            slice.filter(|_| checksum(bytes) == expected)
-        });
-        Some(intact.collect())
+        Some(intact)
     }
 
     /// Has the device read these ascending ranges of the log concurrently, without waiting for it.
@@ -117,6 +131,16 @@ impl Shared {
         }
         self.check(segment, position)
     }
+}
+
+/// How many of these records are read with one system call; at least the first.
+fn run_length(records: &[(Range<u64>, u32)]) -> usize {
+    let joins = |pair: &&[(Range<u64>, u32)]| {
+        let (before, record) = (&pair[0].0, &pair[1].0);
+        (before.end..=before.end + RUN_GAP_MAX).contains(&record.start)
+            && record.end <= records[0].0.start + u64::from(PIECE)
+    };
+    1 + records.windows(2).take_while(joins).count()
 }
 
 /// The checksum of what the file has at a record's place; `None` if it cannot be read.
@@ -227,9 +251,16 @@ mod tests {
     }
 
     #[test]
-    fn a_run_ends_before_a_corrupt_or_uncommitted_record() {
+    fn cached_records_end_before_a_corrupt_or_uncommitted_one() {
+        // In one system call, and in one each.
+        for body_bytes in [20, 40_000] {
+            require_intact_prefix(body_bytes);
+        }
+    }
+
+    fn require_intact_prefix(body_bytes: usize) {
         let disk = MemoryDisk::new();
-        let (log, position, _) = filled(&disk, 20);
+        let (log, position, _) = filled(&disk, body_bytes);
         let entries = log.read(0, 3, None).unwrap();
         let intact: Vec<_> = entries.iter().map(|entry| entry.records()).collect();
         let records = entries.iter().map(|entry| {
@@ -237,7 +268,7 @@ mod tests {
             (start..start + record.len() as u64, checksum(record))
         });
         let records: Vec<_> = records.collect();
-        let run = |limit| log.cached_run(records.iter().cloned(), limit).unwrap();
+        let run = |limit| log.cached_records(records.iter().cloned(), limit).unwrap();
         assert_eq!(run(u64::MAX), intact);
         assert_eq!(run(records[2].0.end - 1), intact[..2]);
         let flipped = [intact[1][30] ^ 1];

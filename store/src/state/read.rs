@@ -205,8 +205,8 @@ impl State {
         self.inner.record(unit.physical_offset, Some(known))
     }
 
-    /// The records of the first of these ascending units, if they can be verified together and
-    /// without the disk; possibly none. This saves a system call for each record of a dense queue.
+    /// The records of the first of these ascending units, as far as they can be verified without
+    /// the disk; possibly none. They share one lookup of their file, and close ones a system call.
     pub fn cached_records(&self, units: &[Unit]) -> Vec<Bytes> {
         let log_start = self.log_start();
         let units = units
@@ -214,7 +214,7 @@ impl State {
             .take_while(move |unit| unit.physical_offset >= log_start);
         let records = units.map(|unit| (unit.range(), unit.checksum));
         let limit = self.inner.applied_end.load(Ordering::Acquire);
-        let run = self.inner.log.cached_run(records, limit);
+        let run = self.inner.log.cached_records(records, limit);
         run.unwrap_or_default()
     }
 
