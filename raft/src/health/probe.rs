@@ -151,11 +151,14 @@ impl Prober {
         let (group, health) = (&self.parts.options.group, &self.parts.health);
         let mut was_unavailable = false;
         loop {
+            // A member that reaches nobody learns so only from the survey's timeout, which must not
+            // add to the grace period.
             let doubt_from = health.lock().doubt_from();
-            if Instant::now() < doubt_from {
-                sleep_until(doubt_from).await;
+            if Instant::now() + SURVEY_TIMEOUT < doubt_from {
+                sleep_until(doubt_from - SURVEY_TIMEOUT).await;
                 continue;
             }
+            let is_early = Instant::now() < doubt_from;
             let others = self.survey().await;
             let (is_unavailable, trouble) = {
                 let (mut health, now) = (health.lock(), Instant::now());
@@ -165,7 +168,10 @@ impl Prober {
             if let Some(trouble) = trouble.filter(|_| is_unavailable && !was_unavailable) {
                 tracing::warn!(%group, "this member is unavailable: {trouble}");
             }
-            sleep(SURVEY_PERIOD).await;
+            match is_early {
+                true => sleep_until(doubt_from).await,
+                false => sleep(SURVEY_PERIOD).await,
+            }
             was_unavailable = health.lock().is_unavailable();
             if is_unavailable && !was_unavailable {
                 tracing::info!(%group, "this member is available again");
