@@ -50,6 +50,13 @@ impl Message {
         self.with_property(properties::KEYS, keys)
     }
 
+    /// Sets the message's identity. A topic with `dedup.window` stores one message for each key
+    /// within that time, even if the producer restarts or the body changes.
+    #[must_use]
+    pub fn with_dedup_key(self, key: impl Into<String>) -> Message {
+        self.with_property(properties::DEDUP_KEY, key)
+    }
+
     /// Sets a property.
     #[must_use]
     pub fn with_property(mut self, name: impl Into<String>, value: impl Into<String>) -> Message {
@@ -114,6 +121,15 @@ impl MessageExt {
     #[must_use]
     pub fn keys(&self) -> Option<&str> {
         self.properties.get(properties::KEYS).map(String::as_str)
+    }
+
+    /// The key under which a consumer records that it has processed the message: its `DEDUP_KEY`,
+    /// or else its ID. Unlike an offset, it stays the same in retries.
+    #[must_use]
+    pub fn dedup_key(&self) -> &str {
+        let key = self.properties.get(properties::DEDUP_KEY);
+        key.filter(|key| !key.trim().is_empty())
+            .unwrap_or(&self.msg_id)
     }
 }
 

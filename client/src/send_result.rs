@@ -4,6 +4,7 @@ use std::fmt;
 
 use raftmq_proto::body::MessageQueue;
 use raftmq_proto::code::response;
+use raftmq_proto::dedup::DUPLICATES_FIELD;
 use raftmq_proto::header::SendMessageResponseHeader;
 
 use crate::call::Answer;
@@ -39,7 +40,8 @@ impl fmt::Display for SendStatus {
 pub struct SendResult {
     /// Whether the broker flushed and replicated the message as configured.
     pub status: SendStatus,
-    /// The message's unique key; of a batch the keys of all messages, joined by commas.
+    /// The message's unique key; of a batch the keys of all messages, joined by commas. For a
+    /// single message that the topic has deduplicated, it is the first copy's, like all else here.
     pub msg_id: String,
     /// Where the broker stored it: offset message id, of a batch all of them, joined by commas.
     pub offset_msg_id: String,
@@ -50,7 +52,7 @@ pub struct SendResult {
     /// Handle by which a timer message can be recalled.
     pub recall_handle: Option<String>,
     /// Attempts that the send took. After more than one the message may be stored more than once,
-    /// under the same unique key.
+    /// under the same unique key, unless the topic has a `dedup.window`.
     pub attempts: u32,
 }
 
@@ -83,9 +85,12 @@ impl SendResult {
             response::SLAVE_NOT_AVAILABLE => SendStatus::SlaveNotAvailable,
             _ => SendStatus::SendOk,
         };
+        let is_duplicate = answer.reply.ext_fields.get(DUPLICATES_FIELD).is_some();
+        let is_single = !header.msg_id.contains(',');
+        let first_id = header.transaction_id.filter(|_| is_duplicate && is_single);
         Ok(SendResult {
             status,
-            msg_id,
+            msg_id: first_id.unwrap_or(msg_id),
             offset_msg_id: header.msg_id,
             message_queue: MessageQueue {
                 queue_id: header.queue_id,

@@ -50,6 +50,7 @@ const TEXTS = {
   days: ["{0} days", "{0} 天"],
   deadLetters: ["Dead letters", "死信"],
   decision: ["Decision", "决策"],
+  dedupWindow: ["Deduplication window", "去重窗口"],
   delaySeconds: ["Delay in seconds", "延迟秒数"],
   delete: ["Delete", "删除"],
   deleteTopic: ["Delete topic", "删除主题"],

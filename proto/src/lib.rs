@@ -16,6 +16,7 @@ pub mod address;
 pub mod body;
 pub mod code;
 pub mod command;
+pub mod dedup;
 pub mod filter;
 pub mod frame;
 pub mod header;

@@ -50,6 +50,9 @@ tables! {
     /// Changes to the ACL 1.0 files by requests 50, 51 and 53. The value can hold a secret key:
     /// tools must not print it.
     ACCOUNTS = 9 "accounts";
+    /// Keys of deduplicated sends; see [`crate::dedup`]. Apply puts them into an index from which
+    /// they expire, so this table has no rows.
+    DEDUP = 10 "dedup";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -83,7 +86,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 4 | the tables of POP; an older leader would ignore them in resets and deletions |
 /// | 5 | users, policies and accounts; an older member would enforce none of them |
 /// | 6 | units have their record's checksum; an older member would misread their tags codes |
-pub const FEATURE_LEVEL_NEWEST: u32 = 6;
+/// | 7 | writes to [`DEDUP`]; an older leader would store duplicates |
+pub const FEATURE_LEVEL_NEWEST: u32 = 7;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -94,6 +98,8 @@ pub const FEATURE_LEVEL_POP: u32 = 4;
 pub const FEATURE_LEVEL_ACCESS: u32 = 5;
 /// The level from which consume queue units have their record's checksum.
 pub const FEATURE_LEVEL_CHECKSUMS: u32 = 6;
+/// The level from which topics may deduplicate sends.
+pub const FEATURE_LEVEL_DEDUP: u32 = 7;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

@@ -7,6 +7,7 @@ mod cleaning;
 mod cluster_list;
 mod clusters;
 mod consumer_progress;
+mod dedup;
 mod delete_topic;
 mod groups;
 mod list_file;

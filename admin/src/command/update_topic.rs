@@ -5,6 +5,7 @@ use raftmq_proto::code::request;
 use std::collections::BTreeMap;
 
 use super::{Call, Command, Running, clusters, order_conf};
+use crate::command::dedup::Windows;
 use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::{Given, Need, Opt};
 
@@ -92,6 +93,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);
     if addresses.is_empty() {
         return rollout.finish_at(&leaders);
+    }
+    let (differing, spread) = Windows::of_topic(admin, topic).await.findings();
+    for found in differing.iter().chain(&spread) {
+        eprintln!("warning: {}\n     do: {}", found.what, found.remedy);
     }
     let mut order_line = None;
     if let Some((whole, line)) = order

@@ -495,6 +495,7 @@ fn send(values: &mut Values) -> SendSettings {
         permission: i32::try_from(values.number("brokerPermission", 0, 7)).unwrap_or(6),
         accept_from_ms: values.number("startAcceptSendRequestTimeStamp", 0, i64::MAX),
         reject_transactions: values.flag("rejectTransactionMessage"),
+        dedup_bytes_max: count(values, "dedupMemoryMax", 4096, 64 * 1024 * MIB),
         region: region(values),
         trace_on: values.flag("traceOn"),
     }

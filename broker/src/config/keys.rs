@@ -683,6 +683,7 @@ pub const KEYS: &[Key] = &[
     key("tls.client.trustCertPath", Text, "", Applied),
     key("tls.client.authServer", Text, "", Applied),
     key("tls.client.verifyHost", Text, "", Applied),
+    key("dedupMemoryMax", Int, "134217728", Changeable),
     key("storeScrubRate", Int, "20971520", Applied),
     key("seedRateMax", Int, "104857600", Applied),
     key("flushStallMax", Int, "5000", Applied),

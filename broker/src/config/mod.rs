@@ -277,6 +277,8 @@ pub struct SendSettings {
     pub accept_from_ms: i64,
     /// `rejectTransactionMessage`.
     pub reject_transactions: bool,
+    /// `dedupMemoryMax`: bytes of the keys that are within their topics' `dedup.window`.
+    pub dedup_bytes_max: usize,
     /// `enableLmq` or `enableMultiDispatch`: producers expect a dispatch to light message queues.
     pub expects_lmq: bool,
     /// `regionId`: up to 255 characters that may stand in a message's properties.

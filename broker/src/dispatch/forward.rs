@@ -18,6 +18,7 @@ use super::requests::{Hold, Repeated, Row};
 use crate::base::request::{NOT_LEADER_FIELD, PendingRequest, Refusal};
 use crate::features::messaging::pull::HOLD_MAX_MS;
 use crate::features::messaging::pull::farewell::farewell;
+use crate::features::messaging::send::once::is_repeatable;
 
 /// How long a request waits for a leader. Stock clients give a send 3 s.
 const LEADER_WAIT: Duration = Duration::from_millis(2500);
@@ -244,7 +245,14 @@ impl Forwarder {
                     // What a lost pop has received comes again, so an empty response is still true.
                     Repeated::Idempotent if row.hold == Hold::AtLeader => {}
                     Repeated::Idempotent => pending.note_unknown_outcome(why),
-                    Repeated::Never => return Err(Unanswered::NoLeader(Refusal::error(why))),
+                    Repeated::Deduplicated
+                        if is_repeatable(&self.group.store().state, &pending.request) =>
+                    {
+                        pending.note_unknown_outcome(why);
+                    }
+                    Repeated::Deduplicated | Repeated::Never => {
+                        return Err(Unanswered::NoLeader(Refusal::error(why)));
+                    }
                 }
             }
             // The request holds a handle of the group, and must drop it when this member's part in the group is over.

@@ -32,7 +32,7 @@ use crate::features::messaging::pop::add_attempt_id;
 use crate::features::messaging::pull::Role;
 use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
 use Handler::{Later, Now, Take};
-use Repeated::{Idempotent, Never, Reads};
+use Repeated::{Deduplicated, Idempotent, Never, Reads};
 
 /// What a broker does with the requests of one code.
 #[derive(Clone, Copy)]
@@ -101,6 +101,8 @@ pub(crate) enum Repeated {
     Reads,
     /// It may: carried out twice, the request has the same result as carried out once.
     Idempotent,
+    /// It may if its topic deduplicates all its messages.
+    Deduplicated,
     /// It may not: the request would be done twice, or would overwrite what another client has
     /// changed since.
     Never,
@@ -159,7 +161,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         // Messages
         SEND_MESSAGE                        => SEND,
         SEND_MESSAGE_V2                     => SEND,
-        SEND_BATCH_MESSAGE                  => row(Pub, topic, Leader(Never),
+        SEND_BATCH_MESSAGE                  => row(Pub, topic, Leader(Deduplicated),
             Take(|d, r, _| d.sends.process(r))),
         SEND_REPLY_MESSAGE                  => row(Reply, topic, Here,
             Take(|d, r, _| reply::reply(d, r))),
@@ -381,7 +383,7 @@ const SEND: Row = Row {
     ..row(
         Pub,
         topic,
-        Leader(Never),
+        Leader(Deduplicated),
         Take(|d, mut r, _| {
             d.clients.note_asker(&mut r);
             d.sends.process(r);

@@ -112,6 +112,10 @@ impl Processors {
                 ticks.tick().await;
                 let now = Instant::now();
                 stats.sample(now, now_ms());
+                if group.serves() {
+                    let state = &group.store().state;
+                    state.expire_dedup_keys(group.clock().now_ms());
+                }
                 if now.saturating_duration_since(swept) >= SWEEP_PERIOD {
                     swept = now;
                     let state = &group.store().state;

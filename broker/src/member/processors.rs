@@ -25,6 +25,7 @@ use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
+use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::locks::Locks;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pop::Pops;
@@ -161,6 +162,7 @@ impl Processors {
         runtime.spawn(Settings::compare_settings(Arc::downgrade(&settings)));
         runtime.spawn(Settings::follow_permission(Arc::downgrade(&settings)));
         runtime.spawn(Settings::protect_config(Arc::downgrade(&settings)));
+        let dedup = Arc::new(Dedup::new(group.clone(), node.send.clone()));
         let admin = Arc::new(Admin {
             group: group.clone(),
             registered: Arc::clone(&registered),
@@ -174,6 +176,7 @@ impl Processors {
             pulls: Arc::clone(&pulls),
             stats: Arc::clone(&stats),
             retention: Arc::clone(&retention),
+            dedup: Arc::clone(&dedup),
             settings,
         });
         let timers = Arc::new(Timers::new(
@@ -194,6 +197,7 @@ impl Processors {
             metadata: metadata.clone(),
             timers: Arc::clone(&timers),
             stats: Arc::clone(&stats),
+            dedup: Arc::clone(&dedup),
             claims: Arc::default(),
         });
         let dispatch = Arc::new_cyclic(|dispatch: &Weak<Dispatch>| {
@@ -224,6 +228,7 @@ impl Processors {
                 unique_keys: UniqueKeys::new(addresses.own().ip()),
                 stats: Arc::clone(&stats),
                 timers: Arc::clone(&timers),
+                dedup,
                 runtime: runtime.clone(),
                 waiting: Mutex::default(),
                 dispatch: Weak::<Dispatch>::clone(dispatch),

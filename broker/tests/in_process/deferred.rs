@@ -19,9 +19,9 @@ use crate::group::parts;
 use crate::support::{Member, within};
 
 const GIVES_UP: &str = "transactionCheckInterval=50\ntransactionTimeOut=0\ntransactionCheckMax=1\n";
-const HALF: [(&str, &str); 2] = [("TRAN_MSG", "true"), ("PGROUP", "p")];
+pub(crate) const HALF: [(&str, &str); 2] = [("TRAN_MSG", "true"), ("PGROUP", "p")];
 
-async fn try_send(member: &Member, pairs: &[(&str, &str)], body: u8) -> RemotingCommand {
+pub(crate) async fn try_send(member: &Member, pairs: &[(&str, &str)], body: u8) -> RemotingCommand {
     let mut send = RemotingCommand::request(request::SEND_MESSAGE_V2).with_body(vec![body]);
     let header = SendMessageRequestHeader {
         properties: Some(properties::encode(pairs.iter().copied())),
@@ -31,13 +31,17 @@ async fn try_send(member: &Member, pairs: &[(&str, &str)], body: u8) -> Remoting
     member.ask(send).await
 }
 
-async fn send(member: &Member, pairs: &[(&str, &str)], body: u8) -> SendMessageResponseHeader {
+pub(crate) async fn send(
+    member: &Member,
+    pairs: &[(&str, &str)],
+    body: u8,
+) -> SendMessageResponseHeader {
     let sent = try_send(member, pairs, body).await;
     assert_eq!(sent.code, response::SUCCESS, "{:?}", sent.remark);
     SendMessageResponseHeader::decode(&sent.ext_fields).unwrap()
 }
 
-async fn end(member: &Member, half: &SendMessageResponseHeader, outcome: i32) -> i32 {
+pub(crate) async fn end(member: &Member, half: &SendMessageResponseHeader, outcome: i32) -> i32 {
     let position = parse_offset_message_id(&half.msg_id).unwrap().1;
     let header = EndTransactionRequestHeader {
         producer_group: "p".to_owned(),
@@ -70,7 +74,7 @@ async fn stored(member: &Member, topic: &str, count: usize) -> Vec<(u8, String)>
     within(topic, found).await
 }
 
-async fn bodies(member: &Member, count: usize) -> Vec<u8> {
+pub(crate) async fn bodies(member: &Member, count: usize) -> Vec<u8> {
     let found = stored(member, "T", count).await;
     found.into_iter().map(|(body, _)| body).collect()
 }

@@ -4,6 +4,7 @@
 mod access;
 mod atomic;
 mod calls;
+mod dedup;
 mod deferred;
 mod group;
 mod grpc;

@@ -62,6 +62,15 @@ function permissions() {
   ];
 }
 
+/**
+ * Each distinct window, as broker groups may differ.
+ * @param {Config[]} configs
+ */
+function dedupWindows(configs) {
+  const seconds = new Set(configs.map((it) => Number(it.attributes["dedup.window"] ?? 0)));
+  return [...seconds].map((it) => (it > 0 ? `${count(it)} s` : t("none"))).join(" / ");
+}
+
 /** @type {import("../view.js").Page} */
 export function topicPage(view) {
   const name = view.path[1];
@@ -102,6 +111,7 @@ export function topicPage(view) {
         [t("messages"), count(failures.length ? null : sum(queues, (it) => it.messages))],
         [t("storedLastMinute"), rate(failures.length ? null : sum(brokers, (it) => it.putTps))],
         [t("messageType"), brokers[0].config.attributes["message.type"] ?? t("anyType")],
+        [t("dedupWindow"), dedupWindows(brokers.map((it) => it.config))],
         [t("permission"), new Map(permissions()).get(String(brokers[0].config.perm & 6))],
       ]),
       h(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig, TopicRouteData};
 use raftmq_proto::code::{request, response};
+use raftmq_proto::dedup;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     EnsureTopicRequestHeader, GetRouteInfoRequestHeader, GetSubscriptionGroupConfigRequestHeader,
@@ -90,11 +91,13 @@ impl Cluster {
         if shares.is_empty() {
             return Err(no_topic(topic));
         }
-        let message_type = match self.any_config(topic, &shares).await {
-            Some(config) => message_type(&config),
-            None => previous.and_then(|route| route.message_type),
+        let (message_type, deduplicates) = match self.any_config(topic, &shares).await {
+            Some(config) => (message_type(&config), dedup::window(&config).is_some()),
+            None => previous.map_or((None, true), |it| (it.message_type, it.deduplicates)),
         };
-        Ok(Route::new(shares, message_type, is_complete, previous))
+        let mut route = Route::new(shares, message_type, is_complete, previous);
+        route.deduplicates = deduplicates;
+        Ok(route)
     }
 
     /// The broker groups that a nameserver lists for a topic; `None` if no nameserver responds.

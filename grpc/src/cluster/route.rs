@@ -21,6 +21,8 @@ pub(crate) struct Route {
     pub(crate) shares: Vec<Share>,
     /// The topic's `message.type`, if an operator has set one other than MIXED.
     pub(crate) message_type: Option<MessageType>,
+    /// Whether the topic has a `dedup.window`. Also true while no broker group has said.
+    pub(crate) deduplicates: bool,
     /// False if no nameserver has responded yet, so that broker groups may be missing.
     pub(crate) is_complete: bool,
     /// The topic does not exist. Its first send would create it in these broker groups.
@@ -88,6 +90,7 @@ impl Route {
         Self {
             shares,
             message_type,
+            deduplicates: false,
             is_complete,
             is_provisional: false,
             turn: AtomicUsize::new(previous.map_or(0, |route| route.turn.load(Relaxed))),
@@ -108,12 +111,12 @@ impl Route {
         self.shares.iter().find(|share| *share.broker == *broker)
     }
 
-    /// The broker group and queue for a message.
-    pub(crate) fn select(&self, message_group: Option<&str>) -> Result<(&Share, i32)> {
-        let selected = match message_group {
+    /// The broker group and queue for a message. All messages with one `key` get the same.
+    pub(crate) fn select(&self, key: Option<&str>) -> Result<(&Share, i32)> {
+        let selected = match key {
             Some(_) if !self.is_complete => {
                 return Err(Code::InternalServerError
-                    .because("no nameserver responds, so the message group's queue is unknown"));
+                    .because("no nameserver responds, so the queue of this message is unknown"));
             }
             // A broker group that is down stays in the list: its keys fail and are not reordered.
             Some(key) => self.queue(|_| true, |queues| consistent_hash(key, queues)),

@@ -7,10 +7,8 @@ mod outbound;
 pub(crate) use inbound::Inbound;
 pub(crate) use outbound::outbound;
 
-use raftmq_proto::message::properties::{self as p};
+use raftmq_proto::message::properties::{self as p, BORN_HOST, BORN_TIMESTAMP};
 
-const BORN_HOST: &str = "__BORNHOST";
-const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 const RECONSUME_TIME: &str = "RECONSUME_TIME";
 const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 

@@ -1,11 +1,14 @@
 //! SendMessage.
 
 use bytes::Bytes;
+use raftmq_proto::body::from_json;
 use raftmq_proto::code::{request, response};
+use raftmq_proto::dedup::{DUPLICATES_FIELD, Receipt};
 use raftmq_proto::frame::{ExtFields, RemotingCommand};
 use raftmq_proto::header::{Header as _, SendMessageRequestHeader, SendMessageResponseHeader};
 use raftmq_proto::message::batch::{BatchItem, encode_batch};
 use raftmq_proto::message::id::parse_offset_message_id;
+use raftmq_proto::message::properties;
 use raftmq_proto::reason::Reason;
 
 use super::names;
@@ -49,7 +52,8 @@ pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageRes
         if call.front.options.checks_message_type {
             batch.check_type(&route)?;
         }
-        let (share, queue_id) = route.select(first.message_group.as_deref())?;
+        let key = routing_key(first, &route);
+        let (share, queue_id) = route.select(key)?;
         let request = batch.request(queue_id);
         let outcome = cluster.invoke(&share.broker, request, &call.caller, call.deadline);
         let outcome = outcome.await;
@@ -70,13 +74,26 @@ pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageRes
             share.mark_failed();
         }
         attempts += 1;
-        let has_other_group = first.message_group.is_none() && route.shares.len() > 1;
+        let has_other_group = key.is_none() && route.shares.len() > 1;
         if is_route_stale && attempts == 1 {
             lookup = Lookup::FreshOrCreate(&call.caller);
         } else if is_route_stale || !is_unstored || !has_other_group || attempts == ATTEMPTS_MAX {
             return batch.receipts(&share.broker, &status::check(outcome?)?);
         }
     }
+}
+
+/// What ties a message to one queue. A broker group recognizes only its own duplicates, so each
+/// attempt has to reach the same one.
+fn routing_key<'a>(message: &'a Inbound, route: &Route) -> Option<&'a str> {
+    let identity = || {
+        let key = properties::get(&message.properties, properties::DEDUP_KEY);
+        key.filter(|it| !it.trim().is_empty())
+            .unwrap_or(&message.id)
+    };
+    let is_spread = route.shares.len() > 1 || !route.is_complete;
+    let group = message.message_group.as_deref();
+    group.or_else(|| (route.deduplicates && is_spread).then(identity))
 }
 
 impl Batch {
@@ -167,13 +184,22 @@ impl Batch {
             };
             transaction_id = id.sealed(&self.topic);
         }
+        let copies: Vec<Receipt> = match response.ext_fields.get(DUPLICATES_FIELD) {
+            Some(_) => from_json(&response.body.to_bytes()).map_err(malformed)?,
+            None => Vec::new(),
+        };
+        let mut copies = copies.into_iter();
         let entries = (stored.queue_offset..).zip(self.messages);
-        let entries = entries.map(|(offset, message)| SendResultEntry {
-            status: Some(ok()),
-            message_id: message.id,
-            transaction_id: transaction_id.clone(),
-            offset,
-            recall_handle: stored.recall_handle.clone().unwrap_or_default(),
+        let entries = entries.map(|(offset, message)| {
+            let (offset, id) =
+                (copies.next()).map_or((offset, None), |it| (it.queue_offset, it.msg_id));
+            SendResultEntry {
+                status: Some(ok()),
+                message_id: id.unwrap_or(message.id),
+                transaction_id: transaction_id.clone(),
+                offset,
+                recall_handle: stored.recall_handle.clone().unwrap_or_default(),
+            }
         });
         Ok(SendMessageResponse {
             status: Some(ok()),

@@ -40,6 +40,12 @@ pub const MSG_REGION: &str = "MSG_REGION";
 pub const TRACE_ON: &str = "TRACE_ON";
 /// The id the client gave the message.
 pub const UNIQ_KEY: &str = "UNIQ_KEY";
+/// The application's own identity of a message, for topics that deduplicate sends.
+pub const DEDUP_KEY: &str = "DEDUP_KEY";
+/// The host that a gRPC producer has named.
+pub const BORN_HOST: &str = "__BORNHOST";
+/// When a gRPC producer sent the message, in ms.
+pub const BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 /// Seconds before a transaction is first checked.
 pub const CHECK_IMMUNITY_TIME_IN_SECONDS: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
 /// Id of the transaction.

@@ -9,6 +9,7 @@ use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::command::{self, Command, Op};
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{record, sys_flag};
+use raftmq_proto::table;
 use raftmq_store::budget::WriteClass;
 use raftmq_store::entry::HEADER;
 
@@ -38,6 +39,8 @@ pub(super) struct Content {
     ops: usize,
     /// The only operation is a step, and the messages belong to it.
     is_step: bool,
+    /// The step writes nothing but the keys of a deduplicated send.
+    is_keyed_send: bool,
     /// The operations change the next queue offset of a queue, as deleting a topic does: they get
     /// an entry of their own, and the counters are loaded again after it.
     pub(super) renumbers: bool,
@@ -101,9 +104,11 @@ impl Content {
                 return Err(malformed("a row of a step that cannot be stored"));
             }
         }
+        let is_key = |write: &command::Write| write.table == u32::from(table::DEDUP);
         let mut messages = messages.into_iter();
         Ok(Content {
             term,
+            is_keyed_send: messages.len() == 1 && writes.iter().all(is_key),
             command: encode(vec![Op::Step(command::Step { records, writes })]),
             ops: 1,
             is_step: true,
@@ -113,9 +118,10 @@ impl Content {
         })
     }
 
-    /// The topic, if the submission consists of messages only.
+    /// The topic, if the submission is a send to it.
     pub(super) fn topic(&self) -> Option<&Arc<str>> {
-        let messages = self.messages.as_ref().filter(|_| !self.is_step);
+        let is_send = !self.is_step || self.is_keyed_send;
+        let messages = self.messages.as_ref().filter(|_| is_send);
         messages.map(|messages| &messages.topic)
     }
 

@@ -120,7 +120,7 @@ impl StateSummary {
                 });
             }
             Key::Row(table) => *self.tables.entry(table).or_default() += 1,
-            Key::Kv(..) | Key::Block => {}
+            Key::Kv(..) | Key::Dedup(..) | Key::Block => {}
         }
         Some(())
     }

@@ -11,7 +11,7 @@ use raftmq_proto::body::{self, SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::command::{Command, OffsetRow, Op, Step, Write};
 use raftmq_proto::message::record::{RECORD_MIN, RecordRef};
 use raftmq_proto::message::{properties, sys_flag, tags_code};
-use raftmq_proto::table;
+use raftmq_proto::{dedup, table};
 
 use crate::budget::PENDING_OVERHEAD;
 use crate::entry::{EntryKind, LogId, StoredEntry, u32_at};
@@ -254,6 +254,10 @@ impl Call<'_> {
             refused_ops: Vec::new(),
         };
         let mut records = records.get(parsed.records).unwrap_or_default();
+        if parsed.time_ms > 0 {
+            let Tables { dedup, topics, .. } = &mut *self.tables;
+            dedup.advance(parsed.time_ms, topics);
+        }
         for (nth, op) in parsed.ops.into_iter().enumerate() {
             let is_applied = match op {
                 Op::Step(step) => {
@@ -357,6 +361,13 @@ impl Call<'_> {
             value,
             is_new,
         } = write;
+        if *table == table::DEDUP {
+            return match (dedup::Key::decode(key), value) {
+                (Some(key), Some(_)) => self.tables.dedup.add(key),
+                (Some(key), None) => self.tables.dedup.remove(key),
+                (None, _) => {}
+            };
+        }
         match value {
             Some(value) => self.tables.rows.put(*table, key, value, *is_new),
             None => self.tables.rows.delete(*table, key),

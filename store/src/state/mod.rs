@@ -14,6 +14,7 @@ mod apply;
 mod block;
 mod checkpoint;
 mod database;
+pub(crate) mod dedup;
 mod digest;
 mod keys;
 pub(crate) mod open;
@@ -52,6 +53,7 @@ use trim::Sweep;
 
 pub use apply::{Applied, ApplyObserver, Arrival};
 pub use checkpoint::StateCheckpoint;
+pub use dedup::{DEDUP_KEY_BYTES, DedupUsage};
 pub use digest::StateDigest;
 pub use keys::QueryResult;
 pub use queue::{QueueBounds, Unit};

@@ -200,6 +200,10 @@ fn load(db: &DB, path: &Path) -> Result<Tables> {
                     queue.unused = unused;
                     queues.insert(queue_id, queue);
                 }
+                Key::Dedup(topic, block) => {
+                    let loaded = tables.dedup.load(topic, block, &value);
+                    loaded.ok_or_else(unreadable)?;
+                }
                 Key::Block => {
                     // Consume-queue blocks are most of the database, and none is kept in memory.
                     seek = rows::row(0, &[]);

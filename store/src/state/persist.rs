@@ -107,6 +107,7 @@ impl Tables {
                 value.map(|value| value.to_vec()),
             ));
         }
+        self.dedup.cut(&mut out);
         let mut units = 0;
         let mut queues = Vec::with_capacity(dirty.queues.len());
         for (topic, queue_id) in dirty.queues {

@@ -8,6 +8,7 @@
 //! | `o` len group, topic | saved offsets: (queue id i32, offset i64)* |
 //! | `k` len namespace, key | value |
 //! | `c` len topic, queue id i32 | queue number u32, min u64, max u64, and 1 for a queue that never had a message |
+//! | `d` len topic, block u64 | up to 256 keys of [deduplicated sends](super::dedup): (fingerprint u64, position u64, second u32)* |
 //! | `q` queue number u32, block u64 | up to 256 units, see [`super::block`] |
 //! | `r` table u16, key | a row of a replicated table, see [`super::table`] |
 //!
@@ -43,6 +44,10 @@ pub(crate) fn queue(topic: &str, queue_id: i32) -> Vec<u8> {
     let mut key = two(b'c', topic, "");
     key.extend_from_slice(&queue_id.to_be_bytes());
     key
+}
+
+pub(crate) fn dedup(topic: &str, block: u64) -> Vec<u8> {
+    [&two(b'd', topic, "")[..], &block.to_be_bytes()].concat()
 }
 
 pub(crate) fn block(storage_id: u32, block: u64) -> [u8; 13] {
@@ -93,6 +98,8 @@ pub(crate) enum Key<'a> {
     Offsets(&'a str, &'a str),
     Kv(&'a str, &'a str),
     Queue(&'a str, i32),
+    /// Topic and block.
+    Dedup(&'a str, u64),
     Block,
     /// A row of the replicated table with this number.
     Row(u16),
@@ -115,6 +122,7 @@ pub(crate) fn decode(key: &[u8]) -> Option<Key<'_>> {
         b'o' => split().and_then(|(g, t)| Some(Key::Offsets(g, std::str::from_utf8(t).ok()?))),
         b'k' => split().and_then(|(n, k)| Some(Key::Kv(n, std::str::from_utf8(k).ok()?))),
         b'c' => split().and_then(|(t, id)| Some(Key::Queue(t, u32_at(id, 0)?.cast_signed()))),
+        b'd' => split().and_then(|(t, block)| Some(Key::Dedup(t, u64_at(block, 0)?))),
         _ => None,
     }
 }
@@ -316,6 +324,7 @@ mod tests {
         assert_eq!(decode(&offsets("g", "t@x")), Some(Key::Offsets("g", "t@x")));
         assert_eq!(decode(&kv("", "k")), Some(Key::Kv("", "k")));
         assert_eq!(decode(&queue("topic", -3)), Some(Key::Queue("topic", -3)));
+        assert_eq!(decode(&dedup("topic", 9)), Some(Key::Dedup("topic", 9)));
         assert_eq!(decode(&block(1, 2)), Some(Key::Block));
         assert_eq!(decode(&row(3, b"key")), Some(Key::Row(3)));
         assert!(row(3, &[255; 20]) < after_table(3) && after_table(3) <= row(4, &[]));

@@ -107,6 +107,7 @@ fn is_readable(key: &[u8], value: &[u8]) -> bool {
         Some(Key::Meta) => rows::Meta::decode(value).is_some(),
         Some(Key::Queue(..)) => rows::decode_queue(value).is_some(),
         Some(Key::Offsets(..)) => rows::decode_offsets(value).is_some(),
+        Some(Key::Dedup(..)) => super::dedup::is_block(value),
         Some(Key::Block) => block::units(0, value).is_some(),
         Some(Key::Topic | Key::Group | Key::Kv(..) | Key::Row(_)) => true,
     }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use raftmq_proto::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
 
-use super::State;
 use super::queue::{BLOCK_UNITS, Queue, QueueBounds};
 use super::rows::{Meta, TermEnd};
 use super::table::Rows;
+use super::{State, dedup};
 
 pub(crate) type Offsets = BTreeMap<i32, i64>;
 pub(crate) type Namespace = BTreeMap<Arc<str>, Arc<[u8]>>;
@@ -37,6 +37,7 @@ pub(crate) struct Tables {
     pub(crate) unpersisted_units: u64,
     /// Rows of the replicated tables.
     pub(super) rows: Rows,
+    pub(super) dedup: dedup::Index,
     /// The group's feature level, which says what the log may contain. A copy of its row in
     /// [`table::GROUP`](raftmq_proto::table::GROUP).
     pub(crate) feature_level: u32,
@@ -263,6 +264,7 @@ impl Tables {
 
     /// Drops a topic's queues and all offsets saved for it.
     pub(crate) fn drop_messages(&mut self, topic: &str) {
+        self.dedup.clear(topic);
         if let Some(queues) = self.queues.remove(topic) {
             for (queue_id, queue) in queues.queues {
                 self.dirty

@@ -16,6 +16,7 @@ use super::exposure::{self, Server};
 use super::lag::Sample;
 use super::trouble::Troubles;
 use super::{Call, Command, Running, absent_groups};
+use crate::command::dedup::Windows;
 use crate::command::message_text::visible;
 use crate::command::{concurrently, one_line};
 use crate::known_groups::Survey;
@@ -32,7 +33,16 @@ const ENTRIES_BEHIND_MAX: u64 = 10_000;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys of the runtime information in which a member describes a problem, and the remedies.
-const REPORTED: [(&str, &str); 3] = [
+const REPORTED: [(&str, &str); 5] = [
+    (
+        "dedupFull",
+        "at the limit, new messages to these topics are rejected: raise dedupMemoryMax with \
+         updateBrokerConfig, or shorten the window",
+    ),
+    (
+        "dedupTrimmed",
+        "keep messages for longer than the window: raise fileReservedTime, or enlarge the disks",
+    ),
     (
         "storeFull",
         "free space, enlarge the disk, or shorten fileReservedTime; sends resume automatically",
@@ -62,12 +72,12 @@ pub(super) const COMMAND: Command = Command {
 
 /// Something wrong, and its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Finding {
-    pub(super) what: String,
-    pub(super) remedy: String,
+pub(crate) struct Finding {
+    pub(crate) what: String,
+    pub(crate) remedy: String,
 }
 
-pub(super) fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Finding {
+pub(crate) fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Finding {
     Finding {
         what: what.into(),
         remedy: remedy.into(),
@@ -85,12 +95,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         groups.push(join_all(members));
     }
     // All at once, so that silent servers cost one timeout together.
-    let (access, silent, survey, groups, unconsumed) = tokio::join!(
+    let (access, silent, survey, groups, unconsumed, windows) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
         join_all(groups),
-        Box::pin(consumers(admin))
+        Box::pin(consumers(admin)),
+        Box::pin(Windows::of_cluster(admin, &info))
     );
     let (servers, locked_out, without_account) = access;
     let silent = silent
@@ -131,6 +142,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         ));
     }
     findings.extend(exposure.problems);
+    let (differing, spread) = windows.findings();
+    findings.extend(differing);
     let as_json = || {
         let findings = findings.iter();
         let findings = findings.map(|found| json!({"problem": found.what, "remedy": found.remedy}));
@@ -157,7 +170,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 without_endpoint.join(", ")
             )?;
         }
-        for found in &exposure.advice {
+        for found in spread.iter().chain(&exposure.advice) {
             writeln!(
                 call.out,
                 " advice: {}\n     do: {}",

@@ -31,6 +31,7 @@ use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::stats::Stats;
+use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pull::PullProcessor;
 use crate::features::messaging::retention::Retention;
@@ -50,5 +51,6 @@ pub(crate) struct Admin {
     pub(crate) pulls: Arc<PullProcessor>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) retention: Arc<Retention>,
+    pub(crate) dedup: Arc<Dedup>,
     pub(crate) settings: Arc<Settings>,
 }

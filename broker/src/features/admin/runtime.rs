@@ -54,6 +54,7 @@ impl Admin {
         self.add_store(&mut table);
         self.add_health(&mut table);
         self.add_queues(&mut table);
+        table.extend(self.dedup.warnings());
         let mut table: BTreeMap<String, String> = table
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value))

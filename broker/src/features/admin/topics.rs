@@ -13,6 +13,7 @@ use raftmq_proto::header::{
     GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
 };
 use raftmq_proto::message::name;
+use raftmq_proto::{dedup, table};
 use raftmq_remoting::log_limited;
 
 use super::{Admin, wire};
@@ -46,6 +47,7 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
         ],
     ),
     ("reserve.time", &[]),
+    (dedup::WINDOW, &[]),
 ];
 
 /// Attribute values that RocketMQ has and this broker does not support.
@@ -143,7 +145,24 @@ impl Admin {
                 "MIXED message type is not supported: enableMixedMessageType = false",
             ));
         }
-        Ok(())
+        self.check_dedup(config)
+    }
+
+    fn check_dedup(&self, config: &TopicConfig) -> Result<(), Refusal> {
+        let (topic, level) = (&config.topic_name, self.group.store().state.feature_level());
+        let why = match dedup::window(config) {
+            Some(_) if name::group_of(topic).is_some() || name::is_system_topic(topic) => {
+                "retry, dead-letter and system topics store every message".to_owned()
+            }
+            Some(_) if level < table::FEATURE_LEVEL_DEDUP => format!(
+                "the broker group has feature level {level} until all its members run a version \
+                 that knows level {} (see memberStatus)",
+                table::FEATURE_LEVEL_DEDUP
+            ),
+            _ => return Ok(()),
+        };
+        let text = format!("topic {topic} cannot have {}: {why}", dedup::WINDOW);
+        Err(Refusal::invalid(text))
     }
 
     fn check_topic_name(&self, topic: &str) -> Result<(), Refusal> {
@@ -301,9 +320,24 @@ fn changed_attributes(
                 "attribute {key} = {value} is not supported by this broker"
             )));
         }
-        attributes.insert(key.to_owned(), value.to_owned());
+        let value = match key {
+            dedup::WINDOW => window_seconds(value)?.to_string(),
+            _ => value.to_owned(),
+        };
+        attributes.insert(key.to_owned(), value);
     }
     Ok(attributes)
+}
+
+fn window_seconds(value: &str) -> Result<u32, Refusal> {
+    let (key, max) = (dedup::WINDOW, dedup::WINDOW_MAX);
+    let seconds = value.trim().parse().ok().filter(|seconds| *seconds <= max);
+    seconds.ok_or_else(|| {
+        Refusal::invalid(format!(
+            "attribute {key} = '{value}' is not allowed: a number of seconds up to {max}, such as \
+             120, or 0 for none"
+        ))
+    })
 }
 
 #[cfg(test)]

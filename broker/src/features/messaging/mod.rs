@@ -1,6 +1,7 @@
 //! Sending, consuming and keeping messages.
 
 pub(crate) mod bounds;
+pub(crate) mod dedup;
 pub mod filter;
 pub(crate) mod locks;
 pub(crate) mod offsets;

@@ -13,6 +13,7 @@ use raftmq_store::durations::BOUNDS_US;
 use raftmq_store::{DurationCounts, State};
 
 use super::checks;
+use super::dedup::write_dedup;
 use super::pop::write_pop;
 use super::security::write_security;
 use super::top::{NAMES_TOLD, OTHERS, Top};
@@ -93,6 +94,7 @@ impl MemberFigures {
         write_later(page, &dispatch.group);
         write_dead_letters(page, &dispatch.group);
         write_pop(page, &dispatch.pops);
+        write_dedup(page, &dispatch.sends.dedup, &dispatch.group.store().state);
         write_security(page, &dispatch);
         if dispatch.group.serves() {
             write_lag(page, &dispatch.group, &dispatch.pops);

@@ -4,6 +4,7 @@
 //! One listener serves the figures of all members of the process. The label `group` tells them apart.
 
 mod checks;
+mod dedup;
 mod member;
 mod pop;
 mod rocketmq;

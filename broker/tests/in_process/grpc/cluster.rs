@@ -93,6 +93,37 @@ async fn only_a_send_creates_a_topic_and_a_waiting_consumer_gets_the_message() {
 }
 
 #[tokio::test]
+async fn every_front_sends_a_duplicate_to_the_group_of_its_first_copy() {
+    let cluster = Cluster::start(1, "").await;
+    let nodes = [&cluster.a, &cluster.b[0]];
+    for node in nodes {
+        node.create_topic("T", "+dedup.window=600").await;
+    }
+    cluster.nameserver.until_listed("T", 2).await;
+    let (one, other) = (nodes[0].client("p").await, nodes[1].client("p").await);
+    let with_key = |key: u32, id: &str| Message {
+        user_properties: [("DEDUP_KEY".to_owned(), key.to_string())]
+            .into_iter()
+            .collect(),
+        ..plain(id)
+    };
+    for key in 0..10 {
+        let retried = plain(&key.to_string());
+        assert_eq!(one.send(retried.clone()).await, other.send(retried).await);
+        let first = one.send(with_key(key, "first")).await;
+        assert_eq!(other.send(with_key(key, "second")).await, first);
+    }
+    let stored = nodes.map(|node| node.broker.group().store().state.next_offset("T", 0));
+    assert!(stored[0] + stored[1] == 20 && !stored.contains(&0));
+
+    let first = one.send(with_key(3, "third")).await;
+    let batch = vec![with_key(3, "again"), with_key(99, "new")];
+    let entries = other.try_send(batch).await.entries;
+    assert_eq!((&entries[0], &*entries[1].message_id), (&first, "new"));
+    assert!(stored.contains(&(entries[1].offset as u64)));
+}
+
+#[tokio::test]
 async fn a_route_query_does_not_restore_a_deleted_topic() {
     let node = Node::single("").await;
     let client = node.client("c").await;

@@ -148,7 +148,7 @@ fn waits(
 }
 
 /// Whether a message is the first half of a transaction.
-fn is_half(header: &SendMessageRequestHeader, given: &str) -> bool {
+pub(super) fn is_half(header: &SendMessageRequestHeader, given: &str) -> bool {
     let named = properties::get(given, properties::TRAN_MSG);
     let kind = sys_flag::transaction_type(header.sys_flag);
     named.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))

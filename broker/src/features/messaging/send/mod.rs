@@ -11,6 +11,7 @@ pub(crate) mod back;
 pub(crate) mod checks;
 pub(crate) mod lookup;
 pub(crate) mod message;
+pub(crate) mod once;
 pub(crate) mod waiting;
 
 use std::net::SocketAddr;
@@ -18,6 +19,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use raftmq_dedup::Duplicates;
 use raftmq_proto::body::{TopicConfig, TopicFilterType};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -25,7 +27,7 @@ use raftmq_proto::header::{
     EnsureTopicRequestHeader, SendMessageRequestHeader, SendMessageResponseHeader,
 };
 use raftmq_proto::message::{id, name, properties};
-use raftmq_raft::{Group, ProposeError, QuorumState, Step, Stored};
+use raftmq_raft::{Group, ProposeError, QuorumState, Step, Stored, Submission};
 use raftmq_store::pending::with_size;
 
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
@@ -36,6 +38,7 @@ use crate::features::cluster::metadata_writer::{self, Change, MetadataWriter};
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
+use crate::features::messaging::dedup::{Dedup, Held};
 use crate::features::messaging::send::lookup::GroupLookup;
 use crate::features::messaging::timers::Timers;
 use crate::features::messaging::timers::due::Due;
@@ -65,6 +68,7 @@ pub(crate) struct SendProcessor {
     pub(crate) unique_keys: UniqueKeys,
     pub(crate) stats: Arc<Stats>,
     pub(crate) timers: Arc<Timers>,
+    pub(crate) dedup: Arc<Dedup>,
     pub(crate) runtime: Runtime,
     pub(crate) waiting: Mutex<WaitingTable<Waiting>>,
     /// Forwards sends when another member leads. Weak, because the dispatch holds this processor.
@@ -95,6 +99,7 @@ pub(crate) struct Waiting {
     /// When the message is due, if it is delayed.
     due: Option<Due>,
     recall_handle: Option<String>,
+    duplicates: Option<Duplicates>,
     tried: Tried,
 }
 
@@ -148,8 +153,9 @@ impl SendProcessor {
                 unique_key,
             )
         };
+        let (store_host, window) = (envelope.store_host, once::window(&place.topic, &header));
         match message {
-            Ok(message) => self.submit(pending, &place, message, envelope.store_host, tried),
+            Ok(message) => self.submit(pending, &place, message, store_host, tried, window),
             Err(refusal) => self.refuse(pending, refusal),
         }
     }
@@ -239,6 +245,7 @@ impl SendProcessor {
         message: Message,
         store_host: SocketAddr,
         tried: Tried,
+        window: Option<Duration>,
     ) {
         let Message {
             records,
@@ -261,7 +268,7 @@ impl SendProcessor {
         let recall_handle = due.filter(can_recall);
         let recall_handle =
             recall_handle.map(|due| self.timers.recall_handle(real_topic, due.at_ms, key));
-        let writes = waits.map(|waits| vec![with_size(waits.row(key), messages.records.len())]);
+        let row = waits.map(|waits| with_size(waits.row(key), messages.records.len()));
         let waiting = Waiting {
             pending,
             topic: Arc::clone(&messages.topic),
@@ -272,30 +279,48 @@ impl SendProcessor {
             bytes: messages.records.len(),
             due,
             recall_handle,
+            duplicates: None,
             tried,
         };
+        if let Some(window) = window {
+            if waits != Some(Waits::Transaction) {
+                let topic = match waits {
+                    Some(_) => Arc::from(real_topic.as_str()),
+                    None => Arc::clone(&messages.topic),
+                };
+                return self.submit_once(waiting, (messages, row), (topic, window));
+            }
+            // A transaction is deduplicated at its commit, or a rollback would swallow a resend.
+            if let Err(refusal) = self.dedup.admit_half(real_topic) {
+                return self.refuse(waiting.pending, refusal);
+            }
+        }
+        let submission = match row {
+            None => Submission::Messages(messages),
+            Some(row) => Submission::Step(Step {
+                term: None,
+                messages: vec![messages],
+                writes: vec![row],
+            }),
+        };
+        self.propose(waiting, submission, None);
+    }
+
+    fn propose(self: &Arc<Self>, waiting: Waiting, submission: Submission, held: Option<Held>) {
         let key = self
             .waiting
             .lock()
             .insert(waiting.pending.arrived(), waiting);
         let processor = Arc::clone(self);
         let done = Box::new(move |outcome| {
+            // Not part of `waiting`: a send that was given up may still be stored.
+            drop(held);
             let waiting = processor.waiting.lock().take(key);
             if let Some(waiting) = waiting {
                 processor.complete(waiting, outcome);
             }
         });
-        match writes {
-            None => self.group.submit(messages, done),
-            Some(writes) => {
-                let step = Step {
-                    term: None,
-                    messages: vec![messages],
-                    writes,
-                };
-                self.group.submit(step, done);
-            }
-        }
+        self.group.submit(submission, done);
     }
 
     /// Refuses sends whose outcome does not come: at once when the quorum is lost, after [`OUTCOME_WITHIN`] when this member is out of
@@ -386,6 +411,9 @@ impl SendProcessor {
     }
 
     fn success(&self, waiting: &mut Waiting, stored: &Stored) -> RemotingCommand {
+        if let Some(duplicates) = &waiting.duplicates {
+            return self.name_copies(waiting, duplicates, Some(stored));
+        }
         let mut ids = stored
             .physical_offsets
             .iter()

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
+use raftmq_dedup::Identity;
 use raftmq_proto::code::response;
 use raftmq_proto::command::Write;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{RecallMessageRequestHeader, RecallMessageResponseHeader};
 use raftmq_proto::message::properties;
 use raftmq_proto::message::record::RecordRef;
-use raftmq_proto::table;
+use raftmq_proto::{dedup, table};
 use raftmq_raft::Step;
 use raftmq_store::State;
+use raftmq_store::pending::PendingRow;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -124,10 +126,11 @@ impl Timers {
         };
         if !rows.is_empty() {
             let has_more = rows.len() > COPIES_MAX;
-            let delete = |key| Write::delete(table::TIMERS, key);
+            let delete = |it: Pending| [Some(Write::delete(table::TIMERS, it.key)), it.forget];
+            let writes = rows.into_iter().take(COPIES_MAX).flat_map(delete);
             let step = Step {
                 term: Some(role.term),
-                writes: rows.into_iter().take(COPIES_MAX).map(delete).collect(),
+                writes: writes.flatten().collect(),
                 ..Step::default()
             };
             let (tell, outcome) = oneshot::channel();
@@ -166,13 +169,15 @@ struct Pending {
     key: Vec<u8>,
     /// The values of the properties that ask for a relative delay.
     delay: [Option<String>; 2],
+    /// Removes its key from the deduplication index, so that it can be sent again.
+    forget: Option<Write>,
 }
 
-/// The keys of the rows of all copies of the message that a handle names, earliest first.
+/// All copies of the message that a handle names, earliest first.
 ///
 /// A message object that is sent twice keeps its unique key, whatever its delay. So a copy that is
 /// due at another time counts only if it has the same relative delay.
-fn find(state: &State, handle: &Handle) -> raftmq_store::Result<Vec<Vec<u8>>> {
+fn find(state: &State, handle: &Handle) -> raftmq_store::Result<Vec<Pending>> {
     let due_ms = handle.due_ms;
     let named = copies(state, handle, due_ms..=due_ms.saturating_add(ROUNDED_MS))?;
     let mut earlier = Vec::new();
@@ -181,11 +186,7 @@ fn find(state: &State, handle: &Handle) -> raftmq_store::Result<Vec<Vec<u8>>> {
         earlier = copies(state, handle, before)?;
         earlier.retain(|copy| copy.delay == first.delay);
     }
-    Ok(earlier
-        .into_iter()
-        .chain(named)
-        .map(|copy| copy.key)
-        .collect())
+    Ok(earlier.into_iter().chain(named).collect())
 }
 
 /// The copies that are due within a range of time. Stops after more than [`COPIES_MAX`].
@@ -231,7 +232,23 @@ fn copy_at(state: &State, key: &[u8], handle: &Handle) -> raftmq_store::Result<O
         key: key.to_vec(),
         delay: [properties::TIMER_DELAY_SEC, properties::TIMER_DELAY_MS]
             .map(|name| record.property(name).map(str::to_owned)),
+        forget: forget(state, key, &handle.topic, record),
     }))
+}
+
+fn forget(state: &State, row: &[u8], topic: &str, record: RecordRef<'_>) -> Option<Write> {
+    let row = PendingRow {
+        table: table::TIMERS,
+        key: row.to_vec(),
+        value: Vec::new(),
+    };
+    let key = dedup::Key {
+        fingerprint: Identity::of(record)?.fingerprint(),
+        topic,
+        position: row.origin(),
+    };
+    let indexed = state.dedup_positions(topic, key.fingerprint);
+    indexed.contains(&key.position).then(|| key.remove())
 }
 
 #[cfg(test)]

@@ -30,8 +30,8 @@ use raftmq_proto::header::EndTransactionRequestHeader;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties, sys_flag};
 use raftmq_proto::reason::Reason;
-use raftmq_proto::table;
-use raftmq_raft::{Group, Step};
+use raftmq_proto::{dedup, table};
+use raftmq_raft::{Group, Messages, Step};
 use raftmq_store::pending::with_size;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
@@ -43,6 +43,7 @@ use crate::features::clients::Clients;
 use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::metadata_writer::{MetadataWriter, refusal_of};
 use crate::features::cluster::stats::Stats;
+use crate::features::messaging::dedup::{Dedup, Held, Source};
 use crate::features::messaging::timers::Timers;
 use crate::features::messaging::timers::due::Due;
 use crate::queues;
@@ -61,6 +62,7 @@ pub(crate) struct Transactions {
     pub(crate) clients: Arc<Clients>,
     pub(crate) metadata: MetadataWriter,
     pub(crate) timers: Arc<Timers>,
+    pub(crate) dedup: Arc<Dedup>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) claims: Arc<Claims>,
 }
@@ -176,13 +178,19 @@ impl Transactions {
             writes: vec![row.delete()],
             ..Step::default()
         };
-        let mut due = None;
+        let (mut due, mut held) = (None, None);
         if commits {
             let checks = header.from_transaction_check.then(|| check::count_of(&row));
-            due = self.commit(&record, half, checks, &mut step)?;
+            let (message, delay) = self.commit(&record, half, checks)?;
+            held = self.add_once(&record, message, &mut step).await?;
+            if let Some((message, delay)) = step.messages.first().zip(delay) {
+                let row = delay.row(0, record.property(properties::UNIQ_KEY).unwrap_or_default());
+                step.writes.push(with_size(row, message.records.len()));
+                due = Some(delay);
+            }
         }
         let topic = step.messages.first().map(|m| Arc::clone(&m.topic));
-        self.apply(step, claim).await?;
+        self.apply(step, (claim, held)).await?;
         if let Some(counters) = self.stats.rocketmq() {
             counters.transaction_ended(&record, commits, self.group.clock().now_ms());
         }
@@ -210,7 +218,7 @@ impl Transactions {
         Ok((claim, role.term))
     }
 
-    async fn apply(&self, step: Step, claim: Claim) -> Result<(), Refusal> {
+    async fn apply(&self, step: Step, claim: impl Send + 'static) -> Result<(), Refusal> {
         let (tell, outcome) = oneshot::channel();
         let done = move |outcome| {
             // The transaction stays claimed until here: its row was there until the step was applied.
@@ -222,15 +230,34 @@ impl Transactions {
         applied.map(drop).map_err(|error| refusal_of(&error))
     }
 
-    /// Adds the message of a committed transaction to a step. If the message asks for a delay, it waits
-    /// for that first, as any other message does. `checks` is set if a check led to the commit.
+    /// Adds a committed message to a step, unless its topic deduplicates and has it already.
+    async fn add_once(
+        &self,
+        half: &RecordRef<'_>,
+        message: Messages,
+        step: &mut Step,
+    ) -> Result<Option<Held>, Refusal> {
+        let topic = half.property(properties::REAL_TOPIC).unwrap_or_default();
+        let config = self.group.store().state.topic(topic);
+        let Some(window) = config.and_then(|config| dedup::window(&config)) else {
+            step.messages.push(message);
+            return Ok(None);
+        };
+        let begun = (self.dedup).try_decide(topic.into(), window, message, Source::Commit)?;
+        let decided = self.dedup.decide(begun).await?;
+        step.messages = decided.step.messages;
+        step.writes.extend(decided.step.writes);
+        Ok(Some(decided.held))
+    }
+
+    /// The message of a committed transaction. If it asks for a delay, it waits for that first, as
+    /// any other message does. `checks` is set if a check led to the commit.
     fn commit(
         &self,
         half_message: &RecordRef<'_>,
         half: u64,
         checks: Option<u32>,
-        step: &mut Step,
-    ) -> Result<Option<Due>, Refusal> {
+    ) -> Result<(Messages, Option<Due>), Refusal> {
         let copy = MessageCopy::to_real_queue(*half_message);
         let mut copy = copy.ok_or_else(|| Refusal::error("the half message names no queue"))?;
         copy.sys_flag =
@@ -254,12 +281,7 @@ impl Transactions {
         }
         let messages = copy.messages(self.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
-        let unique_key = half_message.property(properties::UNIQ_KEY);
-        let row = due.map(|due| due.row(0, unique_key.unwrap_or_default()));
-        step.writes
-            .extend(row.map(|row| with_size(row, messages.records.len())));
-        step.messages.push(messages);
-        Ok(due)
+        Ok((messages, due))
     }
 }
 

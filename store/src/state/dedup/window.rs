@@ -1,0 +1,327 @@
+//! The keys of one topic, in the order in which they were stored and will expire.
+//!
+//! Keys have sequence numbers, and each links to the previous one in its hash bucket. So expiry
+//! only advances the first number, and the table grows by one bucket per key (linear hashing). A
+//! general hash map would stall apply whenever it rehashes millions of keys.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+
+use crate::entry::{u32_at, u64_at};
+
+/// Keys of a block, which is the unit of allocation and a row of the database.
+const BLOCK: u64 = 256;
+/// Fingerprint, position and second.
+const ENCODED: usize = 20;
+/// The position of a key that was removed before it expired.
+const REMOVED: u64 = u64::MAX;
+
+/// Memory for one key: itself and a bucket.
+pub const DEDUP_KEY_BYTES: u64 = (size_of::<Key>() + size_of::<u64>()) as u64;
+
+#[derive(Clone, Copy)]
+struct Key {
+    fingerprint: u64,
+    position: u64,
+    /// Store time in seconds since 1970. Never lower than that of the key before.
+    second: u32,
+    /// How many keys earlier the previous one of this bucket is; 0 if there is none.
+    previous: u32,
+}
+
+#[derive(Default)]
+pub(super) struct Window {
+    /// Invariant: the blocks from that of `first` on, all full except for the last.
+    blocks: VecDeque<Vec<Key>>,
+    /// The numbers of the keys that have not expired are `first..end`.
+    first: u64,
+    end: u64,
+    /// For each bucket, one more than the number of its newest key.
+    heads: Vec<u64>,
+    /// Seeded, so that clients cannot aim their keys at one bucket.
+    hasher: RandomState,
+    /// Blocks that have changed or expired since the last cut.
+    dirty: BTreeSet<u64>,
+}
+
+impl Window {
+    pub(super) fn len(&self) -> u64 {
+        self.end - self.first
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        let keys = self.len() as usize * size_of::<Key>();
+        (keys + size_of_val(&*self.heads)) as u64
+    }
+
+    /// Where the oldest key's record is.
+    pub(super) fn first_position(&self) -> Option<u64> {
+        (self.first < self.end).then(|| self.key(self.first).position)
+    }
+
+    pub(super) fn add(&mut self, fingerprint: u64, position: u64, second: u32) {
+        self.dirty.insert(self.end / BLOCK);
+        self.push(fingerprint, position, second);
+    }
+
+    /// The positions with a fingerprint, newest first.
+    pub(super) fn positions(&self, fingerprint: u64) -> impl Iterator<Item = u64> {
+        let keys = self.bucket_of(fingerprint).map(|number| self.key(number));
+        let keys = keys.filter(move |key| key.fingerprint == fingerprint);
+        keys.map(|key| key.position).filter(|at| *at != REMOVED)
+    }
+
+    pub(super) fn remove(&mut self, fingerprint: u64, position: u64) {
+        let is_it = |number: &u64| self.key(*number).position == position;
+        let found = self.bucket_of(fingerprint).find(is_it);
+        if let Some(number) = found {
+            self.key_mut(number).position = REMOVED;
+            self.dirty.insert(number / BLOCK);
+        }
+    }
+
+    /// Drops the keys that were stored before `second`.
+    pub(super) fn expire(&mut self, second: u32) {
+        let (mut low, mut high) = (self.first, self.end);
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.key(middle).second < second {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        if low == self.end {
+            return self.clear();
+        }
+        let gone = self.first / BLOCK..low / BLOCK;
+        self.blocks.drain(..(gone.end - gone.start) as usize);
+        self.dirty.extend(gone);
+        self.first = low;
+        if self.heads.len() as u64 > 4 * self.len() {
+            self.heads = vec![0; self.len() as usize];
+            (self.first..self.end).for_each(|number| self.link(number));
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        let end = self.end.next_multiple_of(BLOCK);
+        self.dirty.extend(self.first / BLOCK..end / BLOCK);
+        (self.first, self.end) = (end, end);
+        (self.blocks, self.heads) = Default::default();
+    }
+
+    /// Dates the keys after `second` back to it. After a clock that was ahead they would never
+    /// expire, nor would any key that follows them.
+    pub(super) fn date_back(&mut self, second: u32) {
+        for number in (self.first..self.end).rev() {
+            if self.key(number).second <= second {
+                return;
+            }
+            self.key_mut(number).second = second;
+            self.dirty.insert(number / BLOCK);
+        }
+    }
+
+    /// The blocks that have changed since the last call; `None` for one to delete.
+    pub(super) fn cut(&mut self) -> impl Iterator<Item = (u64, Option<Vec<u8>>)> {
+        let dirty = std::mem::take(&mut self.dirty);
+        dirty.into_iter().map(|block| {
+            let nth = block.checked_sub(self.first / BLOCK);
+            let keys = nth.and_then(|nth| self.blocks.get(nth as usize));
+            (block, keys.map(|keys| encode(keys)))
+        })
+    }
+
+    /// Adds a block from the database; `None` if it is unreadable or does not follow the last one.
+    pub(super) fn load(&mut self, block: u64, row: &[u8]) -> Option<()> {
+        let first = block.checked_mul(BLOCK).filter(|it| *it < u64::MAX / 2)?;
+        if self.blocks.is_empty() {
+            (self.first, self.end) = (first, first);
+        }
+        if first != self.end || !is_block(row) {
+            return None;
+        }
+        for key in row.chunks_exact(ENCODED) {
+            self.push(u64_at(key, 0)?, u64_at(key, 8)?, u32_at(key, 16)?);
+        }
+        Some(())
+    }
+
+    fn push(&mut self, fingerprint: u64, position: u64, second: u32) {
+        let last = self.blocks.back().and_then(|keys| keys.last());
+        let key = Key {
+            fingerprint,
+            position,
+            second: last.map_or(second, |last| last.second.max(second)),
+            previous: 0,
+        };
+        if self.heads.len() as u64 <= self.len() {
+            self.add_bucket();
+        }
+        match self.blocks.back_mut() {
+            Some(keys) if !self.end.is_multiple_of(BLOCK) => keys.push(key),
+            _ => self.blocks.push_back(vec![key]),
+        }
+        self.end += 1;
+        self.link(self.end - 1);
+    }
+
+    /// Splits the bucket whose turn it is.
+    fn add_bucket(&mut self) {
+        let new = self.heads.len();
+        self.heads.push(0);
+        let Some(bit) = new.checked_ilog2() else {
+            return;
+        };
+        let old = new - (1 << bit);
+        let head = std::mem::take(&mut self.heads[old]);
+        let numbers: Vec<u64> = self.chain(head).collect();
+        for number in numbers.into_iter().rev() {
+            self.link(number);
+        }
+    }
+
+    /// Makes a key the newest of its bucket.
+    fn link(&mut self, number: u64) {
+        let bucket = self.bucket(self.key(number).fingerprint);
+        let head = std::mem::replace(&mut self.heads[bucket], number + 1);
+        let distance = (head > self.first).then(|| u32::try_from(number + 1 - head).ok());
+        self.key_mut(number).previous = distance.flatten().unwrap_or(0);
+    }
+
+    fn bucket(&self, fingerprint: u64) -> usize {
+        let mask = self.heads.len().next_power_of_two() - 1;
+        let bucket = self.hasher.hash_one(fingerprint) as usize & mask;
+        match bucket < self.heads.len() {
+            true => bucket,
+            false => bucket & (mask >> 1),
+        }
+    }
+
+    fn bucket_of(&self, fingerprint: u64) -> impl Iterator<Item = u64> {
+        let head = self.heads.get(self.bucket(fingerprint));
+        self.chain(head.copied().unwrap_or(0))
+    }
+
+    /// The numbers of a bucket's keys that have not expired, newest first.
+    fn chain(&self, head: u64) -> impl Iterator<Item = u64> {
+        let live = |number: &u64| *number >= self.first;
+        std::iter::successors(head.checked_sub(1).filter(live), move |number| {
+            let previous = self.key(*number).previous;
+            Some(number - u64::from(previous)).filter(|it| previous > 0 && live(it))
+        })
+    }
+
+    fn place(&self, number: u64) -> (usize, usize) {
+        let block = number / BLOCK - self.first / BLOCK;
+        (block as usize, (number % BLOCK) as usize)
+    }
+
+    fn key(&self, number: u64) -> &Key {
+        let (block, nth) = self.place(number);
+        &self.blocks[block][nth]
+    }
+
+    fn key_mut(&mut self, number: u64) -> &mut Key {
+        let (block, nth) = self.place(number);
+        &mut self.blocks[block][nth]
+    }
+}
+
+/// Whether a row has the size of a block.
+pub(crate) fn is_block(row: &[u8]) -> bool {
+    row.len().is_multiple_of(ENCODED) && (1..=BLOCK as usize).contains(&(row.len() / ENCODED))
+}
+
+fn encode(keys: &[Key]) -> Vec<u8> {
+    let mut row = Vec::with_capacity(keys.len() * ENCODED);
+    for key in keys {
+        row.extend(key.fingerprint.to_be_bytes());
+        row.extend(key.position.to_be_bytes());
+        row.extend(key.second.to_be_bytes());
+    }
+    row
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const FINGERPRINTS: u64 = 97;
+
+    fn reload(window: &mut Window, rows: &mut BTreeMap<u64, Vec<u8>>) -> Window {
+        for (block, row) in window.cut() {
+            drop(match row {
+                Some(row) => rows.insert(block, row),
+                None => rows.remove(&block),
+            });
+        }
+        let mut loaded = Window::default();
+        for (block, row) in rows {
+            loaded.load(*block, row).unwrap();
+        }
+        loaded
+    }
+
+    proptest! {
+        #[test]
+        fn agrees_with_a_list_through_restarts(steps in vec((0..8, 0..400u64), 0..30)) {
+            let (mut window, mut rows) = (Window::default(), BTreeMap::new());
+            let (mut model, mut position) = (Vec::<(u64, u64, u32)>::new(), 0);
+            let mut expired = 0;
+            for (second, (what, number)) in (100..).zip(steps) {
+                match what {
+                    0 => {
+                        expired = expired.max(second - number as u32 % 9);
+                        window.expire(expired);
+                        model.retain(|key| key.2 >= expired);
+                    }
+                    1 if !model.is_empty() => {
+                        let (fingerprint, at, _) = model.remove(number as usize % model.len());
+                        window.remove(fingerprint, at);
+                    }
+                    2 => {
+                        window = reload(&mut window, &mut rows);
+                        window.expire(expired);
+                    }
+                    3 => drop(reload(&mut window, &mut rows)),
+                    _ => for nth in 0..number {
+                        position += 100;
+                        model.push(((nth * number) % FINGERPRINTS, position, second));
+                        window.add((nth * number) % FINGERPRINTS, position, second);
+                    },
+                }
+                for fingerprint in 0..FINGERPRINTS {
+                    let keys = model.iter().rev().filter(|key| key.0 == fingerprint);
+                    prop_assert!(window.positions(fingerprint).eq(keys.map(|key| key.1)));
+                }
+                prop_assert!(window.bytes() <= 2 * DEDUP_KEY_BYTES * window.len());
+            }
+            window.expire(u32::MAX);
+            prop_assert_eq!(reload(&mut window, &mut rows).bytes(), 0);
+            prop_assert!(rows.is_empty());
+        }
+
+        #[test]
+        fn any_row_loads_or_is_rejected(block: u64, row in vec(any::<u8>(), 0..100)) {
+            let mut window = Window::default();
+            let keys = window.load(block, &row).map_or(0, |()| row.len() / ENCODED);
+            prop_assert_eq!(window.len(), keys as u64);
+        }
+    }
+
+    #[test]
+    fn keys_from_the_future_expire_once_they_are_dated_back() {
+        let mut window = Window::default();
+        window.add(1, 100, 9_000);
+        window.date_back(50);
+        window.add(2, 200, 60);
+        window.expire(55);
+        assert_eq!((window.len(), window.first_position()), (1, Some(200)));
+    }
+}
