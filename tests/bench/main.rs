@@ -16,9 +16,11 @@
 //!
 //! Only with `--security` or `--sides`: `signed`, with ACL 2.0 enforced on plain TCP; `policies`,
 //! the same with 10,000 policy entries; `tls`, signed and with TLS to brokers, to nameservers and
-//! between members.
+//! between members. Only with `--sides`: `dedup`, whose topic for sends has a `dedup.window`;
+//! `beside-dedup`, in which only another topic has one.
 
 mod cost;
+mod dedup;
 mod echo;
 mod failover;
 mod groups;
@@ -62,6 +64,7 @@ fn main() -> Result<()> {
     let of_security = matches.get_flag("security");
     if !matches.contains_id("sides") {
         sides.retain(|kind| *kind == Kind::Ours || kind.is_secure() == of_security);
+        sides.retain(|kind| !kind.is_optional());
     }
     if of_security && !matches.contains_id("works") {
         works = vec![Work::Send {
@@ -174,8 +177,8 @@ fn command() -> Command {
         .about("RaftMQ and others at the same work, in turn on this machine")
         .arg(list(
             "sides",
-            "Only these: ours, ours-async, signed, policies, tls, grpc, earlier, original, \
-             controller, kafka, nats, nats-sync, echo, echo-sync",
+            "Only these: ours, ours-async, dedup, beside-dedup, signed, policies, tls, grpc, \
+             earlier, original, controller, kafka, nats, nats-sync, echo, echo-sync",
         ))
         .arg(list(
             "works",

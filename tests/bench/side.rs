@@ -13,7 +13,7 @@ use crate::cost::children;
 use crate::echo::Echo;
 use crate::kafka::Kafka;
 use crate::nats::Nats;
-use crate::rocket::{QUEUES, TOPICS};
+use crate::rocket::{QUEUES, TOPIC, TOPICS};
 
 /// The size of a deployed segment.
 pub(crate) const SEGMENT_BYTES: u64 = 1 << 30;
@@ -23,6 +23,8 @@ pub(crate) const SEGMENT_BYTES: u64 = 1 << 30;
 pub(crate) enum Kind {
     Ours,
     OursAsync,
+    Dedup,
+    BesideDedup,
     Signed,
     Policies,
     Tls,
@@ -38,9 +40,11 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 14] = [
+    pub(crate) const ALL: [Kind; 16] = [
         Kind::Ours,
         Kind::OursAsync,
+        Kind::Dedup,
+        Kind::BesideDedup,
         Kind::Signed,
         Kind::Policies,
         Kind::Tls,
@@ -59,10 +63,17 @@ impl Kind {
         matches!(self, Kind::Signed | Kind::Policies | Kind::Tls)
     }
 
+    /// Whether it runs only if `--sides` names it.
+    pub(crate) fn is_optional(self) -> bool {
+        matches!(self, Kind::Dedup | Kind::BesideDedup)
+    }
+
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Kind::Ours => "ours",
             Kind::OursAsync => "ours-async",
+            Kind::Dedup => "dedup",
+            Kind::BesideDedup => "beside-dedup",
             Kind::Signed => "signed",
             Kind::Policies => "policies",
             Kind::Tls => "tls",
@@ -114,7 +125,7 @@ impl Side {
                 let address = cluster.nameserver_addresses();
                 (address, Servers::Ours(Box::new(cluster)))
             }
-            Kind::Ours | Kind::OursAsync | Kind::Earlier => {
+            Kind::Ours | Kind::OursAsync | Kind::Dedup | Kind::BesideDedup | Kind::Earlier => {
                 let flush = if kind == Kind::OursAsync {
                     "ASYNC_FLUSH"
                 } else {
@@ -128,6 +139,11 @@ impl Side {
                 let mut cluster = Cluster::start(options)?;
                 for topic in TOPICS {
                     Subject::create_topic(&mut cluster, topic, QUEUES)?;
+                }
+                match kind {
+                    Kind::Dedup => crate::dedup::enable(&mut cluster, TOPIC)?,
+                    Kind::BesideDedup => crate::dedup::fill_another(&mut cluster)?,
+                    _ => {}
                 }
                 let address = cluster.nameserver_addresses();
                 (address, Servers::Ours(Box::new(cluster)))

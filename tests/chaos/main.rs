@@ -1,5 +1,5 @@
 //! Chaos in short, from fixed seeds: each total fault alone, some at a time, liveness on small
-//! disks, and the partial faults with TLS, access control and backups.
+//! disks, and the partial faults with TLS, access control, backups and deduplication.
 //! `cargo run --release --bin chaos` is the long form.
 //!
 //! This process moves into namespaces of its own before it starts any thread, so nothing outside is touched. Where that is not
@@ -37,6 +37,7 @@ fn cases() -> [(&'static str, RunOptions); 4] {
         small_disks: false,
         secure: false,
         backups: false,
+        dedup: false,
         wishes: ScheduleOptions {
             seed,
             kinds: kinds.to_vec(),
@@ -52,6 +53,7 @@ fn cases() -> [(&'static str, RunOptions); 4] {
     let partial = RunOptions {
         secure: true,
         backups: true,
+        dedup: true,
         ..options(89_813, &partial, true, 5)
     };
     [

@@ -105,6 +105,8 @@ pub struct Plan {
     pub timers: bool,
     /// Whether consumers pop.
     pub pop: bool,
+    /// Whether producers send to a topic that deduplicates.
+    pub dedup: bool,
     /// The only fault is the loss of the leader.
     pub failover: bool,
 }
@@ -166,6 +168,7 @@ impl Plan {
             failover: variant.failover || flaw == Some(Flaw::SilentKill),
             timers: !variant.messages_only,
             pop: variant.pop || flaw.is_some_and(Flaw::is_in_pop),
+            dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
             trim_every: (may_trim && random.percent(60)).then(|| random.range(200, 1500) * MS),
         };
         let loses_state = flaw.is_none() && !variant.messages_only && random.percent(40);
@@ -200,7 +203,11 @@ impl Plan {
             plan.kinds = vec![Kind::LongPause];
             plan.every = plan.every.max(2 * SECOND);
         }
-        if flaw.is_some_and(Flaw::is_in_pop) {
+        if plan.dedup {
+            // The promise ends when the first copy is trimmed.
+            plan.trim_every = None;
+        }
+        if flaw.is_some_and(|flaw| flaw.is_in_pop() || flaw.is_in_dedup()) {
             // The tests of these flaws have few seeds, and each needs changes of leader.
             plan.kinds = vec![Kind::Isolate, Kind::Kill];
             plan.at_leader_percent = 90;

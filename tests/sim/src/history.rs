@@ -8,8 +8,10 @@ use crate::replay::Replay;
 
 /// The queue of messages that wait for their time.
 pub const WAITING: usize = 3;
+/// The queue of the topic that deduplicates.
+pub const KEYED: usize = WAITING + 1;
 /// Number of queues. Clients send to those before [`WAITING`], and waiting messages are delivered there.
-pub const QUEUES: usize = WAITING + 1;
+pub const QUEUES: usize = KEYED + 1;
 /// The consumer group that commits offsets.
 pub const GROUP: &str = "G";
 
@@ -17,6 +19,7 @@ pub const GROUP: &str = "G";
 pub fn place(queue: usize) -> (&'static str, i32) {
     match queue {
         WAITING => ("WAITING", 0),
+        KEYED => ("KEYED", 0),
         _ => ("T", queue as i32),
     }
 }

@@ -7,6 +7,7 @@
 //!   … --members-change    members come and go meanwhile
 //!   … --outages           all lose power at once although they flush late: messages may be lost, the group may not
 //!   … --pop               consumers pop and acknowledge meanwhile
+//!   … --dedup             producers repeat sends to a topic that deduplicates them
 //!   … --messages-only     no message waits for its time, no trims, no lost or corrupt stores
 //! ```
 //!
@@ -14,6 +15,7 @@
 //! and the like would remember the seed before.
 
 mod corruption;
+mod dedup;
 mod faults;
 mod history;
 mod invariants;

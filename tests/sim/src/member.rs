@@ -78,6 +78,7 @@ pub struct MemberProcess {
     pub started: Arc<Mutex<Option<Result<Group, String>>>>,
     pub group: Option<Group>,
     pub pop_jobs: Option<UnboundedSender<Job>>,
+    pub dedup: crate::dedup::Leader,
     /// False from the crash on: what the process still sends is dropped.
     pub alive: Arc<AtomicBool>,
     /// Something was written to the log since it was last flushed.
@@ -190,6 +191,7 @@ impl Member {
             started,
             group: None,
             pop_jobs: None,
+            dedup: Default::default(),
             alive: Arc::new(AtomicBool::new(true)),
             written,
             flush_due: false,

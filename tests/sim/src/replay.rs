@@ -9,7 +9,7 @@ use raftmq_proto::table;
 use raftmq_store::entry::Header;
 use raftmq_store::{CommitLog, EntryKind, StoredEntry};
 
-use crate::history::{Check, EntryMark, QUEUES, Violation, place};
+use crate::history::{Check, EntryMark, KEYED, QUEUES, Violation, place};
 use crate::invariants::needed_records;
 use crate::violation;
 
@@ -215,7 +215,7 @@ impl Replay {
             let had_row = self.rows.values().any(|value| **value == row);
             let delivery = Delivery { index, had_row };
             self.deliveries.entry(attempt).or_default().push(delivery);
-        } else {
+        } else if place.queue != KEYED {
             self.places.entry((attempt, nth)).or_default().push(place);
         }
     }

@@ -11,16 +11,18 @@ use parking_lot::Mutex;
 use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --failover, --pop, --flaw \
+    --outages, --messages-only, --failover, --pop, --dedup, --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
-    pop-eager|pop-losing|pop-early|pop-unordered";
+    pop-eager|pop-losing|pop-early|pop-unordered|\
+    dedup-off|dedup-unclaimed|dedup-any-term";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
 const FAILOVER: &str = "--failover";
 const POP: &str = "--pop";
+const DEDUP: &str = "--dedup";
 /// Failures after which no more seeds are tried.
 const FAILURES_MAX: usize = 20;
 /// Lines shown of a failure.
@@ -75,6 +77,12 @@ pub enum Flaw {
     PopEarly,
     /// Leaders ignore message groups.
     PopUnordered,
+    /// The topic lacks `dedup.window`.
+    DedupOff,
+    /// Leaders do not claim the keys of sends in flight.
+    DedupUnclaimed,
+    /// Leaders propose a send in another term than that of its check.
+    DedupAnyTerm,
 }
 
 /// As on the command line.
@@ -95,6 +103,9 @@ impl fmt::Display for Variant {
         if self.pop {
             write!(f, " {POP}")?;
         }
+        if self.dedup {
+            write!(f, " {DEDUP}")?;
+        }
         match self.flaw {
             Some(flaw) => write!(f, " --flaw {}", flaw.word()),
             None => Ok(()),
@@ -103,7 +114,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 22] = [
+    const ALL: [Flaw; 25] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -126,6 +137,9 @@ impl Flaw {
         Flaw::PopLosing,
         Flaw::PopEarly,
         Flaw::PopUnordered,
+        Flaw::DedupOff,
+        Flaw::DedupUnclaimed,
+        Flaw::DedupAnyTerm,
     ];
 
     fn word(self) -> &'static str {
@@ -152,6 +166,9 @@ impl Flaw {
             Flaw::PopLosing => "pop-losing",
             Flaw::PopEarly => "pop-early",
             Flaw::PopUnordered => "pop-unordered",
+            Flaw::DedupOff => "dedup-off",
+            Flaw::DedupUnclaimed => "dedup-unclaimed",
+            Flaw::DedupAnyTerm => "dedup-any-term",
         }
     }
 
@@ -171,6 +188,14 @@ impl Flaw {
         matches!(
             self,
             Flaw::PopEager | Flaw::PopLosing | Flaw::PopEarly | Flaw::PopUnordered
+        )
+    }
+
+    /// Whether it needs producers of a topic that deduplicates.
+    pub fn is_in_dedup(self) -> bool {
+        matches!(
+            self,
+            Flaw::DedupOff | Flaw::DedupUnclaimed | Flaw::DedupAnyTerm
         )
     }
 
@@ -205,6 +230,8 @@ pub struct Variant {
     pub failover: bool,
     /// Consumers pop. It is an option so that the other seeds keep their faults.
     pub pop: bool,
+    /// Producers send to a topic that deduplicates.
+    pub dedup: bool,
 }
 
 pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
@@ -246,6 +273,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.pop = true;
             continue;
         }
+        if *option == DEDUP {
+            command.variant.dedup = true;
+            continue;
+        }
         let (value, rest) = options.split_first().ok_or(USAGE)?;
         options = rest;
         match *option {
@@ -257,9 +288,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         }
     }
     let variant = command.variant;
-    if variant.pop && (variant.outages || variant.messages_only) {
+    if (variant.pop || variant.dedup) && (variant.outages || variant.messages_only) {
         return Err(
-            "--pop excludes --outages, which loses acks, and --messages-only, which has no rows",
+            "--pop and --dedup exclude --outages, which loses acks, and --messages-only, which has \
+             no steps",
         );
     }
     Ok(command)

@@ -39,6 +39,11 @@ fn the_promises_of_pop_hold() {
 }
 
 #[test]
+fn each_key_is_stored_exactly_once() {
+    run(8, &["--dedup"]);
+}
+
+#[test]
 fn a_lost_leader_is_replaced_in_time() {
     run(15, &["--failover"]);
 }

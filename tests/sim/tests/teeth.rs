@@ -71,6 +71,13 @@ fn leaders_that_break_the_promises_of_pop() {
     breaks("pop-unordered", &["pop_order"]);
 }
 
+#[test]
+fn leaders_that_store_duplicates() {
+    for flaw in ["dedup-off", "dedup-unclaimed", "dedup-any-term"] {
+        breaks(flaw, &["exactly_once"]);
+    }
+}
+
 /// These do nothing to the members: the invariants are shown something else than what is.
 #[test]
 fn what_is_not_so_is_not_believed() {

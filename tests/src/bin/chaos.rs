@@ -6,6 +6,7 @@
 //! chaos --minutes 10 --original          the same for RocketMQ in DLedger mode, from its published jars
 //! chaos --minutes 10 --small-disks       with retention at work, and liveness checks
 //! chaos --minutes 30 --secure --backups  with TLS and access control, and backups during the faults
+//! chaos --minutes 10 --dedup             with a topic that stores each message exactly once
 //! chaos --seed 7 --faults kill,pause     the faults that follow from seed 7
 //! ```
 
@@ -44,6 +45,7 @@ fn main() -> Result<ExitCode> {
         small_disks: matches.get_flag("small-disks"),
         secure: matches.get_flag("secure"),
         backups: matches.get_flag("backups"),
+        dedup: matches.get_flag("dedup"),
         wishes: ScheduleOptions {
             seed: seed.unwrap_or_else(|| Nanos::now().0 % 1_000_000),
             kinds,
@@ -132,6 +134,13 @@ fn command() -> Command {
         .arg(
             flag("backups", "Takes and checks backups during the faults")
                 .conflicts_with("original"),
+        )
+        .arg(
+            flag(
+                "dedup",
+                "Checks that a topic with dedup.window stores each message once",
+            )
+            .conflicts_with_all(["original", "small-disks"]),
         )
         .arg(flag("mixed", "Two or three at a time (default)"))
 }

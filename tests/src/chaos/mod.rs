@@ -23,6 +23,7 @@ pub mod judge;
 pub mod kind;
 pub mod later;
 pub mod liveness;
+pub mod once;
 pub mod ordered;
 pub mod pop;
 mod random;

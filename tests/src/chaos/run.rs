@@ -17,6 +17,7 @@ use super::judge::{Findings, Stream, Work, judge};
 use super::kind::Kind;
 use super::later::{self, Later};
 use super::liveness::{self, Liveness};
+use super::once::Once;
 use super::ordered::Ordered;
 use super::pop::Pop;
 use super::report::Report;
@@ -113,6 +114,8 @@ pub struct RunOptions {
     pub secure: bool,
     /// Takes [backups](super::backups) during the faults.
     pub backups: bool,
+    /// Checks that a topic with `dedup.window` stores each message [once](super::once).
+    pub dedup: bool,
     /// What the schedule is made from.
     pub wishes: ScheduleOptions,
     /// For how long.
@@ -134,6 +137,7 @@ impl fmt::Display for RunOptions {
             (self.small_disks, "--small-disks "),
             (self.secure, "--secure "),
             (self.backups, "--backups "),
+            (self.dedup, "--dedup "),
         ] {
             if is_set {
                 f.write_str(flag)?;
@@ -148,6 +152,10 @@ pub fn run(wanted: &RunOptions) -> Result<Report> {
     let mut wishes = wanted.wishes.clone();
     if wanted.original {
         wishes.kinds.retain(|kind| kind.applies_to_original());
+    }
+    if wanted.dedup {
+        // Windows count in group time, which this fault moves by a year.
+        wishes.kinds.retain(|kind| *kind != Kind::MajorityClock);
     }
     ensure!(!wishes.kinds.is_empty(), "no fault is wanted");
     let mut run = Run::begin(wanted)?;
@@ -194,6 +202,7 @@ struct Run {
     /// `None` with RocketMQ.
     health: Option<Health>,
     backups: Option<Backups>,
+    once: Option<Once>,
     /// `None` without access control.
     intruder: Option<Intruder>,
     clocks: ClockHistory,
@@ -287,6 +296,7 @@ impl Run {
         let intruder = wanted
             .secure
             .then(|| Intruder::start(ground.subject.as_mut()));
+        let once = wanted.dedup.then(|| Once::start(ground.subject.as_mut()));
         let tails = [
             Tail::start_through(&members, TOPIC, &[0; QUEUES as usize]),
             Tail::start_through(&members, ORDERED, &[0; ORDERED_QUEUES as usize]),
@@ -302,6 +312,7 @@ impl Run {
             liveness,
             health: health.transpose()?,
             backups: wanted.backups.then(|| Backups::new(&history, trims)),
+            once: once.transpose()?,
             intruder: intruder.transpose()?,
             clocks: ClockHistory::default(),
             ordered: Ordered::start(&addresses, ORDERED, ORDERED_QUEUES, PACE),
@@ -491,6 +502,9 @@ impl Run {
         }
         if let Some(pop) = self.pop.take() {
             pop.finish(&self.clocks, &mut self.findings);
+        }
+        if let Some(once) = self.once.take() {
+            once.finish(self.ground.subject.as_mut(), &mut self.findings)?;
         }
         let trims = self.liveness.is_some();
         if let Some(liveness) = &mut self.liveness {

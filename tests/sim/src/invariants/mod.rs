@@ -12,6 +12,7 @@
 //! | [`single_delivery`] | at the end | the same, through changes of leader |
 //! | [`delivery_by_row`] | at the end | the same |
 //! | [`pop_promises`] | with `--pop`, at the end | what consumers were told |
+//! | [`exactly_once`] | with `--dedup`, at the end | what producers of a topic with `dedup.window` were told |
 //! | [`needed_records`] | when the log is trimmed, whenever a member begins to lead | rows that name records |
 //! | [`dense_offsets`] | at the end | RocketMQ's consume queues |
 //! | [`identical_segments`] | at the end | one log, byte for byte |
@@ -23,6 +24,7 @@ pub mod delivery;
 pub mod delivery_by_row;
 pub mod dense_offsets;
 pub mod election_safety;
+pub mod exactly_once;
 pub mod failover_time;
 pub mod identical_segments;
 pub mod leader_completeness;

@@ -2,6 +2,7 @@
 
 mod consumers;
 mod failover;
+mod keyed;
 mod life;
 mod membership;
 mod partial;
@@ -22,17 +23,19 @@ use raftmq_store::CommitLog;
 use raftmq_store::disk::{Disk, MemoryDisk, Open};
 
 use consumers::{CONSUMERS, Consumers};
+use keyed::{PRODUCERS, Producers};
 use partial::Stage;
 use process::Time;
 pub use process::run;
 
 use crate::corruption::Snapshot;
+use crate::dedup::Named;
 use crate::faults::Plan;
 use crate::history::{Check, EntryMark, History, QUEUES, Violation};
 use crate::invariants::failover_time::Outage;
 use crate::invariants::{
-    delivery, delivery_by_row, dense_offsets, identical_segments, liveness, log_matching,
-    no_acknowledged_loss, single_delivery, whole_steps,
+    delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments, liveness,
+    log_matching, no_acknowledged_loss, single_delivery, whole_steps,
 };
 use crate::member::{Member, Settings};
 use crate::net::{DiskLatency, Link, Network};
@@ -66,6 +69,7 @@ enum Due {
         consumer: usize,
         turn: u64,
     },
+    SendKeyed(usize),
     Offsets,
     Read,
     Trim,
@@ -93,6 +97,8 @@ enum Said {
     Read(usize, [Option<u64>; QUEUES], [u64; QUEUES]),
     /// To a consumer, in its turn.
     Consumed(usize, u64, Response),
+    /// To a producer, for an attempt.
+    Keyed(Option<usize>, usize, Vec<Named>),
     Stopped(usize, u64),
     /// Something went well that is counted.
     Done(&'static str),
@@ -107,6 +113,7 @@ struct Simulation {
     members: Vec<Member>,
     clients: Vec<Client>,
     consumers: Consumers,
+    producers: Producers,
     agenda: BTreeMap<(Nanos, u64), Due>,
     sequence: u64,
     history: History,
@@ -151,6 +158,7 @@ impl Simulation {
             digest: 0xCBF2_9CE4_8422_2325,
             clients: clients.collect(),
             consumers: Consumers::default(),
+            producers: Producers::default(),
             network,
             members: (0..plan.machines)
                 .map(|id| Member::new(id, settings))
@@ -211,6 +219,10 @@ impl Simulation {
         let pops = self.plan.pop;
         for consumer in (0..CONSUMERS).filter(|_| pops) {
             self.after(500 * MS, Due::Consume { consumer, turn: 0 });
+        }
+        let deduplicates = self.plan.dedup;
+        for producer in (0..PRODUCERS).filter(|_| deduplicates) {
+            self.after(500 * MS, Due::SendKeyed(producer));
         }
         self.after(500 * MS, Due::Offsets);
         self.after(500 * MS, Due::Read);
@@ -309,6 +321,10 @@ impl Simulation {
                 self.consume(consumer, turn);
                 Ok(())
             }
+            Due::SendKeyed(producer) => {
+                self.send_keyed(producer);
+                Ok(())
+            }
             Due::Offsets => {
                 self.after(150 * MS, Due::Offsets);
                 self.save_offsets()
@@ -403,6 +419,7 @@ impl Simulation {
         let marks: Option<Vec<_>> = belong.map(settled).collect();
         let equal = marks.is_some_and(|marks| marks.windows(2).all(|two| two[0] == two[1]));
         let is_quiet = self.closing && equal && self.clients.iter().all(|it| it.open.is_empty());
+        let is_quiet = is_quiet && self.producers.are_done();
         // Looked at last, as it is read from the database.
         let waits = |id: &usize| {
             let state = &self.members[*id].group()?.store().state;
@@ -422,6 +439,7 @@ impl Simulation {
             _ => {}
         }
         let replay = &self.history.replay;
+        exactly_once::check(&self.producers.attempts, replay)?;
         single_delivery::check(replay)?;
         delivery_by_row::check(replay)?;
         delivery::check(&self.history)?;
