@@ -2,8 +2,8 @@
 //!
 //! As long as they all fit into one entry, they are proposed in the order in which they came. When
 //! more are waiting, topics take turns, so that a topic with more messages than the group can store
-//! does not delay the others. Submissions of one topic stay in order; operations and steps take
-//! turns as if they were one more topic.
+//! does not delay the others. Submissions of one topic stay in order; operations, and steps
+//! other than deduplicated sends, take turns as if they were one more topic.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

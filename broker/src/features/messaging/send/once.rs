@@ -162,6 +162,7 @@ impl SendProcessor {
         let is_timer = record.topic() == name::TIMER_TOPIC;
         let is_delayed = is_timer || record.topic() == name::SCHEDULE_TOPIC;
         let real_queue = record.property(properties::REAL_QID).filter(|_| is_delayed);
+        let real_queue = real_queue.and_then(|it| it.parse().ok());
         let unique_key = record.property(properties::UNIQ_KEY);
         let recall_handle = || {
             let due_ms = record.property(properties::TIMER_OUT_MS)?.parse().ok()?;
@@ -170,7 +171,7 @@ impl SendProcessor {
         };
         Named {
             id: id::offset_message_id(record.store_host(), record.physical_offset()),
-            queue_id: (real_queue.and_then(|it| it.parse().ok())).unwrap_or(record.queue_id()),
+            queue_id: real_queue.unwrap_or_else(|| record.queue_id()),
             receipt: Receipt {
                 queue_offset: wire(record.queue_offset()),
                 msg_id: unique_key.map(str::to_owned),
