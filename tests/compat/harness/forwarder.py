@@ -5,7 +5,7 @@ import select
 import socket
 import socketserver
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 
 class Forwarder(socketserver.ThreadingTCPServer):
@@ -19,6 +19,8 @@ class Forwarder(socketserver.ThreadingTCPServer):
         self.target = target
         self.connections = 0
         self.bytes = 0
+        # Tells whether to close the connection instead of relaying these bytes from the target.
+        self.drops: Callable[[bytes], bool] = lambda _data: False
 
     def finish_request(self, request: object, client_address: object) -> None:
         assert isinstance(request, socket.socket)
@@ -28,6 +30,8 @@ class Forwarder(socketserver.ThreadingTCPServer):
             while True:
                 for ready in select.select(list(other), [], [])[0]:
                     if not (data := ready.recv(65536)):
+                        return
+                    if ready is server and self.drops(data):
                         return
                     self.bytes += len(data)
                     other[ready].sendall(data)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ..clusters import CLUSTER
 from ..paths import CACHE, PROJECT, binaries
-from ..process import Child, check, run
+from ..process import Child, check, free_port_base, run
 from ..registry import JAVA, Context, plain_case
 
 EXAMPLES = PROJECT / "examples"
@@ -61,6 +61,18 @@ def _run_example(name: str, ctx: Context) -> None:
         if name != "spring-boot":
             check(example.wait(60) == 0, f"the example failed (log: {example.log})")
 
+
+def _run_inbox(options: tuple[str, ...], status: int, verdict: str, _ctx: Context) -> None:
+    command = [EXAMPLES / "inbox/run.sh", "--port-base", free_port_base(range(61)), *options]
+    done = run(command, SECONDS)
+    stored = "stored for 2000 payments: 2000 payments and 2000 points"
+    is_right = done.returncode == status and f"{stored}\nthe balances are {verdict}" in done.stdout
+    check(is_right, f"run.sh exited with {done.returncode}:\n{done.stdout[-3000:]}")
+
+
+_inbox = partial(plain_case, tools=JAVA, shared=False, only="ours", waits=60, is_long=True)
+_inbox("examples/inbox")(partial(_run_inbox, (), 0, "exact"))
+_inbox("examples/inbox-without")(partial(_run_inbox, ("--no-inbox",), 1, "wrong"))
 
 for _name, _tools in TOOLS.items():
     # Only Go needs no download or build beyond those of the other cases.
