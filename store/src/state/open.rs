@@ -222,6 +222,7 @@ fn load(db: &DB, path: &Path) -> Result<Tables> {
         let time = db.get(&time).map_err(|error| failure(path, error))?;
         let time = time.and_then(|time| time.first_chunk().copied());
         tables.timer_time_ms = time.map_or(0, i64::from_be_bytes);
+        tables.dedup.link_loaded();
         let swept = tables.meta.swept;
         for queues in tables.queues.values_mut() {
             queues.iter_mut().for_each(|queue| queue.trimmed = swept);

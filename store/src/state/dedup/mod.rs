@@ -100,11 +100,13 @@ impl Index {
 
     /// Adds a row of the database; `None` if it is unreadable.
     pub(super) fn load(&mut self, topic: &str, block: u64, row: &[u8]) -> Option<()> {
-        let window = entry(&mut self.topics, topic);
-        let before = window.bytes();
-        window.load(block, row)?;
-        self.bytes += window.bytes() - before;
-        Some(())
+        entry(&mut self.topics, topic).load(block, row)
+    }
+
+    /// To be called after the last row.
+    pub(super) fn link_loaded(&mut self) {
+        self.topics.values_mut().for_each(Window::link_loaded);
+        self.bytes = self.topics.values().map(Window::bytes).sum();
     }
 }
 

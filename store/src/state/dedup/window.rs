@@ -1,8 +1,8 @@
 //! The keys of one topic, in the order in which they were stored and will expire.
 //!
 //! Keys have sequence numbers, and each links to the previous one in its hash bucket. So expiry
-//! only advances the first number, and the table grows by one bucket per key (linear hashing). A
-//! general hash map would stall apply whenever it rehashes millions of keys.
+//! only advances the first number, and the table grows and shrinks bucket by bucket (linear
+//! hashing). A general hash map would stall apply whenever it rehashes millions of keys.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -13,6 +13,8 @@ use crate::entry::{u32_at, u64_at};
 const BLOCK: u64 = 256;
 /// Fingerprint, position and second.
 const ENCODED: usize = 20;
+/// Buckets that one expiry gives up, which takes a few milliseconds.
+const MERGES_MAX: usize = 16 * 1024;
 /// The position of a key that was removed before it expired.
 const REMOVED: u64 = u64::MAX;
 
@@ -61,7 +63,11 @@ impl Window {
 
     pub(super) fn add(&mut self, fingerprint: u64, position: u64, second: u32) {
         self.dirty.insert(self.end / BLOCK);
+        if self.heads.len() as u64 <= self.len() {
+            self.add_bucket();
+        }
         self.push(fingerprint, position, second);
+        self.link(self.end - 1);
     }
 
     /// The positions with a fingerprint, newest first.
@@ -97,10 +103,9 @@ impl Window {
         self.blocks.drain(..(gone.end - gone.start) as usize);
         self.dirty.extend(gone);
         self.first = low;
-        if self.heads.len() as u64 > 4 * self.len() {
-            self.heads = vec![0; self.len() as usize];
-            (self.first..self.end).for_each(|number| self.link(number));
-        }
+        let spare = self.heads.len().saturating_sub(2 * self.len() as usize);
+        (0..spare.min(MERGES_MAX)).for_each(|_| self.remove_bucket());
+        self.heads.shrink_to(2 * self.heads.len());
     }
 
     pub(super) fn clear(&mut self) {
@@ -133,6 +138,7 @@ impl Window {
     }
 
     /// Adds a block from the database; `None` if it is unreadable or does not follow the last one.
+    /// Its keys are found only after [`link_loaded`](Self::link_loaded).
     pub(super) fn load(&mut self, block: u64, row: &[u8]) -> Option<()> {
         let first = block.checked_mul(BLOCK).filter(|it| *it < u64::MAX / 2)?;
         if self.blocks.is_empty() {
@@ -147,6 +153,12 @@ impl Window {
         Some(())
     }
 
+    /// One pass over a table of the final size is many times faster than growing it.
+    pub(super) fn link_loaded(&mut self) {
+        self.heads = vec![0; self.len() as usize];
+        (self.first..self.end).for_each(|number| self.link(number));
+    }
+
     fn push(&mut self, fingerprint: u64, position: u64, second: u32) {
         let last = self.blocks.back().and_then(|keys| keys.last());
         let key = Key {
@@ -155,30 +167,35 @@ impl Window {
             second: last.map_or(second, |last| last.second.max(second)),
             previous: 0,
         };
-        if self.heads.len() as u64 <= self.len() {
-            self.add_bucket();
-        }
         match self.blocks.back_mut() {
             Some(keys) if !self.end.is_multiple_of(BLOCK) => keys.push(key),
             _ => self.blocks.push_back(vec![key]),
         }
         self.end += 1;
-        self.link(self.end - 1);
     }
 
     /// Splits the bucket whose turn it is.
     fn add_bucket(&mut self) {
         let new = self.heads.len();
         self.heads.push(0);
-        let Some(bit) = new.checked_ilog2() else {
+        self.relink(new, 0);
+    }
+
+    /// Undoes the last split.
+    fn remove_bucket(&mut self) {
+        let head = self.heads.pop().unwrap_or(0);
+        self.relink(self.heads.len(), head);
+    }
+
+    /// Redistributes the keys of the bucket that `last` splits off from, and the chain at `head`.
+    fn relink(&mut self, last: usize, head: u64) {
+        let Some(bit) = last.checked_ilog2() else {
             return;
         };
-        let old = new - (1 << bit);
-        let head = std::mem::take(&mut self.heads[old]);
-        let numbers: Vec<u64> = self.chain(head).collect();
-        for number in numbers.into_iter().rev() {
-            self.link(number);
-        }
+        let origin = std::mem::take(&mut self.heads[last - (1 << bit)]);
+        let mut numbers: Vec<u64> = self.chain(origin).chain(self.chain(head)).collect();
+        numbers.sort_unstable();
+        numbers.into_iter().for_each(|number| self.link(number));
     }
 
     /// Makes a key the newest of its bucket.
@@ -265,6 +282,7 @@ mod tests {
         for (block, row) in rows {
             loaded.load(*block, row).unwrap();
         }
+        loaded.link_loaded();
         loaded
     }
 
