@@ -468,6 +468,11 @@ kill_one() {
     now="$(date +%s%3N)"
     rm -f "$DIR/run/$name.pid"
     echo "killed $name (port $(port_of "$name"), pid $pid) at $now ms, $(date -d "@${now:0:-3}" +%H:%M:%S).${now: -3}"
+    # Its ports stay in use until its last thread has exited, and a restart may follow at once.
+    for _ in {1..500}; do
+        [ "$(ps -o nlwp= -p "$pid" || echo 0)" -gt 1 ] || break
+        sleep 0.01
+    done
 }
 
 start_all() {
