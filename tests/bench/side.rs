@@ -132,6 +132,9 @@ impl Side {
                     "SYNC_FLUSH"
                 };
                 let mut options = options.with("flushDiskType", flush);
+                if kind == Kind::Dedup {
+                    options = options.with("dedupMemoryMax", "2147483648");
+                }
                 if kind == Kind::Earlier {
                     let folder = earlier.context("--earlier is missing")?;
                     options.programs = Some(Binaries::in_folder(folder)?);
