@@ -1,23 +1,20 @@
 //! The keys of the sends in flight, which the index does not have yet.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use crate::check::{Check, Verdict};
 
-/// A topic and a fingerprint.
-type Key = (Arc<str>, u64);
-
-/// Keys whose steps have no outcome yet, each with the waiters `W` for that outcome.
+/// Fingerprints whose steps have no outcome yet, each with the waiters `W` for that outcome. Topics
+/// share them: one key in two topics at once only makes the second send wait.
 #[derive(Debug)]
 pub struct Claims<W> {
-    claimed: HashMap<Key, Vec<W>>,
+    claimed: HashMap<u64, Vec<W>>,
 }
 
 /// The keys that one send has claimed.
 #[derive(Debug, Default)]
 #[must_use = "duplicates wait until it is released"]
-pub struct Claim(Vec<Key>);
+pub struct Claim(Vec<u64>);
 
 /// What the driver does next for a send.
 #[derive(Debug)]
@@ -56,18 +53,18 @@ impl<W> Claims<W> {
             let found = positions(&topic, fingerprint).into_iter();
             let found = found.filter(|position| !compared.contains(position));
             unknown.extend(found.map(|position| (item, position)));
-            keys.push((Arc::clone(&topic), fingerprint));
+            keys.push(fingerprint);
         }
         if !unknown.is_empty() {
             return Next::Compare(check, unknown);
         }
         if let Some(key) = keys.iter().find(|key| self.claimed.contains_key(*key)) {
-            return Next::Wait(check, self.claimed.entry(key.clone()).or_default());
+            return Next::Wait(check, self.claimed.entry(*key).or_default());
         }
         if !keys.is_empty() && (self.claimed.len() + keys.len()) as u64 > room {
             return Next::Full;
         }
-        let claimed = keys.iter().map(|key| (key.clone(), Vec::new()));
+        let claimed = keys.iter().map(|key| (*key, Vec::new()));
         self.claimed.extend(claimed);
         Next::Store(check.verdict(Claim(keys)))
     }

@@ -15,6 +15,11 @@ const BLOCK: u64 = 256;
 const ENCODED: usize = 20;
 /// Buckets that one expiry gives up, which takes a few milliseconds.
 const MERGES_MAX: usize = 16 * 1024;
+/// Most buckets that are added at once, so that their cache misses overlap.
+const SPLITS_MAX: usize = 32;
+/// The low bits of a head, which are a Bloom filter of its bucket. Most lookups end there, and so
+/// cost one cache miss.
+const FILTER_BITS: u32 = 16;
 /// The position of a key that was removed before it expired.
 const REMOVED: u64 = u64::MAX;
 
@@ -31,6 +36,19 @@ struct Key {
     previous: u32,
 }
 
+/// Random and odd, so that clients cannot aim their keys at one bucket.
+struct Multiplier(u64);
+
+impl Default for Multiplier {
+    fn default() -> Self {
+        Multiplier(RandomState::new().hash_one(0) | 1)
+    }
+}
+
+fn filter_bit(fingerprint: u64) -> u64 {
+    1 << (fingerprint % u64::from(FILTER_BITS))
+}
+
 #[derive(Default)]
 pub(super) struct Window {
     /// Invariant: the blocks from that of `first` on, all full except for the last.
@@ -38,12 +56,12 @@ pub(super) struct Window {
     /// The numbers of the keys that have not expired are `first..end`.
     first: u64,
     end: u64,
-    /// For each bucket, one more than the number of its newest key.
+    /// For each bucket, one more than the number of its newest key, above [`FILTER_BITS`].
     heads: Vec<u64>,
-    /// Seeded, so that clients cannot aim their keys at one bucket.
-    hasher: RandomState,
+    multiplier: Multiplier,
     /// Blocks that have changed or expired since the last cut.
     dirty: BTreeSet<u64>,
+    scratch: Vec<u64>,
 }
 
 impl Window {
@@ -64,7 +82,7 @@ impl Window {
     pub(super) fn add(&mut self, fingerprint: u64, position: u64, second: u32) {
         self.dirty.insert(self.end / BLOCK);
         if self.heads.len() as u64 <= self.len() {
-            self.add_bucket();
+            self.add_buckets((self.heads.len() / 1024).clamp(1, SPLITS_MAX));
         }
         self.push(fingerprint, position, second);
         self.link(self.end - 1);
@@ -140,7 +158,9 @@ impl Window {
     /// Adds a block from the database; `None` if it is unreadable or does not follow the last one.
     /// Its keys are found only after [`link_loaded`](Self::link_loaded).
     pub(super) fn load(&mut self, block: u64, row: &[u8]) -> Option<()> {
-        let first = block.checked_mul(BLOCK).filter(|it| *it < u64::MAX / 2)?;
+        let first = block
+            .checked_mul(BLOCK)
+            .filter(|it| *it < u64::MAX >> FILTER_BITS)?;
         if self.blocks.is_empty() {
             (self.first, self.end) = (first, first);
         }
@@ -174,11 +194,17 @@ impl Window {
         self.end += 1;
     }
 
-    /// Splits the bucket whose turn it is.
-    fn add_bucket(&mut self) {
-        let new = self.heads.len();
-        self.heads.push(0);
-        self.relink(new, 0);
+    /// Splits the buckets whose turn it is.
+    fn add_buckets(&mut self, count: usize) {
+        let new = self.heads.len()..self.heads.len() + count;
+        // Loads their newest keys into the CPU's cache.
+        let heads = new.clone().filter_map(origin).map(|it| self.heads[it]);
+        let newest = heads.filter_map(|head| self.newest(head));
+        std::hint::black_box(newest.fold(0, |sum, it| sum ^ self.key(it).position));
+        for bucket in new {
+            self.heads.push(0);
+            self.relink(bucket, 0);
+        }
     }
 
     /// Undoes the last split.
@@ -189,26 +215,32 @@ impl Window {
 
     /// Redistributes the keys of the bucket that `last` splits off from, and the chain at `head`.
     fn relink(&mut self, last: usize, head: u64) {
-        let Some(bit) = last.checked_ilog2() else {
+        let Some(origin) = origin(last).map(|it| std::mem::take(&mut self.heads[it])) else {
             return;
         };
-        let origin = std::mem::take(&mut self.heads[last - (1 << bit)]);
-        let mut numbers: Vec<u64> = self.chain(origin).chain(self.chain(head)).collect();
+        let mut numbers = std::mem::take(&mut self.scratch);
+        numbers.extend(self.chain(origin).chain(self.chain(head)));
         numbers.sort_unstable();
-        numbers.into_iter().for_each(|number| self.link(number));
+        numbers.drain(..).for_each(|number| self.link(number));
+        self.scratch = numbers;
     }
 
     /// Makes a key the newest of its bucket.
     fn link(&mut self, number: u64) {
-        let bucket = self.bucket(self.key(number).fingerprint);
-        let head = std::mem::replace(&mut self.heads[bucket], number + 1);
-        let distance = (head > self.first).then(|| u32::try_from(number + 1 - head).ok());
-        self.key_mut(number).previous = distance.flatten().unwrap_or(0);
+        let fingerprint = self.key(number).fingerprint;
+        let bucket = self.bucket(fingerprint);
+        let head = self.heads[bucket];
+        // Without a branch, the CPU need not wait for the head.
+        let is_live = u64::from(head >> FILTER_BITS > self.first);
+        let filter = (head % (1 << FILTER_BITS) * is_live) | filter_bit(fingerprint);
+        self.heads[bucket] = ((number + 1) << FILTER_BITS) | filter;
+        let distance = (number + 1 - (head >> FILTER_BITS)) * is_live;
+        self.key_mut(number).previous = u32::try_from(distance).unwrap_or(0);
     }
 
     fn bucket(&self, fingerprint: u64) -> usize {
         let mask = self.heads.len().next_power_of_two() - 1;
-        let bucket = self.hasher.hash_one(fingerprint) as usize & mask;
+        let bucket = (fingerprint.wrapping_mul(self.multiplier.0) >> 32) as usize & mask;
         match bucket < self.heads.len() {
             true => bucket,
             false => bucket & (mask >> 1),
@@ -217,16 +249,21 @@ impl Window {
 
     fn bucket_of(&self, fingerprint: u64) -> impl Iterator<Item = u64> {
         let head = self.heads.get(self.bucket(fingerprint));
+        let head = head.filter(|head| *head & filter_bit(fingerprint) != 0);
         self.chain(head.copied().unwrap_or(0))
     }
 
     /// The numbers of a bucket's keys that have not expired, newest first.
     fn chain(&self, head: u64) -> impl Iterator<Item = u64> {
-        let live = |number: &u64| *number >= self.first;
-        std::iter::successors(head.checked_sub(1).filter(live), move |number| {
+        std::iter::successors(self.newest(head), |number| {
             let previous = self.key(*number).previous;
-            Some(number - u64::from(previous)).filter(|it| previous > 0 && live(it))
+            Some(number - u64::from(previous)).filter(|it| previous > 0 && *it >= self.first)
         })
+    }
+
+    fn newest(&self, head: u64) -> Option<u64> {
+        let number = (head >> FILTER_BITS).checked_sub(1);
+        number.filter(|number| *number >= self.first)
     }
 
     fn place(&self, number: u64) -> (usize, usize) {
@@ -243,6 +280,11 @@ impl Window {
         let (block, nth) = self.place(number);
         &mut self.blocks[block][nth]
     }
+}
+
+/// The bucket that this one is split off from.
+fn origin(bucket: usize) -> Option<usize> {
+    Some(bucket - (1 << bucket.checked_ilog2()?))
 }
 
 /// Whether a row has the size of a block.
@@ -331,6 +373,21 @@ mod tests {
             let keys = window.load(block, &row).map_or(0, |()| row.len() / ENCODED);
             prop_assert_eq!(window.len(), keys as u64);
         }
+    }
+
+    #[test]
+    fn a_large_table_keeps_its_keys_while_it_grows_and_shrinks() {
+        let mut window = Window::default();
+        (0..100_000).for_each(|nth| window.add(nth, nth, (nth / 1000) as u32));
+        for second in [0, 70, 90, 99] {
+            window.expire(second);
+            for nth in 0..100_000 {
+                let expected = (nth / 1000 >= u64::from(second)).then_some(nth);
+                assert!(window.positions(nth).eq(expected), "{nth} at {second}");
+            }
+        }
+        (0..10).for_each(|_| window.expire(99));
+        assert_eq!((window.len(), window.heads.len()), (1000, 2000));
     }
 
     #[test]
