@@ -123,6 +123,11 @@ fn options(table: &BlockBasedOptions) -> Options {
     options.set_merge_operator_associative(block::MERGE, block::merge);
     options.set_write_buffer_size(32 * MIB);
     options.set_max_write_buffer_number(2);
+    // Every cut spans all kinds of rows, so compacting it rewrites the whole first level. Blocks
+    // never change once they are full, and a small first level lets them settle below it.
+    options.set_max_bytes_for_level_base(8 * MIB as u64);
+    options.set_target_file_size_base(4 * MIB as u64);
+    options.set_target_file_size_multiplier(4);
     options.set_max_background_jobs(2);
     options.set_max_open_files(256);
     // There are a few dozen files: one thread has opened them before RocksDB's default, sixteen
