@@ -80,7 +80,10 @@ def topics(browser, scene):
     browser.submit("Send message", {"Body": "later", "Keys": "timer-1", "Delay": "3600"}, "Send")
     browser.row("raftmq-console")
     browser.shot("topic")
+    window = ["updateTopic", "-c", CLUSTER, "-t", "scratch", "-a", "+dedup.window=120"]
+    run([binaries() / "mqadmin", *window, "-n", scene.cluster.namesrv])
     browser.open("topics/scratch")
+    browser.sees("Deduplication window", "120 s")
     browser.submit("Delete", {"Type the name": "scratch"}, "Delete")
     browser.row("orders")
     check([row["name"] for row in scene.api.get("topics")["rows"]] == ["orders"], "not deleted")
