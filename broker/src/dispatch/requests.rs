@@ -533,15 +533,16 @@ mod tests {
     fn each_code_has_its_policy() {
         let by_policy = [
             (
+                Leader(Deduplicated),
+                vec![SEND_MESSAGE, SEND_MESSAGE_V2, SEND_BATCH_MESSAGE],
+            ),
+            (
                 Leader(Never),
                 vec![
-                    SEND_MESSAGE,
                     CONSUMER_SEND_MSG_BACK,
                     UNLOCK_BATCH_MQ,
                     DELETE_SUBSCRIPTIONGROUP,
-                    SEND_MESSAGE_V2,
                     CLEAN_UNUSED_TOPIC,
-                    SEND_BATCH_MESSAGE,
                     RESUME_CHECK_HALF_MESSAGE,
                     DELETE_EXPIRED_COMMITLOG,
                     SET_MESSAGE_REQUEST_MODE,
