@@ -44,6 +44,7 @@ mod security;
 mod send_result;
 mod simple_consumer;
 mod subscription;
+mod turns;
 mod unique_key;
 
 pub use admin::Admin;

@@ -1,7 +1,6 @@
 //! Sending messages (RocketMQ: `DefaultMQProducer`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use raftmq_proto::body::MessageQueue;
@@ -19,6 +18,7 @@ use crate::prepare::{Prepared, Preparer};
 use crate::retry::{Verdict, attempt_timeout};
 use crate::route::{Route, queue_of_key};
 use crate::send_result::SendResult;
+use crate::turns::Turns;
 
 /// Settings of a [`Producer`].
 #[derive(Clone, Debug)]
@@ -70,8 +70,7 @@ impl ProducerOptions {
 pub struct Producer {
     instance: Instance,
     options: Arc<ProducerOptions>,
-    /// Index of the next send's queue, modulo the number of queues.
-    turn: Arc<AtomicUsize>,
+    turns: Arc<Turns>,
 }
 
 impl Producer {
@@ -95,7 +94,7 @@ impl Producer {
         Ok(Producer {
             instance,
             options: Arc::new(options),
-            turn: Arc::new(AtomicUsize::new(now_ms().unsigned_abs() as usize % 1024)),
+            turns: Arc::new(Turns::new(now_ms().unsigned_abs() as usize % 1024)),
         })
     }
 
@@ -192,7 +191,8 @@ impl Producer {
         let route = self.route_within(&prepared.topic, Instant::now(), timeout);
         let route = route.await?;
         let queue = self
-            .next_queue(&route, None)
+            .turns
+            .next(&route.publish_queues, None)
             .ok_or_else(|| Error::NoRoute {
                 topic: prepared.topic.clone(),
             })?;
@@ -268,7 +268,7 @@ impl Producer {
         let (mut attempts, mut counted) = (0, 0);
         loop {
             let route = self.route_within(&prepared.topic, begun, allowed).await?;
-            let Some(queue) = self.next_queue(&route, avoid.as_deref()) else {
+            let Some(queue) = self.turns.next(&route.publish_queues, avoid.as_deref()) else {
                 return Err(Error::NoRoute {
                     topic: prepared.topic,
                 });
@@ -319,21 +319,6 @@ impl Producer {
             unique_keys: &self.instance.inner.unique_keys,
             default_topic_queues: self.instance.inner.routes.default_queues(),
         }
-    }
-
-    /// The next queue in turn, and not one of the broker group `avoid` if another group has queues.
-    fn next_queue<'a>(&self, route: &'a Route, avoid: Option<&str>) -> Option<&'a MessageQueue> {
-        let queues = &route.publish_queues;
-        if queues.is_empty() {
-            return None;
-        }
-        for _ in 0..queues.len() {
-            let queue = &queues[self.turn.fetch_add(1, Ordering::Relaxed) % queues.len()];
-            if avoid != Some(queue.broker_name.as_str()) {
-                return Some(queue);
-            }
-        }
-        Some(&queues[self.turn.fetch_add(1, Ordering::Relaxed) % queues.len()])
     }
 }
 
