@@ -9,6 +9,7 @@ use raftmq_proto::command::Write;
 use raftmq_proto::dedup::Key;
 use raftmq_proto::message::properties::UNIQ_KEY;
 use raftmq_proto::message::record::{self, RecordRef};
+use smallvec::SmallVec;
 
 use crate::claims::Claim;
 use crate::identity::Identity;
@@ -18,7 +19,7 @@ use crate::identity::Identity;
 pub struct Check {
     topic: Arc<str>,
     records: BytesMut,
-    items: Vec<Item>,
+    items: SmallVec<[Item; 1]>,
     conflicts: u32,
 }
 
@@ -94,7 +95,7 @@ impl Check {
         records: BytesMut,
         fingerprint: impl Fn(Identity<'_>) -> u64,
     ) -> Check {
-        let (mut items, mut at) = (Vec::with_capacity(1), 0);
+        let (mut items, mut at) = (SmallVec::new(), 0);
         for record in record::records(&records).map_while(Result::ok) {
             let bytes = at..at + record.as_bytes().len();
             at = bytes.end;
@@ -182,8 +183,9 @@ impl Check {
         let is_new = |item: &&Item| matches!(item.state, State::New(_));
         let new = || self.items.iter().filter(is_new);
         let key = |(item, nth): (&Item, u32)| Some(Key::add(item.fingerprint?, &self.topic, nth));
-        let writes = new().zip(0..).filter_map(key).collect();
         let count = new().count();
+        let mut writes = Vec::with_capacity(count);
+        writes.extend(new().zip(0..).filter_map(key));
         let (records, duplicates) = if count == self.items.len() {
             (self.records, None)
         } else {

@@ -2,19 +2,22 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::RandomState;
+use smallvec::SmallVec;
+
 use crate::check::{Check, Verdict};
 
 /// Fingerprints whose steps have no outcome yet, each with the waiters `W` for that outcome. Topics
 /// share them: one key in two topics at once only makes the second send wait.
 #[derive(Debug)]
 pub struct Claims<W> {
-    claimed: HashMap<u64, Vec<W>>,
+    claimed: HashMap<u64, Vec<W>, RandomState>,
 }
 
 /// The keys that one send has claimed.
 #[derive(Debug, Default)]
 #[must_use = "duplicates wait until it is released"]
-pub struct Claim(Vec<u64>);
+pub struct Claim(SmallVec<[u64; 2]>);
 
 /// What the driver does next for a send.
 #[derive(Debug)]
@@ -34,7 +37,7 @@ pub enum Next<'a, W> {
 impl<W> Default for Claims<W> {
     fn default() -> Self {
         Claims {
-            claimed: HashMap::new(),
+            claimed: HashMap::default(),
         }
     }
 }
@@ -48,7 +51,7 @@ impl<W> Claims<W> {
         room: u64,
         positions: impl Fn(&str, u64) -> Vec<u64>,
     ) -> Next<'_, W> {
-        let (topic, mut keys, mut unknown) = (check.topic(), Vec::new(), Vec::new());
+        let (topic, mut keys, mut unknown) = (check.topic(), SmallVec::new(), Vec::new());
         for (item, fingerprint, compared) in check.open() {
             let found = positions(&topic, fingerprint).into_iter();
             let found = found.filter(|position| !compared.contains(position));

@@ -267,16 +267,15 @@ impl Command {
 
     /// The encoded command. No bytes at all are the empty command of time 0.
     pub fn encode(&self) -> Vec<u8> {
-        let ops = self
-            .ops
-            .iter()
-            .map(|op| WireOp {
-                op: Some(op.clone()),
-            })
-            .collect();
+        self.clone().into_bytes()
+    }
+
+    /// As [`encode`](Self::encode), without a copy of the operations.
+    pub fn into_bytes(self) -> Vec<u8> {
+        let ops = self.ops.into_iter().map(|op| WireOp { op: Some(op) });
         WireCommand {
             time_ms: self.time_ms,
-            ops,
+            ops: ops.collect(),
         }
         .encode_to_vec()
     }

@@ -57,12 +57,17 @@ impl<'a> Key<'a> {
 
     /// Reads the complete key of a write.
     pub fn decode(key: &'a [u8]) -> Option<Key<'a>> {
-        let (fingerprint, rest) = key.split_first_chunk()?;
-        let (topic, position) = rest.split_last_chunk()?;
+        let (prefix, position) = key.split_last_chunk()?;
+        Key::at(prefix, u64::from_be_bytes(*position))
+    }
+
+    /// Completes the key of a write from [`add`](Self::add) with its record's position.
+    pub fn at(prefix: &'a [u8], position: u64) -> Option<Key<'a>> {
+        let (fingerprint, topic) = prefix.split_first_chunk()?;
         Some(Key {
             fingerprint: u64::from_be_bytes(*fingerprint),
             topic: std::str::from_utf8(topic).ok()?,
-            position: u64::from_be_bytes(*position),
+            position,
         })
     }
 }

@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
-use raftmq_proto::command::{self, Command, Op};
+use raftmq_proto::command::{self, Command, Op, Write};
+use raftmq_proto::dedup::Key;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{record, sys_flag};
 use raftmq_proto::table;
 use raftmq_store::budget::WriteClass;
 use raftmq_store::entry::HEADER;
+use smallvec::SmallVec;
 
 use super::admission::Admitted;
 use super::submission::{
@@ -26,6 +28,9 @@ pub(super) struct Item {
     pub(super) admitted: Admitted,
 }
 
+/// Fingerprints, each with the index of its record.
+type Keys = SmallVec<[(u64, u32); 1]>;
+
 /// A submission, checked and ready to become part of an entry.
 #[derive(Default)]
 pub(super) struct Content {
@@ -39,8 +44,9 @@ pub(super) struct Content {
     ops: usize,
     /// The only operation is a step, and the messages belong to it.
     is_step: bool,
-    /// The step writes nothing but the keys of a deduplicated send.
-    is_keyed_send: bool,
+    /// The keys of a deduplicated send, if the step writes nothing else. Adjacent ones share a step
+    /// in the entry, which is cheaper to apply, so `command` is empty.
+    keys: Option<Keys>,
     /// The operations change the next queue offset of a queue, as deleting a topic does: they get
     /// an entry of their own, and the counters are loaded again after it.
     pub(super) renumbers: bool,
@@ -58,7 +64,7 @@ impl Content {
         let class = super::room::classify(&submission);
         let mut content = match submission {
             Submission::Messages(messages) => {
-                check_records(&messages)?;
+                check_records(&messages, false)?;
                 Content {
                     messages: Some(messages),
                     ..Content::default()
@@ -81,6 +87,10 @@ impl Content {
         };
         let messages = content.messages.iter().chain(&content.more);
         content.len = content.command.len() + messages.map(|m| m.records.len()).sum::<usize>();
+        if let (Some(keys), Some(topic)) = (&content.keys, content.topic()) {
+            content.len +=
+                FRAMING_MAX + keys.len() * (size_of::<u64>() + topic.len() + FRAMING_MAX);
+        }
         content.class = class;
         Ok(content)
     }
@@ -92,10 +102,7 @@ impl Content {
             writes,
         } = step;
         for messages in &messages {
-            check_records(messages)?;
-            if !record::records(&messages.records).all(|record| record.is_ok_and(|r| queued(&r))) {
-                return Err(malformed("a record of a step that stands in no queue"));
-            }
+            check_records(messages, true)?;
         }
         let records = messages.iter().map(|messages| messages.count).sum();
         for write in &writes {
@@ -104,23 +111,35 @@ impl Content {
                 return Err(malformed("a row of a step that cannot be stored"));
             }
         }
-        let is_key = |write: &command::Write| write.table == u32::from(table::DEDUP);
+        let keys = match &*messages {
+            [only] => keys_of(&writes, &only.topic),
+            _ => None,
+        };
+        let command = match keys {
+            Some(_) => Vec::new(),
+            None => encode(vec![Op::Step(command::Step { records, writes })]),
+        };
         let mut messages = messages.into_iter();
         Ok(Content {
             term,
-            is_keyed_send: messages.len() == 1 && writes.iter().all(is_key),
-            command: encode(vec![Op::Step(command::Step { records, writes })]),
+            keys,
+            command,
             ops: 1,
             is_step: true,
             messages: messages.next(),
-            more: messages.collect(),
+            // Collecting nothing would keep the allocation for as long as the submission waits.
+            more: if messages.len() > 0 {
+                messages.collect()
+            } else {
+                Vec::new()
+            },
             ..Content::default()
         })
     }
 
     /// The topic, if the submission is a send to it.
     pub(super) fn topic(&self) -> Option<&Arc<str>> {
-        let is_send = !self.is_step || self.is_keyed_send;
+        let is_send = !self.is_step || self.keys.is_some();
         let messages = self.messages.as_ref().filter(|_| is_send);
         messages.map(|messages| &messages.topic)
     }
@@ -137,8 +156,18 @@ impl Item {
     }
 }
 
+/// `None` unless all writes add keys of this topic.
+fn keys_of(writes: &[Write], topic: &str) -> Option<Keys> {
+    let key = |write: &Write| {
+        let adds = write.table == u32::from(table::DEDUP) && write.value.as_ref()?.is_empty();
+        let key = Key::at(&write.key, 0).filter(|key| adds && key.topic == topic)?;
+        Some((key.fingerprint, write.record?))
+    };
+    writes.iter().map(key).collect()
+}
+
 fn encode(ops: Vec<Op>) -> Vec<u8> {
-    Command { time_ms: 0, ops }.encode()
+    Command { time_ms: 0, ops }.into_bytes()
 }
 
 fn malformed(what: impl Into<String>) -> ProposeError {
@@ -147,10 +176,12 @@ fn malformed(what: impl Into<String>) -> ProposeError {
 
 /// Longest key of a row. It leaves room for the record's offset, which apply adds to some keys.
 const ROW_KEY_MAX: usize = 4096;
+/// Most bytes that protobuf adds to the key of a deduplicated send, or around a step's writes.
+const FRAMING_MAX: usize = 20;
 
 /// Checks that the bytes are what the submission says. Apply could not skip an unreadable record:
 /// it would stop every member of the group.
-fn check_records(messages: &Messages) -> Result<(), ProposeError> {
+fn check_records(messages: &Messages, is_step: bool) -> Result<(), ProposeError> {
     let Messages {
         topic,
         queue_id,
@@ -167,6 +198,9 @@ fn check_records(messages: &Messages) -> Result<(), ProposeError> {
                     record.topic(),
                     record.queue_id()
                 )));
+            }
+            Ok(record) if is_step && !queued(&record) => {
+                return Err(malformed("a record of a step that stands in no queue"));
             }
             Ok(_) => found += 1,
         }
@@ -285,13 +319,16 @@ pub(super) fn assemble(
     body.put_slice(&command);
 
     let mut under_way = Vec::with_capacity(items.len());
-    let mut ops = 0;
+    let (mut ops, mut is_after_keys) = (0, false);
     for item in items {
         let Item {
             content,
             mut waiter,
             admitted,
         } = item;
+        let has_keys = content.keys.is_some();
+        // It shares the step of the submission before it.
+        ops -= usize::from(std::mem::replace(&mut is_after_keys, has_keys) && has_keys);
         let all = || content.messages.iter().chain(&content.more);
         let count: u32 = all().map(|messages| messages.count).sum();
         let mut records = PhysicalOffsets::with_capacity(count as usize);
@@ -366,9 +403,7 @@ fn stamp(
 }
 
 fn encode_command(items: &[Item], time_ms: i64) -> Vec<u8> {
-    let commands = items.iter().map(|item| &item.content.command);
-    let mut commands = commands.filter(|command| !command.is_empty()).peekable();
-    if commands.peek().is_none() {
+    if items.iter().all(|item| item.content.ops == 0) {
         return Vec::new();
     }
     let mut command = Command {
@@ -376,10 +411,29 @@ fn encode_command(items: &[Item], time_ms: i64) -> Vec<u8> {
         ops: Vec::new(),
     }
     .encode();
-    for more in commands {
-        command.extend_from_slice(more);
+    let have_keys = |a: &Item, b: &Item| a.content.keys.is_some() && b.content.keys.is_some();
+    for items in items.chunk_by(have_keys) {
+        match items[0].content.keys {
+            Some(_) => command.extend(encode(vec![Op::Step(shared_step(items))])),
+            None => command.extend_from_slice(&items[0].content.command),
+        }
     }
     command
+}
+
+/// One step with the keys of all these sends. If apply rejects it, all are retried.
+fn shared_step(items: &[Item]) -> command::Step {
+    let (mut records, mut writes) = (0, Vec::with_capacity(items.len()));
+    for Item { content, .. } in items {
+        if let (Some(keys), Some(messages)) = (&content.keys, &content.messages) {
+            let add = |(fingerprint, nth): &(u64, u32)| {
+                Key::add(*fingerprint, &messages.topic, records + nth)
+            };
+            writes.extend(keys.iter().map(add));
+            records += messages.count;
+        }
+    }
+    command::Step { records, writes }
 }
 
 impl UnderWay {
@@ -427,7 +481,7 @@ mod tests {
     use super::*;
     use crate::proposer::admission::Admission;
     use parking_lot::Mutex;
-    use raftmq_proto::command::{PutKv, Write};
+    use raftmq_proto::command::PutKv;
     use raftmq_proto::message::record::NewRecord;
 
     type Outcome = Arc<Mutex<Option<Result<Stored, ProposeError>>>>;
@@ -598,6 +652,46 @@ mod tests {
         assert!(Content::new(vec![Op::Step(step)].into()).is_err());
     }
 
+    #[test]
+    fn adjacent_deduplicated_sends_share_a_step() {
+        let keyed = |fingerprint, flags: &[i32]| {
+            item(Step {
+                term: Some(3),
+                messages: vec![of_queue(0, flags)],
+                writes: vec![Key::add(fingerprint, "t", flags.len() as u32 - 1)],
+            })
+        };
+        let other = item(Step {
+            writes: vec![Write::put(9, *b"k", *b"v")],
+            ..Step::default()
+        });
+        let all = [
+            keyed(1, &[0, 0]),
+            ops("one"),
+            keyed(2, &[0, 0]),
+            other,
+            keyed(3, &[0]),
+        ];
+        let (items, outcomes): (Vec<Item>, Vec<Outcome>) = all.into_iter().unzip();
+        let admitted: usize = items.iter().map(|item| item.content.len).sum();
+        let (proposal, under_way) = assemble(items, 0, &mut Counters::default(), |_, _| 0);
+        assert!(proposal.body.len() <= admitted);
+
+        let command = Command::decode(&proposal.body[..proposal.command_len as usize]).unwrap();
+        let [Op::Step(shared), Op::Step(_), Op::Step(last), Op::PutKv(_)] = &*command.ops else {
+            panic!("{command:?}");
+        };
+        assert_eq!(shared.writes, [Key::add(1, "t", 1), Key::add(2, "t", 3)]);
+        assert_eq!((shared.records, last.records), (4, 1));
+        let applied = EntryApplied {
+            refused_ops: vec![0],
+            ..EntryApplied::default()
+        };
+        under_way.into_iter().for_each(|it| it.applied(&applied));
+        let is_stored = outcomes.iter().map(|it| it.lock().take().unwrap().is_ok());
+        assert!(is_stored.eq([false, true, false, true, true]));
+    }
+
     /// The records of a single submission become the entry's body without a copy, and the next
     /// entry continues their queue offsets.
     #[test]
@@ -619,12 +713,15 @@ mod tests {
     #[test]
     fn unreadable_submissions_are_refused() {
         let check = |bytes: &[u8], topic: &str, queue_id: i32, count: u32| {
-            check_records(&Messages {
-                topic: topic.into(),
-                queue_id,
-                records: bytes.into(),
-                count,
-            })
+            check_records(
+                &Messages {
+                    topic: topic.into(),
+                    queue_id,
+                    records: bytes.into(),
+                    count,
+                },
+                false,
+            )
         };
         let records = of_queue(2, &[0]).records;
         assert_eq!(check(&records, "t", 2, 1), Ok(()));

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::fast::RandomState;
 use raftmq_proto::body::{self, SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::command::{Command, OffsetRow, Op, Step, Write};
 use raftmq_proto::message::record::{RECORD_MIN, RecordRef};
@@ -27,6 +28,9 @@ const NAME_MAX: usize = i16::MAX as usize;
 /// Highest offset a queue may begin at: clients hold offsets in an `i64`, and there must be room
 /// for the messages that follow.
 const OFFSET_MAX: u64 = i64::MAX as u64 / 2;
+
+/// Most steps have records of no more queues than this.
+const QUEUES_USUAL: usize = 14;
 
 /// What became of one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -211,6 +215,13 @@ impl<'a> RowWrite<'a> {
     }
 }
 
+/// The key that a write adds to the index of deduplicated sends.
+fn added_key<'a>(write: &'a Write, records: &[ParsedRecord<'_>]) -> Option<dedup::Key<'a>> {
+    let is_key = write.table == u32::from(table::DEDUP) && write.value.is_some();
+    let record = records.get(write.record.filter(|_| is_key)? as usize)?;
+    dedup::Key::at(&write.key, record.unit.physical_offset)
+}
+
 /// What the observer is told after a call of apply.
 #[derive(Default)]
 pub(super) struct Changes {
@@ -300,12 +311,16 @@ impl Call<'_> {
 
     /// Applies a step with its records, or nothing of it; false when it is refused.
     fn step(&mut self, step: &Step, records: &[ParsedRecord<'_>]) -> bool {
-        let writes: Option<Vec<_>> = step
-            .writes
-            .iter()
-            .map(|write| RowWrite::parse(write, records))
-            .collect();
-        let Some(writes) = writes else { return false };
+        let (mut writes, mut keys) = (Vec::new(), Vec::new());
+        for write in &step.writes {
+            if let Some(key) = added_key(write, records) {
+                keys.push(key);
+            } else if let Some(row) = RowWrite::parse(write, records) {
+                writes.push(row);
+            } else {
+                return false;
+            }
+        }
         if records.len() != step.records as usize || !self.are_next(records) {
             return false;
         }
@@ -317,6 +332,7 @@ impl Call<'_> {
         for write in writes {
             self.write(&write);
         }
+        self.tables.dedup.add(&keys);
         true
     }
 
@@ -344,7 +360,7 @@ impl Call<'_> {
         if let [record] = records {
             return record.queue_offset == next(record);
         }
-        let mut queues = HashMap::new();
+        let mut queues = HashMap::with_capacity_and_hasher(QUEUES_USUAL, RandomState::default());
         records.iter().all(|record| {
             let queue = queues.entry((record.topic, record.queue_id));
             let next = queue.or_insert_with(|| next(record));
@@ -362,11 +378,10 @@ impl Call<'_> {
             is_new,
         } = write;
         if *table == table::DEDUP {
-            return match (dedup::Key::decode(key), value) {
-                (Some(key), Some(_)) => self.tables.dedup.add(key),
-                (Some(key), None) => self.tables.dedup.remove(key),
-                (None, _) => {}
-            };
+            if let (Some(key), None) = (dedup::Key::decode(key), value) {
+                self.tables.dedup.remove(key);
+            }
+            return;
         }
         match value {
             Some(value) => self.tables.rows.put(*table, key, value, *is_new),

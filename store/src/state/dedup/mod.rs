@@ -59,11 +59,14 @@ impl Index {
         }
     }
 
-    pub(super) fn add(&mut self, key: Key<'_>) {
-        let window = entry(&mut self.topics, key.topic);
-        let before = window.bytes();
-        window.add(key.fingerprint, key.position, self.second);
-        self.bytes += window.bytes() - before;
+    pub(super) fn add(&mut self, keys: &[Key<'_>]) {
+        for keys in keys.chunk_by(|a, b| a.topic == b.topic) {
+            let window = entry(&mut self.topics, keys[0].topic);
+            let before = window.bytes();
+            let keys = keys.iter().map(|key| (key.fingerprint, key.position));
+            window.add(keys, self.second);
+            self.bytes += window.bytes() - before;
+        }
     }
 
     pub(super) fn remove(&mut self, key: Key<'_>) {

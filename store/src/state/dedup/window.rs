@@ -15,8 +15,6 @@ const BLOCK: u64 = 256;
 const ENCODED: usize = 20;
 /// Buckets that one expiry gives up, which takes a few milliseconds.
 const MERGES_MAX: usize = 16 * 1024;
-/// Most buckets that are added at once, so that their cache misses overlap.
-const SPLITS_MAX: usize = 32;
 /// The low bits of a head, which are a Bloom filter of its bucket. Most lookups end there, and so
 /// cost one cache miss.
 const FILTER_BITS: u32 = 16;
@@ -61,7 +59,6 @@ pub(super) struct Window {
     multiplier: Multiplier,
     /// Blocks that have changed or expired since the last cut.
     dirty: BTreeSet<u64>,
-    scratch: Vec<u64>,
 }
 
 impl Window {
@@ -79,13 +76,14 @@ impl Window {
         (self.first < self.end).then(|| self.key(self.first).position)
     }
 
-    pub(super) fn add(&mut self, fingerprint: u64, position: u64, second: u32) {
-        self.dirty.insert(self.end / BLOCK);
-        if self.heads.len() as u64 <= self.len() {
-            self.add_buckets((self.heads.len() / 1024).clamp(1, SPLITS_MAX));
-        }
-        self.push(fingerprint, position, second);
-        self.link(self.end - 1);
+    /// Adds fingerprints with their positions. Each phase is one short loop over all of them, so
+    /// that their cache misses overlap.
+    pub(super) fn add(&mut self, keys: impl Iterator<Item = (u64, u64)>, second: u32) {
+        let first = self.end;
+        keys.for_each(|(fingerprint, position)| self.push(fingerprint, position, second));
+        self.dirty.extend(first / BLOCK..self.end.div_ceil(BLOCK));
+        self.resize(self.heads.len().max(self.len() as usize));
+        (first..self.end).for_each(|number| self.link(number));
     }
 
     /// The positions with a fingerprint, newest first.
@@ -122,7 +120,7 @@ impl Window {
         self.dirty.extend(gone);
         self.first = low;
         let spare = self.heads.len().saturating_sub(2 * self.len() as usize);
-        (0..spare.min(MERGES_MAX)).for_each(|_| self.remove_bucket());
+        self.resize(self.heads.len() - spare.min(MERGES_MAX));
         self.heads.shrink_to(2 * self.heads.len());
     }
 
@@ -194,35 +192,26 @@ impl Window {
         self.end += 1;
     }
 
-    /// Splits the buckets whose turn it is.
-    fn add_buckets(&mut self, count: usize) {
-        let new = self.heads.len()..self.heads.len() + count;
-        // Loads their newest keys into the CPU's cache.
-        let heads = new.clone().filter_map(origin).map(|it| self.heads[it]);
-        let newest = heads.filter_map(|head| self.newest(head));
-        std::hint::black_box(newest.fold(0, |sum, it| sum ^ self.key(it).position));
-        for bucket in new {
-            self.heads.push(0);
-            self.relink(bucket, 0);
+    /// Splits the buckets whose turn it is, or undoes the last splits.
+    fn resize(&mut self, buckets: usize) {
+        let (fewer, more) = (buckets.min(self.heads.len()), buckets.max(self.heads.len()));
+        let mut numbers = Vec::with_capacity(2 * (more - fewer));
+        self.heads.resize(more, 0);
+        for bucket in fewer..more {
+            for bucket in [bucket, fold(bucket, fewer)] {
+                let head = std::mem::take(&mut self.heads[bucket]);
+                numbers.extend(self.newest(head));
+            }
         }
-    }
-
-    /// Undoes the last split.
-    fn remove_bucket(&mut self) {
-        let head = self.heads.pop().unwrap_or(0);
-        self.relink(self.heads.len(), head);
-    }
-
-    /// Redistributes the keys of the bucket that `last` splits off from, and the chain at `head`.
-    fn relink(&mut self, last: usize, head: u64) {
-        let Some(origin) = origin(last).map(|it| std::mem::take(&mut self.heads[it])) else {
-            return;
-        };
-        let mut numbers = std::mem::take(&mut self.scratch);
-        numbers.extend(self.chain(origin).chain(self.chain(head)));
+        self.heads.truncate(buckets);
+        // Breadth first, as the steps along one chain would wait for each other.
+        let mut nth = 0;
+        while let Some(number) = numbers.get(nth) {
+            numbers.extend(self.previous(*number));
+            nth += 1;
+        }
         numbers.sort_unstable();
-        numbers.drain(..).for_each(|number| self.link(number));
-        self.scratch = numbers;
+        numbers.into_iter().for_each(|number| self.link(number));
     }
 
     /// Makes a key the newest of its bucket.
@@ -239,12 +228,8 @@ impl Window {
     }
 
     fn bucket(&self, fingerprint: u64) -> usize {
-        let mask = self.heads.len().next_power_of_two() - 1;
-        let bucket = (fingerprint.wrapping_mul(self.multiplier.0) >> 32) as usize & mask;
-        match bucket < self.heads.len() {
-            true => bucket,
-            false => bucket & (mask >> 1),
-        }
+        let hash = fingerprint.wrapping_mul(self.multiplier.0) >> 32;
+        fold(hash as usize, self.heads.len())
     }
 
     fn bucket_of(&self, fingerprint: u64) -> impl Iterator<Item = u64> {
@@ -255,10 +240,12 @@ impl Window {
 
     /// The numbers of a bucket's keys that have not expired, newest first.
     fn chain(&self, head: u64) -> impl Iterator<Item = u64> {
-        std::iter::successors(self.newest(head), |number| {
-            let previous = self.key(*number).previous;
-            Some(number - u64::from(previous)).filter(|it| previous > 0 && *it >= self.first)
-        })
+        std::iter::successors(self.newest(head), |number| self.previous(*number))
+    }
+
+    fn previous(&self, number: u64) -> Option<u64> {
+        let distance = self.key(number).previous;
+        Some(number - u64::from(distance)).filter(|it| distance > 0 && *it >= self.first)
     }
 
     fn newest(&self, head: u64) -> Option<u64> {
@@ -282,9 +269,10 @@ impl Window {
     }
 }
 
-/// The bucket that this one is split off from.
-fn origin(bucket: usize) -> Option<usize> {
-    Some(bucket - (1 << bucket.checked_ilog2()?))
+/// The bucket of a hash in a table of this size.
+fn fold(hash: usize, buckets: usize) -> usize {
+    let mask = buckets.next_power_of_two() - 1;
+    hash & (mask >> u32::from(hash & mask >= buckets))
 }
 
 /// Whether a row has the size of a block.
@@ -305,6 +293,7 @@ fn encode(keys: &[Key]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::iter::once;
 
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -350,11 +339,15 @@ mod tests {
                         window.expire(expired);
                     }
                     3 => drop(reload(&mut window, &mut rows)),
-                    _ => for nth in 0..number {
-                        position += 100;
-                        model.push(((nth * number) % FINGERPRINTS, position, second));
-                        window.add((nth * number) % FINGERPRINTS, position, second);
-                    },
+                    _ => {
+                        let key = |nth| ((nth * number) % FINGERPRINTS, position + nth);
+                        let keys: Vec<_> = (0..number).map(key).collect();
+                        position += number;
+                        model.extend(keys.iter().map(|key| (key.0, key.1, second)));
+                        for keys in keys.chunks([1, 3, 40, 400][what as usize % 4]) {
+                            window.add(keys.iter().copied(), second);
+                        }
+                    }
                 }
                 for fingerprint in 0..FINGERPRINTS {
                     let keys = model.iter().rev().filter(|key| key.0 == fingerprint);
@@ -378,7 +371,7 @@ mod tests {
     #[test]
     fn a_large_table_keeps_its_keys_while_it_grows_and_shrinks() {
         let mut window = Window::default();
-        (0..100_000).for_each(|nth| window.add(nth, nth, (nth / 1000) as u32));
+        (0..100_000).for_each(|nth| window.add(once((nth, nth)), (nth / 1000) as u32));
         for second in [0, 70, 90, 99] {
             window.expire(second);
             for nth in 0..100_000 {
@@ -393,9 +386,9 @@ mod tests {
     #[test]
     fn keys_from_the_future_expire_once_they_are_dated_back() {
         let mut window = Window::default();
-        window.add(1, 100, 9_000);
+        window.add(once((1, 100)), 9_000);
         window.date_back(50);
-        window.add(2, 200, 60);
+        window.add(once((2, 200)), 60);
         window.expire(55);
         assert_eq!((window.len(), window.first_position()), (1, Some(200)));
     }
