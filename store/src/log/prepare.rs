@@ -18,6 +18,8 @@ use super::segment::{Ahead, Segment};
 /// Bytes appended per second from which on a flush has so much to write that zeros ahead save no
 /// time.
 const FAST: f64 = 24.0 * 1024.0 * 1024.0;
+/// The same for the bytes of an average flush, on a disk that is too slow for that rate.
+const LARGE_FLUSH: u64 = 32 * 1024;
 /// How often the rate is measured while the thread is busy.
 const RECONSIDER: Duration = Duration::from_millis(50);
 /// Bytes prepared between two looks at the tail.
@@ -56,6 +58,24 @@ pub(crate) struct Preparer {
 struct State {
     closing: bool,
     wanted: bool,
+}
+
+/// How far the log had come at some time.
+#[derive(Clone, Copy)]
+struct Progress {
+    at: Instant,
+    tail: u64,
+    flushes: u64,
+}
+
+impl Progress {
+    fn of(shared: &Shared) -> Progress {
+        Progress {
+            at: Instant::now(),
+            tail: shared.end(),
+            flushes: shared.flusher.durations.counts().count(),
+        }
+    }
 }
 
 impl Preparer {
@@ -136,7 +156,7 @@ impl Preparer {
         let opened_at = shared.end();
         let mut verified = (Instant::now(), opened_at);
         let mut forgotten = Instant::now();
-        let mut pace = (Instant::now(), opened_at);
+        let mut pace = Progress::of(shared);
         loop {
             if verified.0.elapsed() >= VERIFIED_FOR {
                 shared.forget_verified(verified.1);
@@ -190,22 +210,23 @@ impl Preparer {
     }
 
     /// Chooses how to prepare the log, by how fast it has grown since the last call.
-    fn ahead(&self, last: &mut (Instant, u64), tail: u64) -> Ahead {
-        let (time, bytes) = (last.0.elapsed(), tail.saturating_sub(last.1));
-        *last = (Instant::now(), tail);
-        let fast = bytes as f64 >= FAST * time.as_secs_f64();
+    fn ahead(&self, last: &mut Progress, now: Progress) -> Ahead {
+        let last = std::mem::replace(last, now);
+        let (time, bytes) = (now.at - last.at, now.tail.saturating_sub(last.tail));
+        let flushes = now.flushes.saturating_sub(last.flushes).max(1);
+        let fast = bytes as f64 >= FAST * time.as_secs_f64() || bytes / flushes >= LARGE_FLUSH;
         match self.flush {
             FlushMode::Sync if !fast => Ahead::Zeros,
             FlushMode::Sync | FlushMode::Async { .. } => Ahead::Room,
         }
     }
 
-    fn prepare(&self, shared: &Shared, opened_at: u64, pace: &mut (Instant, u64)) -> Result<()> {
-        let mut ahead = self.ahead(pace, shared.end());
+    fn prepare(&self, shared: &Shared, opened_at: u64, pace: &mut Progress) -> Result<()> {
+        let mut ahead = self.ahead(pace, Progress::of(shared));
         loop {
             // Zeros may never catch up with a log that has become fast.
-            if pace.0.elapsed() >= RECONSIDER {
-                ahead = self.ahead(pace, shared.end());
+            if pace.at.elapsed() >= RECONSIDER {
+                ahead = self.ahead(pace, Progress::of(shared));
             }
             let step = match ahead {
                 Ahead::Zeros => ZEROS_STEP,
@@ -316,20 +337,26 @@ mod tests {
     /// Zeros are written only where a flush is waited for and has little to write.
     #[test]
     fn zeros_are_written_where_they_pay() {
-        let ahead = |flush, seconds: u64, bytes| {
+        let ahead = |flush, flushes, bytes| {
             let options = LogOptions {
                 flush,
                 ..LogOptions::new("/log")
             };
             let preparer = Preparer::new(&options);
-            let mut last = (Instant::now() - Duration::from_secs(seconds), MIB);
-            let ahead = preparer.ahead(&mut last, MIB + bytes);
-            assert_eq!(last.1, MIB + bytes);
+            let mut last = Progress {
+                at: Instant::now(),
+                tail: MIB,
+                flushes: 0,
+            };
+            let (at, tail) = (last.at + Duration::from_secs(10), MIB + bytes);
+            let ahead = preparer.ahead(&mut last, Progress { at, tail, flushes });
+            assert_eq!(last.tail, tail);
             ahead
         };
         let interval = Duration::from_millis(500);
-        assert_eq!(ahead(FlushMode::Sync, 10, 2 * MIB), Ahead::Zeros);
-        assert_eq!(ahead(FlushMode::Sync, 10, 300 * MIB), Ahead::Room);
+        assert_eq!(ahead(FlushMode::Sync, 100, 2 * MIB), Ahead::Zeros);
+        assert_eq!(ahead(FlushMode::Sync, 50, 2 * MIB), Ahead::Room);
+        assert_eq!(ahead(FlushMode::Sync, 50_000, 300 * MIB), Ahead::Room);
         assert_eq!(ahead(FlushMode::Async { interval }, 10, 0), Ahead::Room);
     }
 
