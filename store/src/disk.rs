@@ -95,7 +95,8 @@ pub trait DiskFile: Send + Sync {
     }
     /// Has the page cache read a range from the device in the background.
     fn prefetch(&self, _offset: u64, _size: u64) {}
-    /// Makes reads through this handle fetch only the pages that they need.
+    /// Makes reads through this handle fetch only the pages that they need, and leave the file's
+    /// access time alone.
     fn disable_readahead(&self) {}
     /// Returns once all bytes written before (and the size needed to read them) are durable.
     /// Never retry it after an error.

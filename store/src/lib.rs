@@ -39,6 +39,7 @@ pub use entry::{EntryKind, LogId, NewEntry, StoredEntry};
 pub use error::{Error, Result};
 pub use identity::Identity;
 pub use import::NewStore;
+pub use log::checked::Records;
 pub use log::{
     CommitLog, FlushCallback, FlushMode, Hole, LogBase, LogOptions, LogStats, Refill, ScrubCursor,
     ScrubStep, SegmentInfo,

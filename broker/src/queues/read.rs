@@ -1,4 +1,4 @@
-//! Reads of units and records. What is in memory is read at once and without a copy.
+//! Reads of units and records. What is in memory is read at once.
 //!
 //! Invariant: no event loop waits for the disk. A read that has to wait first hands its thread's
 //! other tasks to another thread, so it delays only its own task. A task that serves many requests,
@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_store::pending::PendingRow;
-use raftmq_store::{Boundary, CommitLog, Result, State, StoredEntry, Unit, cached};
+use raftmq_store::{Boundary, CommitLog, Records, Result, State, StoredEntry, Unit, cached};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Records that are fetched together with one that is not in memory.
@@ -72,14 +72,15 @@ pub(crate) fn record<'a>(
 }
 
 /// The records of ascending units; `None` if one was trimmed.
-pub(crate) fn records(state: &State, units: &[Unit]) -> Result<Option<Vec<Bytes>>> {
-    let mut records = Vec::with_capacity(units.len());
-    while let rest @ [unit, next @ ..] = &units[records.len()..] {
+pub(crate) fn records(state: &State, units: &[Unit]) -> Result<Option<Records>> {
+    let mut records = Records::default();
+    while let rest @ [unit, next @ ..] = &units[records.each.len()..] {
         let run = state.cached_records(rest);
-        if !run.is_empty() {
-            records.extend(run);
+        if !run.each.is_empty() {
+            records.has_copies |= run.has_copies;
+            records.each.extend(run.each);
         } else if let Some(record) = record(state, unit, next.iter())? {
-            records.push(record);
+            records.each.push(record);
         } else {
             return Ok(None);
         }

@@ -1,4 +1,5 @@
-//! The threads on which pulls wait for the disk.
+//! Where pulls are read other than on their connection's task: on threads that may wait for the
+//! disk, or on tasks of their own.
 //!
 //! Cold reads and flushes share a device, where a flush waits behind the reads that are queued. So
 //! while the log grows, pulls take turns. One pull's records still keep the device busy.
@@ -8,12 +9,14 @@ use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::base::runtime::{Runtime, spawn_blocking};
 
 const THREADS: usize = 16;
+/// A connection stops reading requests only when responses are queued, so few may be outstanding.
+const TASKS: usize = 8;
 /// Pulls take turns for this long after the log was last seen to grow.
 const WRITING_FOR: Duration = Duration::from_secs(1);
 /// A turn ends after this time, so that a stalled read does not stop the others.
@@ -23,6 +26,7 @@ const TURN_MAX: Duration = Duration::from_millis(50);
 pub(crate) struct Readers {
     runtime: Runtime,
     threads: Arc<Semaphore>,
+    tasks: Arc<Semaphore>,
     turn: Arc<Semaphore>,
     /// The end of the log, and when it was first seen there.
     log_end: Mutex<(u64, Instant)>,
@@ -33,9 +37,15 @@ impl Readers {
         Readers {
             runtime,
             threads: Arc::new(Semaphore::new(THREADS)),
+            tasks: Arc::new(Semaphore::new(TASKS)),
             turn: Arc::new(Semaphore::new(1)),
             log_end: Mutex::new((0, Instant::now())),
         }
+    }
+
+    /// Allows one read on a task of its own, unless enough are running.
+    pub(crate) fn try_task(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.tasks).try_acquire_owned().ok()
     }
 
     /// `log_end` is the current end of this member's log.

@@ -200,6 +200,9 @@ impl DiskFile for RealFile {
 
     fn disable_readahead(&self) {
         self.advise(0, 0, libc::POSIX_FADV_RANDOM);
+        // SAFETY: fcntl on a descriptor that `self.file` keeps open. It fails for a file of another
+        // user, whose reads are then only a little slower.
+        unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_SETFL, libc::O_NOATIME) };
     }
 
     fn sync_data(&self) -> io::Result<()> {

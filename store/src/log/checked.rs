@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cached;
+use crate::disk::DiskFile;
 use crate::error::Result;
 
 use super::segment::Segment;
@@ -19,6 +20,9 @@ const PIECE: u32 = 64 * 1024;
 /// Records with at most this between them are verified with one system call, which costs about as
 /// much as copying the gap.
 const RUN_GAP_MAX: u64 = 4 * 1024;
+/// Most bytes of scattered records that are returned as copies. Unlike slices of the map, they take
+/// memory for as long as a slow consumer has not read them.
+const COPIED_MAX: u64 = 64 * 1024;
 /// Records with less than this between them are fetched in one request to the device.
 const GAP_MAX: u64 = 32 * 1024;
 /// Bytes fetched after records that are that close, as their reader needs most of the log.
@@ -27,6 +31,15 @@ const READAHEAD: u64 = 2 * 1024 * 1024;
 const DENSE_FROM: usize = 8;
 /// Linux shortens longer advice to the device's readahead window.
 const ADVICE_MAX: u64 = 128 * 1024;
+
+/// Verified records, in the order of the log.
+#[derive(Debug, Default)]
+pub struct Records {
+    /// The bytes of each.
+    pub each: Vec<Bytes>,
+    /// Whether some are on the heap, and not slices of the mapped log.
+    pub has_copies: bool,
+}
 
 /// The checksum of a record's bytes. 0 stands for none, which only costs a slower read.
 pub(crate) fn checksum(record: &[u8]) -> u32 {
@@ -41,7 +54,7 @@ impl CommitLog {
         &self,
         records: impl Iterator<Item = (Range<u64>, u32)> + Clone,
         limit: u64,
-    ) -> Option<Vec<Bytes>> {
+    ) -> Option<Records> {
         let start = records.clone().next()?.0.start;
         let segment = self.shared().segment(start)?;
         // Trusted records need no read at all.
@@ -60,28 +73,17 @@ impl CommitLog {
         records.first()?;
         self.shared().require_file(&segment).ok()?;
         let file = segment.file_for_records().ok()?;
-        let (mut intact, mut buffer) = (Vec::with_capacity(records.len()), Vec::new());
-        while let rest @ [(first, _), ..] = &records[intact.len()..] {
-            let run = &rest[..run_length(rest)];
-            let size = (run[run.len() - 1].0.end - first.start) as usize;
-            buffer.resize(buffer.len().max(size), 0);
-            if file.read_cached(&mut buffer[..size], first.start).is_err() {
-                break;
-            }
-            for (record, expected) in run {
-                let (at, size) = (
-                    (record.start - first.start) as usize,
-                    record.end - record.start,
-                );
-                match segment.slice(record.start, size) {
-                    Some(slice) if checksum(&buffer[at..][..size as usize]) == *expected => {
-                        intact.push(slice);
-                    }
-                    _ => return Some(intact),
-                }
-            }
-        }
-        Some(intact)
+        let bytes: u64 = records.iter().map(|(it, _)| it.end - it.start).sum();
+        let close = records
+            .windows(2)
+            .filter(|two| run_length(two) == 2)
+            .count();
+        let has_copies = 2 * close < records.len() && bytes <= COPIED_MAX;
+        let each = match has_copies {
+            true => copies(&*file, &records, bytes as usize),
+            false => slices(&*file, &records, &segment),
+        };
+        Some(Records { each, has_copies })
     }
 
     /// Has the device read these ascending ranges of the log concurrently, without waiting for it.
@@ -131,6 +133,52 @@ impl Shared {
         }
         self.check(segment, position)
     }
+}
+
+/// The intact prefix of scattered records, in the buffer in which they were verified. Through the
+/// map, each of them would cost a page fault.
+fn copies(file: &dyn DiskFile, records: &[(Range<u64>, u32)], bytes: usize) -> Vec<Bytes> {
+    let size = |record: &Range<u64>| (record.end - record.start) as usize;
+    let (mut buffer, mut at) = (vec![0; bytes], 0);
+    let intact = records.iter().take_while(|(record, expected)| {
+        let copy = &mut buffer[at..][..size(record)];
+        at += copy.len();
+        file.read_cached(copy, record.start).is_ok() && checksum(copy) == *expected
+    });
+    let intact = &records[..intact.count()];
+    // The memory budget counts only the records.
+    buffer.truncate(intact.iter().map(|(record, _)| size(record)).sum());
+    let mut buffer = Bytes::from(buffer.into_boxed_slice());
+    intact
+        .iter()
+        .map(|(record, _)| buffer.split_to(size(record)))
+        .collect()
+}
+
+/// The intact prefix of these records, as slices of the map.
+fn slices(file: &dyn DiskFile, records: &[(Range<u64>, u32)], segment: &Segment) -> Vec<Bytes> {
+    let (mut intact, mut buffer) = (Vec::with_capacity(records.len()), Vec::new());
+    while let rest @ [(first, _), ..] = &records[intact.len()..] {
+        let run = &rest[..run_length(rest)];
+        let size = (run[run.len() - 1].0.end - first.start) as usize;
+        buffer.resize(buffer.len().max(size), 0);
+        if file.read_cached(&mut buffer[..size], first.start).is_err() {
+            break;
+        }
+        for (record, expected) in run {
+            let (at, size) = (
+                (record.start - first.start) as usize,
+                record.end - record.start,
+            );
+            match segment.slice(record.start, size) {
+                Some(slice) if checksum(&buffer[at..][..size as usize]) == *expected => {
+                    intact.push(slice);
+                }
+                _ => return intact,
+            }
+        }
+    }
+    intact
 }
 
 /// How many of these records are read with one system call; at least the first.
@@ -268,9 +316,17 @@ mod tests {
             (start..start + record.len() as u64, checksum(record))
         });
         let records: Vec<_> = records.collect();
-        let run = |limit| log.cached_records(records.iter().cloned(), limit).unwrap();
+        let run = |limit| {
+            log.cached_records(records.iter().cloned(), limit)
+                .unwrap()
+                .each
+        };
         assert_eq!(run(u64::MAX), intact);
         assert_eq!(run(records[2].0.end - 1), intact[..2]);
+        let all = log
+            .cached_records(records.iter().cloned(), u64::MAX)
+            .unwrap();
+        assert_eq!(all.has_copies, body_bytes == 40_000);
         let flipped = [intact[1][30] ^ 1];
         disk.damage(&Path::new(DIR).join(file_name(0)), position + 30, &flipped);
         assert_eq!(run(u64::MAX), intact[..1]);

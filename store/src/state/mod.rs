@@ -21,6 +21,7 @@ pub(crate) mod open;
 mod persist;
 mod queue;
 mod read;
+mod recent;
 pub(crate) mod rows;
 mod scrub;
 mod table;
@@ -134,6 +135,7 @@ struct Inner {
     persister: Mutex<Persister>,
     sweep: Mutex<Sweep>,
     keys: KeyIndex,
+    recent: recent::RecentBlocks,
     /// The first damage that was found in the database.
     damage: OnceLock<String>,
     /// Called when damage is found, see [`State::on_damage`].
@@ -187,6 +189,7 @@ impl State {
             log,
             format,
             options,
+            recent: recent::RecentBlocks::new(),
             applied_end: AtomicU64::new(tables.meta.applied_end),
             log_start: AtomicU64::new(tables.meta.log_start),
             persisted: RwLock::new(Persisted {

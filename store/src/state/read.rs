@@ -12,6 +12,7 @@ use raftmq_proto::message::record;
 use crate::cached;
 use crate::entry::{LogId, u32_at, u64_at};
 use crate::error::{Error, Result};
+use crate::log::checked::Records;
 
 use super::queue::{BLOCK_UNITS, QueueBounds, Unit};
 use super::{Boundary, State, block, rows};
@@ -174,8 +175,10 @@ impl State {
         while at < memory_begin {
             let (nth, within) = (at / BLOCK_UNITS, at % BLOCK_UNITS);
             let count = (BLOCK_UNITS - within).min(memory_begin - at);
-            let bytes = self.inner.block(storage_id, nth)?;
-            if !bytes.is_some_and(|bytes| block::copy(&bytes, within, count, &mut units)) {
+            if !self
+                .inner
+                .copy_units((storage_id, nth), within, count, &mut units)?
+            {
                 if self
                     .tables()
                     .queue(topic, queue_id)
@@ -207,7 +210,7 @@ impl State {
 
     /// The records of the first of these ascending units, as far as they can be verified without
     /// the disk; possibly none. They share one lookup of their file, and close ones a system call.
-    pub fn cached_records(&self, units: &[Unit]) -> Vec<Bytes> {
+    pub fn cached_records(&self, units: &[Unit]) -> Records {
         let log_start = self.log_start();
         let units = units
             .iter()
@@ -303,6 +306,23 @@ impl super::Inner {
         }
         let limit = self.applied_end.load(Ordering::Acquire);
         self.log.record_at(physical_offset, known, limit)
+    }
+
+    /// As [`block::copy`], for a block of a queue.
+    fn copy_units(
+        &self,
+        id: (u32, u64),
+        first: u64,
+        count: u64,
+        out: &mut Vec<Unit>,
+    ) -> Result<bool> {
+        if self.recent.copy(id, first, count, out) {
+            return Ok(true);
+        }
+        let row = self.block(id.0, id.1)?.unwrap_or_default();
+        let is_copied = block::copy(&row, first, count, out);
+        self.recent.keep(id, row);
+        Ok(is_copied)
     }
 
     /// A block of units from the database.

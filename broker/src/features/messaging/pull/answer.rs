@@ -92,7 +92,7 @@ impl PullProcessor {
             Status::Found => self.stats.found(&group, &topic, &reading.records),
             _ => self.stats.missed(),
         }
-        let mut is_mapped = true;
+        let mut is_mapped = reading.is_mapped;
         if pending.request.language == LanguageCode::GO && !reading.records.is_empty() {
             // Go's orderly consumer sends a failed message back to its store host, and suspends the
             // queue for as long as that former leader is down.

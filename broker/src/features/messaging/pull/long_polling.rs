@@ -100,7 +100,7 @@ impl PullProcessor {
 
     /// Reads the queue of a held pull once more. With `may_hold`, a message has woken the pull: it is held again if its SQL92 expression,
     /// which the table does not know, excludes that message. Otherwise its client would pull again for each message that it does not want.
-    fn read_again(self: &Arc<Self>, pull: Pull, may_hold: bool) {
+    pub(super) fn read_again(self: &Arc<Self>, pull: Pull, may_hold: bool) {
         let Some(pull) = self.check_again(pull) else {
             return;
         };

@@ -1,7 +1,7 @@
 //! Pulls (request codes 11 and 361), and the check whether a client's subscription can be served (46). RocketMQ: `PullMessageProcessor`.
 //!
 //! ```text
-//! request ─▶ checks ─▶ read ─▶ answer: slices of the log, not copied
+//! request ─▶ checks ─▶ read ─▶ answer
 //!                        ├ not in memory ─▶ read once more, on a thread of `Readers` ─▶ answer
 //!                        └ nothing there ─▶ HoldTable ─(arrival, timeout, change of leader)─▶ read once more ─▶ answer
 //! ```
@@ -27,9 +27,10 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{Header, LARGE_PULL_FIELD, PullMessageRequestHeader};
 use raftmq_proto::message::{name, pull_sys_flag};
 use raftmq_raft::Group;
+use raftmq_store::Records;
 use raftmq_store::state::{State, Unit};
 
-use crate::base::request::{Outcome, PendingRequest, Refusal};
+use crate::base::request::{Outcome, PendingRequest, Refusal, wire};
 use crate::base::runtime::Runtime;
 use crate::config::PullConfig;
 use crate::features::clients::Clients;
@@ -43,6 +44,10 @@ use checks::{Allowed, PullContext, PullRefusal};
 use hold::HoldTable;
 pub(crate) use long_polling::{HOLD_MAX_MS, Waker};
 use read::{Queue, ReadLimits, Reading};
+
+/// A pull of this many messages is read on a task of its own. A consumer has one connection for all
+/// its queues, and verifying their records on that connection's task would limit it to one core.
+const BACKLOG_MIN: i64 = 16;
 
 /// Whether this member answers a pull as the leader or as a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +107,7 @@ impl Queue for AppliedQueue<'_> {
         queues::record(self.state, unit, next.iter()).map_err(|error| error.to_string())
     }
 
-    fn records(&self, units: &[Unit]) -> Result<Option<Vec<Bytes>>, String> {
+    fn records(&self, units: &[Unit]) -> Result<Option<Records>, String> {
         queues::records(self.state, units).map_err(|error| error.to_string())
     }
 }
@@ -233,6 +238,17 @@ impl PullProcessor {
             pull.pending.refuse(refusal);
             return None;
         }
+        if !may_return
+            && self.has_backlog(&pull)
+            && let Some(permit) = self.readers.try_task()
+        {
+            let processor = Arc::clone(self);
+            self.runtime.spawn(async move {
+                processor.read_again(pull, false);
+                drop(permit);
+            });
+            return None;
+        }
         let Ok(outcome) = queues::now(|| self.read(&pull)) else {
             self.read_from_disk(pull, false);
             return None;
@@ -246,6 +262,16 @@ impl PullProcessor {
             outcome => self.answer(pull, outcome),
         }
         None
+    }
+
+    fn has_backlog(&self, Pull { header, .. }: &Pull) -> bool {
+        let end = self
+            .group
+            .store()
+            .state
+            .next_offset(&header.topic, header.queue_id);
+        let waiting = wire(end).saturating_sub(header.queue_offset);
+        waiting.min(header.max_msg_nums.into()) >= BACKLOG_MIN
     }
 
     /// Checks a pull by what this member knows now.

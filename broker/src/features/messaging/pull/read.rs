@@ -7,6 +7,7 @@ use raftmq_proto::code::response;
 use raftmq_proto::filter::TagFilter;
 use raftmq_proto::header::PullMessageRequestHeader;
 use raftmq_proto::message::record::RecordRef;
+use raftmq_store::Records;
 use raftmq_store::state::Unit;
 
 use crate::features::messaging::subscriptions::expressions::Selector;
@@ -27,8 +28,16 @@ pub(crate) trait Queue {
     /// `next` are the units whose records are likely to be read afterwards.
     fn record(&self, unit: &Unit, next: &[Unit]) -> Result<Option<Bytes>, String>;
     /// The records of all these units, as by [`record`](Self::record).
-    fn records(&self, units: &[Unit]) -> Result<Option<Vec<Bytes>>, String> {
-        units.iter().map(|unit| self.record(unit, &[])).collect()
+    fn records(&self, units: &[Unit]) -> Result<Option<Records>, String> {
+        let each = units.iter().map(|unit| self.record(unit, &[]));
+        Ok(each.collect::<Result<Option<_>, _>>()?.map(mapped))
+    }
+}
+
+fn mapped(each: Vec<Bytes>) -> Records {
+    Records {
+        each,
+        has_copies: false,
     }
 }
 
@@ -138,8 +147,10 @@ pub(crate) struct Reading {
     pub(crate) next: u64,
     pub(crate) min: u64,
     pub(crate) max: u64,
-    /// Records, in order: slices of the log.
+    /// Records, in order.
     pub(crate) records: Vec<Bytes>,
+    /// Whether all of them are slices of the log.
+    pub(crate) is_mapped: bool,
     /// Physical offset after the last message looked at.
     pub(crate) end: u64,
 }
@@ -156,6 +167,7 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
         min,
         max,
         records: Vec::new(),
+        is_mapped: true,
         end: 0,
     };
     if max == 0 {
@@ -186,9 +198,9 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
         true => Status::NoMatchedMessage,
         false => Status::Found,
     };
-    let records = match records.into_iter().collect() {
-        Some(evaluated) => Some(evaluated),
-        None => queue.records(&units)?,
+    let records = match records.len() == units.len() {
+        true => Some(mapped(records)),
+        false => queue.records(&units)?,
     };
     let Some(records) = records else {
         // The log was trimmed in the meantime. The next pull from this offset is told where the queue begins now.
@@ -199,7 +211,8 @@ pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, 
         next,
         min,
         max,
-        records,
+        records: records.each,
+        is_mapped: !records.has_copies,
         end,
     })
 }
@@ -208,7 +221,7 @@ struct Selection {
     /// The units that passed the filter.
     units: Vec<Unit>,
     /// The record of each, if the SQL92 expression had to read it.
-    records: Vec<Option<Bytes>>,
+    records: Vec<Bytes>,
     bytes: usize,
     /// Number of units examined, whether taken or filtered out.
     examined: u64,
@@ -238,6 +251,7 @@ fn select_units(queue: &impl Queue, wish: ReadLimits<'_>, from: u64) -> Result<S
         if units.is_empty() {
             break;
         }
+        taken.units.reserve(units.len().min(wish.messages_max));
         budget -= units.len().min(budget);
         for (nth, unit) in units.iter().enumerate() {
             let end = unit.physical_offset + u64::from(unit.size);
@@ -256,7 +270,7 @@ fn select_units(queue: &impl Queue, wish: ReadLimits<'_>, from: u64) -> Result<S
                 }
                 taken.bytes += size;
                 taken.units.push(*unit);
-                taken.records.push(record);
+                taken.records.extend(record);
             }
             taken.examined += 1;
             taken.end = end;
