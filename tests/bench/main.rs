@@ -43,6 +43,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use clap::builder::RangedU64ValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use raftmq_tests::figures::{Series, ms, say};
 use raftmq_tests::serial::turn;
@@ -72,6 +73,15 @@ fn main() -> Result<()> {
             bytes: 1024,
         }];
     }
+    if let Some(wanted) = matches.get_many::<usize>("callers") {
+        let wanted: Vec<usize> = wanted.copied().collect();
+        let sends = wanted.into_iter().map(|callers| Work::Send {
+            callers,
+            bytes: 1024,
+        });
+        works.retain(|work| !matches!(work, Work::Send { .. }));
+        works.splice(..0, sends);
+    }
     let earlier = matches.get_one::<PathBuf>("earlier").cloned();
     let runtime = tokio::runtime::Runtime::new().context("start a runtime")?;
     let mut running = Vec::new();
@@ -100,6 +110,9 @@ fn main() -> Result<()> {
     for works in [others, many_topics] {
         for _ in 0..number(&matches, "rounds") {
             runtime.block_on(round(&works, &mut running, &mut report));
+            // A side inherits background work from the one before it, so each gets every place.
+            let first = running.len().min(1);
+            running.rotate_left(first);
         }
     }
     // Last, because it replaces the processes whose cost is measured.
@@ -184,6 +197,11 @@ fn command() -> Command {
             "works",
             "Only these: send, batch, drain, pop, latency, fanout, topics, sparse, shared",
         ))
+        .arg(
+            list("callers", "Sends of 1 KiB from so many callers, instead of the usual ones")
+                .value_name("N,…")
+                .value_parser(RangedU64ValueParser::<usize>::new().range(1..=65_536)),
+        )
         .arg(
             Arg::new("security")
                 .long("security")

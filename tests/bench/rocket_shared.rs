@@ -14,9 +14,10 @@ use raftmq_tests::figures::say;
 use raftmq_tests::page_cache::{Files, commit_log};
 use raftmq_tests::wait::pause;
 use raftmq_tests::wire::Connection;
+use tokio::sync::Mutex;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::replay::replay;
+use crate::replay::Replayer;
 use crate::rocket::{A_MOMENT, TOPIC, create, leader};
 use crate::shared::STRIDE;
 use crate::work::{Outcome, SHARED_RATE, SHARED_TOPICS, micros};
@@ -27,6 +28,7 @@ pub(crate) struct SharedTopics {
     nameservers: String,
     producer: Producer,
     topics: Arc<[String]>,
+    replayer: Mutex<Option<Replayer>>,
 }
 
 impl SharedTopics {
@@ -36,6 +38,7 @@ impl SharedTopics {
             nameservers: nameservers.to_owned(),
             producer: producer.clone(),
             topics: topics.collect(),
+            replayer: Mutex::default(),
         }
     }
 
@@ -70,8 +73,20 @@ impl SharedTopics {
     }
 
     pub(crate) async fn replay(&self, topic: usize) -> Result<Outcome> {
-        let (nameservers, topic) = (self.nameservers.clone(), self.topics[topic].clone());
-        spawn_blocking(move || replay(&leader(&nameservers)?, [&topic].into_iter())).await?
+        let mut kept = self.replayer.lock().await;
+        let (last, nameservers) = (kept.take(), self.nameservers.clone());
+        let topic = self.topics[topic].clone();
+        let replayed = spawn_blocking(move || {
+            // Between two rounds, the server may close the connection, or another may lead.
+            let mut replayer = match last.filter(|it| it.used.elapsed() < A_MOMENT) {
+                Some(replayer) => replayer,
+                None => Replayer::connect(&leader(&nameservers)?)?,
+            };
+            anyhow::Ok((replayer.replay([&topic].into_iter())?, replayer))
+        });
+        let (outcome, replayer) = replayed.await??;
+        *kept = Some(replayer);
+        Ok(outcome)
     }
 
     pub(crate) async fn sends(&self, replays: bool, time: Duration) -> Result<Outcome> {
@@ -81,10 +96,8 @@ impl SharedTopics {
         let stopped = stop.clone();
         let replay_all = move || {
             let topics = topics.iter().cycle().step_by(STRIDE);
-            replay(
-                &leader(&nameservers)?,
-                topics.take_while(|_| !stopped.load(Relaxed)),
-            )
+            Replayer::connect(&leader(&nameservers)?)?
+                .replay(topics.take_while(|_| !stopped.load(Relaxed)))
         };
         let replaying = replays.then(|| spawn_blocking(replay_all));
         let outcome = self.send_steadily(time).await;

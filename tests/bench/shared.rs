@@ -93,10 +93,12 @@ impl Backlogs {
         is_cold: bool,
         time: Duration,
     ) -> Result<Outcome> {
-        if !is_cold {
-            let files = self.files.clone();
-            spawn_blocking(move || load(&files)).await??;
-        }
+        let warm = if is_cold {
+            Arc::default()
+        } else {
+            self.files.clone()
+        };
+        let _locked = spawn_blocking(move || load(&warm)).await??;
         let (mut outcome, mut cost) = (Outcome::default(), Cost::default());
         let started = Instant::now();
         while started.elapsed() < time {

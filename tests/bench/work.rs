@@ -110,6 +110,7 @@ impl Work {
             Work::Sparse { is_cold: true },
             Work::Shared { replays: false },
             Work::Shared { replays: true },
+            Work::Topics { count: 1 },
             Work::Topics { count: 200 },
             Work::Topics { count: 2000 },
         ]);
@@ -144,6 +145,7 @@ impl Work {
             Work::Send { callers: 1, bytes } => format!("send, 1 caller, {bytes} B"),
             Work::Send { callers, bytes } => format!("send, {callers} callers, {bytes} B"),
             Work::Batch => format!("send {BATCH} × 1 KiB at once, 16 callers"),
+            Work::Topics { count: 1 } => "send to 1 topic, 64 callers, 1 KiB".to_owned(),
             Work::Topics { count } => format!("send to {count} topics, 64 callers, 1 KiB"),
             Work::Drain => "drain a backlog, 1 KiB".to_owned(),
             Work::Pop(Acks::Batch) => "receive 32 × 1 KiB, batch ack".to_owned(),
@@ -294,8 +296,9 @@ impl Load {
         if work.has_many_topics() && !self.creates_topics {
             return Ok(false);
         }
-        // The Java systems need many minutes to create that many queues.
-        if matches!(work, Work::Topics { count } if count > SHARED_TOPICS) && !self.is_ours {
+        // The other counts show how RaftMQ scales. The Java systems need many minutes to create
+        // thousands of topics.
+        if matches!(work, Work::Topics { count } if count != SHARED_TOPICS) && !self.is_ours {
             return Ok(false);
         }
         if work.shares_broker() {

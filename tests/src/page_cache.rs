@@ -7,6 +7,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use memmap2::{MmapOptions, MmapRaw};
 
 /// Bytes that a process has read since its start.
 #[derive(Debug, Clone, Copy, Default)]
@@ -109,16 +110,21 @@ pub fn evict(processes: &[u32], files: &Files) -> Result<()> {
     Ok(())
 }
 
-/// Reads these files into the page cache.
-pub fn load(files: &Files) -> Result<()> {
+/// Reads these files into the page cache. If this process may lock that much memory, they stay there
+/// until the result is dropped: some virtual machines reclaim pages although memory is free.
+pub fn load(files: &Files) -> Result<Vec<MmapRaw>> {
+    let mut locked = Vec::new();
     for (path, bytes) in files {
         // A file may have been deleted meanwhile.
         if let Ok(file) = File::open(path) {
-            let mut part = std::io::Read::take(file, *bytes);
-            std::io::copy(&mut part, &mut std::io::sink()).context("read a file of the store")?;
+            let mut part = std::io::Read::take(&file, *bytes);
+            let read = std::io::copy(&mut part, &mut std::io::sink());
+            let length = usize::try_from(read.context("read a file of the store")?)?;
+            let map = MmapOptions::new().len(length).map_raw_read_only(&file)?;
+            locked.extend(map.lock().is_ok().then_some(map));
         }
     }
-    Ok(())
+    Ok(locked)
 }
 
 fn unmap(process: u32, files: &Files) -> Result<()> {
