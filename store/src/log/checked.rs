@@ -323,13 +323,34 @@ mod tests {
         };
         assert_eq!(run(u64::MAX), intact);
         assert_eq!(run(records[2].0.end - 1), intact[..2]);
-        let all = log
-            .cached_records(records.iter().cloned(), u64::MAX)
-            .unwrap();
-        assert_eq!(all.has_copies, body_bytes == 40_000);
         let flipped = [intact[1][30] ^ 1];
         disk.damage(&Path::new(DIR).join(file_name(0)), position + 30, &flipped);
         assert_eq!(run(u64::MAX), intact[..1]);
+    }
+
+    #[test]
+    fn scattered_records_are_copied_up_to_a_corrupt_one() {
+        let disk = MemoryDisk::new();
+        let (log, ..) = filled(&disk, 10_000);
+        let entries = log.read(0, 3, None).unwrap();
+        let intact = [0, 2].map(|nth| entries[nth].records_slice().to_vec());
+        let records = [0, 1].map(|nth| {
+            let start = entries[2 * nth].position + HEADER as u64;
+            (
+                start..start + intact[nth].len() as u64,
+                checksum(&intact[nth]),
+            )
+        });
+        let read = || {
+            log.cached_records(records.iter().cloned(), u64::MAX)
+                .unwrap()
+        };
+        let before = read();
+        let path = Path::new(DIR).join(file_name(0));
+        disk.damage(&path, records[1].0.start + 30, &[intact[1][30] ^ 1]);
+        assert!(before.has_copies);
+        assert_eq!(before.each, intact);
+        assert_eq!(read().each, intact[..1]);
     }
 
     fn records(count: u64, every: u64) -> impl Iterator<Item = Range<u64>> + Clone {
