@@ -21,6 +21,7 @@ const SAID: &[(&str, &str)] = &[
         "initSecurity",
         "-d security --hosts mq1,mq2,mq3 --install-dir /etc/raftmq/security",
     ),
+    ("resetLink", "-c RaftCluster -l east -s first"),
     (
         "resetOffsetByTime",
         "-g GroupTest -t TopicTest -s 2026-01-31#08:00:00:000",
@@ -34,6 +35,10 @@ const SAID: &[(&str, &str)] = &[
     (
         "updateBrokerConfig",
         "-c RaftCluster -a true -k fileReservedTime -v 72",
+    ),
+    (
+        "updateLink",
+        "-c RaftCluster -l east -f 192.168.1.1:9876 -t TopicTest",
     ),
     (
         "updateNamesrvConfig",
@@ -92,6 +97,7 @@ fn sample(long: &str) -> &'static str {
         "group" | "groupName" | "consumerGroup" | "srcGroup" => "GroupTest",
         "destGroup" => "GroupTest2",
         "producerGroup" => "ProducerTest",
+        "linkName" => "east",
         "memberId" => "n2",
         "replacement" => "n3",
         "address" => "192.168.0.4:40911",

@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = &files![
     "pages/cluster.js",
     "pages/consumer.js",
     "pages/dead-letters.js",
+    "pages/links.js",
     "pages/lists.js",
     "pages/login.js",
     "pages/message.js",

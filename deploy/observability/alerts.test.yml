@@ -120,3 +120,21 @@ tests:
         exp_samples:
           - {labels: '{reason="continuing"}', value: 1}
           - {labels: '{reason="nameserver"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'raftmq_link_lag_seconds{link="current"}', values: 1x10}
+      - {series: 'raftmq_link_lag_seconds{link="late"}', values: 0+60x10}
+      - {series: 'raftmq_link_lag_seconds{link="paused"}', values: 0+60x10}
+      - {series: 'raftmq_link_paused{link="paused"}', values: 1x10}
+      - {series: 'raftmq_link_failing{link="failing"}', values: 1x10}
+      - {series: 'raftmq_link_skipped_total{link="current"}', values: 7x10}
+      - {series: 'raftmq_link_skipped_total{link="trimmed",instance="a"}', values: 0x4 stale}
+      - {series: 'raftmq_link_skipped_total{link="trimmed",instance="b"}', values: _x5 7x5}
+    promql_expr_test:
+      - expr: sum by (alertname, link) (ALERTS{alertname=~"RaftMQLink.*",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftMQLinkBehind",link="failing"}', value: 1}
+          - {labels: '{alertname="RaftMQLinkBehind",link="late"}', value: 1}
+          - {labels: '{alertname="RaftMQLinkSkipped",link="trimmed"}', value: 1}

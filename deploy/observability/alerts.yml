@@ -177,3 +177,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been rejecting requests for 15 minutes, or would outside audit mode: {{ $labels.reason }}"
           action: "The server's log names the client's address and the cause. Correct its credentials or its policy, or block the address."
+
+      - alert: RaftMQLinkBehind
+        expr: (raftmq_link_lag_seconds > 60 or raftmq_link_failing == 1) unless raftmq_link_paused == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.group }} fails, or is more than a minute behind"
+          action: "mqadmin linkStatus names the cause. A queue whose source was rewound waits for resetLink."
+
+      - alert: RaftMQLinkSkipped
+        # Only the leader has the series, and the next one continues its count.
+        expr: >-
+          max by (cluster, namespace, job, release, group, link) (raftmq_link_skipped_total)
+          > min by (cluster, namespace, job, release, group, link) (min_over_time(raftmq_link_skipped_total[1h]))
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} of {{ $labels.group }} has skipped messages within the last hour"
+          action: "mqadmin linkStatus -l names the offsets. Keep messages in the source for longer."

@@ -225,6 +225,14 @@ codes! {
         RAFT_PENDING_MESSAGES = 41_012,
         /// RaftMQ's own request, between members: the clients that are connected to one.
         RAFT_MEMBER_CLIENTS = 41_013,
+        /// RaftMQ's own request: creates or changes a topic link.
+        RAFT_UPDATE_LINK = 41_014,
+        /// RaftMQ's own request: settings and progress of topic links.
+        RAFT_LINK_STATUS = 41_015,
+        /// RaftMQ's own request: moves the cursors of a topic link.
+        RAFT_RESET_LINK = 41_016,
+        /// RaftMQ's own request: deletes a topic link.
+        RAFT_DELETE_LINK = 41_017,
     }
 }
 

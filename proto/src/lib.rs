@@ -21,6 +21,7 @@ pub mod filter;
 pub mod frame;
 pub mod header;
 pub mod json;
+pub mod link;
 pub mod message;
 pub mod properties_file;
 mod read;

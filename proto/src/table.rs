@@ -53,6 +53,10 @@ tables! {
     /// Keys of deduplicated sends; see [`crate::dedup`]. Apply puts them into an index from which
     /// they expire, so this table has no rows.
     DEDUP = 10 "dedup";
+    /// Topic links, by name. The value is JSON, and can hold a password: tools must not print it.
+    LINKS = 11 "links";
+    /// How far each link has copied each source queue; see [`crate::link`].
+    LINK_CURSORS = 12 "linkCursors";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -87,7 +91,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 5 | users, policies and accounts; an older member would enforce none of them |
 /// | 6 | units have their record's checksum; an older member would misread their tags codes |
 /// | 7 | writes to [`DEDUP`]; an older leader would store duplicates |
-pub const FEATURE_LEVEL_NEWEST: u32 = 7;
+/// | 8 | [`LINKS`]; an older leader would not run them |
+pub const FEATURE_LEVEL_NEWEST: u32 = 8;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -100,10 +105,12 @@ pub const FEATURE_LEVEL_ACCESS: u32 = 5;
 pub const FEATURE_LEVEL_CHECKSUMS: u32 = 6;
 /// The level from which topics may deduplicate sends.
 pub const FEATURE_LEVEL_DEDUP: u32 = 7;
+/// The level from which topic links may be stored.
+pub const FEATURE_LEVEL_LINKS: u32 = 8;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {
-    matches!(table, USERS | ACCOUNTS)
+    matches!(table, USERS | ACCOUNTS | LINKS)
 }
 
 /// The key of a row that belongs to a record: `prefix`, then the record's physical offset.

@@ -10,6 +10,7 @@ mod consumer_progress;
 mod dedup;
 mod delete_topic;
 mod groups;
+mod links;
 mod list_file;
 mod live;
 mod members;
@@ -119,6 +120,7 @@ pub fn all() -> Vec<Command> {
     all.extend(servers::COMMANDS);
     all.extend(access::COMMANDS);
     all.extend(members::COMMANDS);
+    all.extend(links::COMMANDS);
     all
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftmq_proto::body::MessageRequestMode;
+use raftmq_proto::link::{PULL_BYTES_MAX, PULL_MESSAGES_MAX};
 use raftmq_proto::{address, properties_file, table};
 use raftmq_store::inspect::Marks;
 
@@ -521,6 +522,10 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
         request_mode.ok_or_else(|| refused("defaultMessageRequestMode", mode, "PULL or POP"))?;
     let pop_share = values.number("defaultPopShareQueueNum", -1, i32::MAX.into());
     let messages_max = count(values, "maxTransferCountOnMessageInMemory", 1, 10_000);
+    let bytes_max = count(values, "maxTransferBytesOnMessageInMemory", 1, 8 * MIB);
+    let is_count_given = values.is_given("maxTransferCountOnMessageInMemory");
+    let is_size_given = values.is_given("maxTransferBytesOnMessageInMemory");
+    let given_or = |is_given, given, larger| if is_given { given } else { larger };
     Ok(PullSettings {
         request_mode,
         pop_share: i32::try_from(pop_share).unwrap_or(-1),
@@ -532,11 +537,12 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
             retries_by_queue: values.flag("useSeparateRetryQueue"),
         },
         messages_max,
-        large_messages_max: match values.is_given("maxTransferCountOnMessageInMemory") {
-            true => messages_max,
-            false => 256,
-        },
-        bytes_max: count(values, "maxTransferBytesOnMessageInMemory", 1, 8 * MIB),
+        large_messages_max: given_or(is_count_given, messages_max, 256),
+        bytes_max,
+        link_max: (
+            given_or(is_count_given, messages_max, PULL_MESSAGES_MAX),
+            given_or(is_size_given, bytes_max, PULL_BYTES_MAX),
+        ),
         examine_max: count(values, "maxFilterMessageSize", 20, 20 * 100_000) / 20,
         long_polling: values.flag("longPollingEnable"),
         short_polling: millis(values, "shortPollingTimeMills", 1, 60_000),

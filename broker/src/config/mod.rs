@@ -296,6 +296,8 @@ pub struct PullSettings {
     pub large_messages_max: usize,
     /// `maxTransferBytesOnMessageInMemory`: bytes of one answer; its first message always passes.
     pub bytes_max: usize,
+    /// Both limits for a link's pull.
+    pub link_max: (usize, usize),
     /// `maxFilterMessageSize` in consume queue units of 20 bytes: how many one pull may examine.
     pub examine_max: usize,
     /// `longPollingEnable`.

@@ -31,6 +31,7 @@ use crate::base::runtime::Runtime;
 use crate::config::tls::TlsConfig;
 use crate::features::admin::Admin;
 use crate::features::clients::Clients;
+use crate::features::messaging::links::Links;
 use crate::features::messaging::locks::Locks;
 use crate::features::messaging::offsets::{Offsets, mark_progress, mark_rewind};
 use crate::features::messaging::pop::Pops;
@@ -61,6 +62,7 @@ pub(crate) struct Dispatch {
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) stalled: Arc<StalledConsumers>,
     pub(crate) admin: Arc<Admin>,
+    pub(crate) links: Arc<Links>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) runtime: Runtime,

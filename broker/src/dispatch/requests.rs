@@ -338,6 +338,16 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RAFT_TRANSFER_LEADER                => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.transfer_leader(r)))),
 
+        // Topic links. They write to any topic and hold passwords, so only super users change them.
+        RAFT_UPDATE_LINK                    => row(Grant, cluster, ConfirmedLeader(Idempotent),
+            Later(|d, r| Box::pin(d.links.update(r)))),
+        RAFT_RESET_LINK                     => row(Grant, cluster, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.links.reset(r)))),
+        RAFT_DELETE_LINK                    => row(Grant, cluster, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.links.delete(r)))),
+        RAFT_LINK_STATUS                    => row(List, cluster, ConfirmedLeader(Reads),
+            Later(|d, r| Box::pin(d.links.status(r)))),
+
         // Access control
         UPDATE_AND_CREATE_ACL_CONFIG        => GRANT,
         DELETE_ACL_CONFIG                   => GRANT,
@@ -587,6 +597,7 @@ mod tests {
                     QUERY_CONSUME_TIME_SPAN,
                     QUERY_CORRECTION_OFFSET,
                     GET_BROKER_CONSUME_STATS,
+                    RAFT_LINK_STATUS,
                 ],
             ),
             (
@@ -602,6 +613,7 @@ mod tests {
                     AUTH_CREATE_ACL,
                     AUTH_UPDATE_ACL,
                     AUTH_DELETE_ACL,
+                    RAFT_UPDATE_LINK,
                 ],
             ),
             (
@@ -615,6 +627,8 @@ mod tests {
                     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST,
                     CLONE_GROUP_OFFSET,
                     UPDATE_AND_GET_GROUP_FORBIDDEN,
+                    RAFT_RESET_LINK,
+                    RAFT_DELETE_LINK,
                 ],
             ),
             (

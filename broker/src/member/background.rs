@@ -88,6 +88,7 @@ impl Processors {
             Arc::clone(&self.offsets) as _,
             Arc::clone(&self.dispatch.stalled) as _,
             Arc::clone(&self.dispatch.pops) as _,
+            Arc::clone(&self.dispatch.links) as _,
             Arc::clone(&self.timers) as _,
             Arc::clone(&self.transactions) as _,
             Arc::new(Relocator {

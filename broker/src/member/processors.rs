@@ -26,6 +26,7 @@ use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::Dedup;
+use crate::features::messaging::links::Links;
 use crate::features::messaging::locks::Locks;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pop::Pops;
@@ -200,6 +201,17 @@ impl Processors {
             dedup: Arc::clone(&dedup),
             claims: Arc::default(),
         });
+        let links = Arc::new(Links {
+            group: group.clone(),
+            names: names.clone(),
+            addresses: Arc::clone(&addresses),
+            metadata: metadata.clone(),
+            registered: Arc::clone(&registered),
+            stats: Arc::clone(&stats),
+            send: node.send.clone(),
+            tls: node.tls.connector.clone(),
+            term: Mutex::default(),
+        });
         let dispatch = Arc::new_cyclic(|dispatch: &Weak<Dispatch>| {
             let sends = Arc::new(SendProcessor {
                 group: group.clone(),
@@ -248,6 +260,7 @@ impl Processors {
                 offsets: Arc::clone(&offsets),
                 stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls))),
                 admin,
+                links,
                 timers: Arc::clone(&timers),
                 transactions: Arc::clone(&transactions),
                 runtime,

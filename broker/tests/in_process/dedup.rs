@@ -35,7 +35,7 @@ fn set_window(topic: &str, seconds: &str) -> RemotingCommand {
 
 async fn with_window(leader: Member, seconds: &str) -> Member {
     let level = leader.group().raise_feature_level().await;
-    assert_eq!(level, FEATURE_LEVEL_DEDUP);
+    assert!(level >= FEATURE_LEVEL_DEDUP);
     succeeds(&leader, set_window("T", seconds)).await;
     leader
 }

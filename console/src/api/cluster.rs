@@ -47,6 +47,14 @@ pub(super) async fn doctor(brokers: &Brokers) -> Result<Value> {
     }
 }
 
+pub(super) async fn links(brokers: &Brokers) -> Result<Value> {
+    // A silent broker group does not hide the links of the others.
+    match Line::new("linkStatus").output(brokers).await {
+        (None, Err(failure)) => Err(failure),
+        (links, _) => Ok(json!({"links": links})),
+    }
+}
+
 pub(super) async fn transfer_leader(brokers: &Brokers, target: Target) -> Result<Value> {
     let line = Line::new("transferLeader").with("brokerName", target.broker);
     let member = target.member.map(|id| format!("n{id}"));

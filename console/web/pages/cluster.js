@@ -16,6 +16,7 @@ import {
   table,
   whenLoaded,
 } from "../widgets.js";
+import { linksCard } from "./links.js";
 
 /**
  * @typedef {object} Member
@@ -74,6 +75,7 @@ export function clusterPage(view) {
   /** @type {import("../view.js").Loaded<History>} */
   const history = view.watch(() => get("cluster/history", { seconds: seconds() }), 1000);
   const doctor = view.watch(() => get("cluster/doctor"), 30_000);
+  const links = view.watch(() => get("cluster/links"), 2000);
   const onchange = (/** @type {Event} */ event) => view.update({ seconds: inputOf(event).value });
   const option = (/** @type {number} */ value) =>
     h("option", { value, selected: value === seconds() }, t("last", duration(value * 1000)));
@@ -90,6 +92,7 @@ export function clusterPage(view) {
         {},
         groups.map((it) => groupCard(view, it, history.data, seconds())),
       ),
+      linksCard(links.data?.links),
       h(
         "div.columns",
         {},

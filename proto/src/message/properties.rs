@@ -42,6 +42,8 @@ pub const TRACE_ON: &str = "TRACE_ON";
 pub const UNIQ_KEY: &str = "UNIQ_KEY";
 /// The application's own identity of a message, for topics that deduplicate sends.
 pub const DEDUP_KEY: &str = "DEDUP_KEY";
+/// The cluster from which a topic link has copied the message. Links skip such messages.
+pub const LINK_SOURCE: &str = "LINK_SOURCE";
 /// The host that a gRPC producer has named.
 pub const BORN_HOST: &str = "__BORNHOST";
 /// When a gRPC producer sent the message, in ms.

@@ -107,6 +107,8 @@ pub struct Plan {
     pub pop: bool,
     /// Whether producers send to a topic that deduplicates.
     pub dedup: bool,
+    /// Whether the leader runs a topic link.
+    pub link: bool,
     /// The only fault is the loss of the leader.
     pub failover: bool,
 }
@@ -169,6 +171,7 @@ impl Plan {
             timers: !variant.messages_only,
             pop: variant.pop || flaw.is_some_and(Flaw::is_in_pop),
             dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
+            link: variant.link || flaw.is_some_and(Flaw::is_in_link),
             trim_every: (may_trim && random.percent(60)).then(|| random.range(200, 1500) * MS),
         };
         let loses_state = flaw.is_none() && !variant.messages_only && random.percent(40);
@@ -207,7 +210,7 @@ impl Plan {
             // The promise ends when the first copy is trimmed.
             plan.trim_every = None;
         }
-        if flaw.is_some_and(|flaw| flaw.is_in_pop() || flaw.is_in_dedup()) {
+        if flaw.is_some_and(|flaw| flaw.is_in_pop() || flaw.is_in_dedup() || flaw.is_in_link()) {
             // The tests of these flaws have few seeds, and each needs changes of leader.
             plan.kinds = vec![Kind::Isolate, Kind::Kill];
             plan.at_leader_percent = 90;

@@ -10,8 +10,10 @@ use crate::replay::Replay;
 pub const WAITING: usize = 3;
 /// The queue of the topic that deduplicates.
 pub const KEYED: usize = WAITING + 1;
+/// The queue to which a link copies.
+pub const LINKED: usize = KEYED + 1;
 /// Number of queues. Clients send to those before [`WAITING`], and waiting messages are delivered there.
-pub const QUEUES: usize = KEYED + 1;
+pub const QUEUES: usize = LINKED + 1;
 /// The consumer group that commits offsets.
 pub const GROUP: &str = "G";
 
@@ -20,6 +22,7 @@ pub fn place(queue: usize) -> (&'static str, i32) {
     match queue {
         WAITING => ("WAITING", 0),
         KEYED => ("KEYED", 0),
+        LINKED => ("LINKED", 0),
         _ => ("T", queue as i32),
     }
 }

@@ -8,6 +8,7 @@
 //!   … --outages           all lose power at once although they flush late: messages may be lost, the group may not
 //!   … --pop               consumers pop and acknowledge meanwhile
 //!   … --dedup             producers repeat sends to a topic that deduplicates them
+//!   … --link              the leader copies a queue of another cluster
 //!   … --messages-only     no message waits for its time, no trims, no lost or corrupt stores
 //! ```
 //!
@@ -19,6 +20,7 @@ mod dedup;
 mod faults;
 mod history;
 mod invariants;
+mod link;
 mod lying;
 mod member;
 mod net;

@@ -215,7 +215,7 @@ impl Replay {
             let had_row = self.rows.values().any(|value| **value == row);
             let delivery = Delivery { index, had_row };
             self.deliveries.entry(attempt).or_default().push(delivery);
-        } else if place.queue != KEYED {
+        } else if place.queue < KEYED {
             self.places.entry((attempt, nth)).or_default().push(place);
         }
     }

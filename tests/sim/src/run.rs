@@ -11,17 +11,18 @@ use parking_lot::Mutex;
 use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --failover, --pop, --dedup, --flaw \
+    --outages, --messages-only, --failover, --pop, --dedup, --link, --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
-    dedup-off|dedup-unclaimed|dedup-any-term";
+    dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
 const FAILOVER: &str = "--failover";
 const POP: &str = "--pop";
+const LINK: &str = "--link";
 const DEDUP: &str = "--dedup";
 /// Failures after which no more seeds are tried.
 const FAILURES_MAX: usize = 20;
@@ -83,6 +84,10 @@ pub enum Flaw {
     DedupUnclaimed,
     /// Leaders propose a send in another term than that of its check.
     DedupAnyTerm,
+    /// Leaders store a link's cursor before its copies.
+    LinkHalved,
+    /// Leaders pull again before the last step of a link has an outcome.
+    LinkImpatient,
 }
 
 /// As on the command line.
@@ -106,6 +111,9 @@ impl fmt::Display for Variant {
         if self.dedup {
             write!(f, " {DEDUP}")?;
         }
+        if self.link {
+            write!(f, " {LINK}")?;
+        }
         match self.flaw {
             Some(flaw) => write!(f, " --flaw {}", flaw.word()),
             None => Ok(()),
@@ -114,7 +122,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 25] = [
+    const ALL: [Flaw; 27] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -140,6 +148,8 @@ impl Flaw {
         Flaw::DedupOff,
         Flaw::DedupUnclaimed,
         Flaw::DedupAnyTerm,
+        Flaw::LinkHalved,
+        Flaw::LinkImpatient,
     ];
 
     fn word(self) -> &'static str {
@@ -169,6 +179,8 @@ impl Flaw {
             Flaw::DedupOff => "dedup-off",
             Flaw::DedupUnclaimed => "dedup-unclaimed",
             Flaw::DedupAnyTerm => "dedup-any-term",
+            Flaw::LinkHalved => "link-halved",
+            Flaw::LinkImpatient => "link-impatient",
         }
     }
 
@@ -197,6 +209,11 @@ impl Flaw {
             self,
             Flaw::DedupOff | Flaw::DedupUnclaimed | Flaw::DedupAnyTerm
         )
+    }
+
+    /// Whether it needs a topic link.
+    pub fn is_in_link(self) -> bool {
+        matches!(self, Flaw::LinkHalved | Flaw::LinkImpatient)
     }
 
     /// Whether members do wrong; they are then given the power cuts in which it shows.
@@ -232,6 +249,8 @@ pub struct Variant {
     pub pop: bool,
     /// Producers send to a topic that deduplicates.
     pub dedup: bool,
+    /// The leader runs a topic link.
+    pub link: bool,
 }
 
 pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
@@ -273,6 +292,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.pop = true;
             continue;
         }
+        if *option == LINK {
+            command.variant.link = true;
+            continue;
+        }
         if *option == DEDUP {
             command.variant.dedup = true;
             continue;
@@ -288,10 +311,11 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         }
     }
     let variant = command.variant;
-    if (variant.pop || variant.dedup) && (variant.outages || variant.messages_only) {
+    if (variant.pop || variant.dedup || variant.link) && (variant.outages || variant.messages_only)
+    {
         return Err(
-            "--pop and --dedup exclude --outages, which loses acks, and --messages-only, which has \
-             no steps",
+            "--pop, --dedup and --link exclude --outages, which loses acks, and --messages-only, \
+             which has no steps",
         );
     }
     Ok(command)

@@ -44,6 +44,11 @@ fn each_key_is_stored_exactly_once() {
 }
 
 #[test]
+fn a_link_copies_each_message_once() {
+    run(8, &["--link"]);
+}
+
+#[test]
 fn a_lost_leader_is_replaced_in_time() {
     run(15, &["--failover"]);
 }

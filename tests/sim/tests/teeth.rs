@@ -72,6 +72,13 @@ fn leaders_that_break_the_promises_of_pop() {
 }
 
 #[test]
+fn leaders_that_copy_wrongly() {
+    for flaw in ["link-halved", "link-impatient"] {
+        breaks(flaw, &["linked_once"]);
+    }
+}
+
+#[test]
 fn leaders_that_store_duplicates() {
     for flaw in ["dedup-off", "dedup-unclaimed", "dedup-any-term"] {
         breaks(flaw, &["exactly_once"]);

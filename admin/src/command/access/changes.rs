@@ -128,7 +128,7 @@ async fn run(
 }
 
 /// The value of a password option. `-` keeps it out of the process list and the shell's history.
-fn password(given: &Given, option: &str) -> anyhow::Result<Option<String>> {
+pub(crate) fn password(given: &Given, option: &str) -> anyhow::Result<Option<String>> {
     let mut line = String::new();
     let password = match given.value(option) {
         None => return Ok(None),

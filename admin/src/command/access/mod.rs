@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Call, Command, Running, clusters};
 use crate::options::{Given, Need, Opt};
+pub(super) use changes::password;
 
 /// A change is confirmed once all reachable members enforce it.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -18,7 +18,7 @@ use super::trouble::Troubles;
 use super::{Call, Command, Running, absent_groups};
 use crate::command::dedup::Windows;
 use crate::command::message_text::visible;
-use crate::command::{concurrently, one_line};
+use crate::command::{concurrently, links, one_line};
 use crate::known_groups::Survey;
 use crate::security;
 
@@ -95,13 +95,17 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         groups.push(join_all(members));
     }
     // All at once, so that silent servers cost one timeout together.
-    let (access, silent, survey, groups, unconsumed, windows) = tokio::join!(
+    let (access, silent, survey, groups, unconsumed, windows, links) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
         join_all(groups),
         Box::pin(consumers(admin)),
-        Box::pin(Windows::of_cluster(admin, &info))
+        Box::pin(Windows::of_cluster(admin, &info)),
+        Box::pin(tokio::time::timeout(
+            STATUS_TIMEOUT,
+            links::Survey::of(admin, &info, None, None)
+        ))
     );
     let (servers, locked_out, without_account) = access;
     let silent = silent
@@ -144,6 +148,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(exposure.problems);
     let (differing, spread) = windows.findings();
     findings.extend(differing);
+    // Silent members have their own findings.
+    let (of_links, link_advice) = links.ok().transpose()?.unwrap_or_default().findings();
+    findings.extend(of_links);
     let as_json = || {
         let findings = findings.iter();
         let findings = findings.map(|found| json!({"problem": found.what, "remedy": found.remedy}));
@@ -170,7 +177,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 without_endpoint.join(", ")
             )?;
         }
-        for found in spread.iter().chain(&exposure.advice) {
+        for found in spread.iter().chain(&link_advice).chain(&exposure.advice) {
             writeln!(
                 call.out,
                 " advice: {}\n     do: {}",

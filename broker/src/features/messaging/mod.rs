@@ -3,6 +3,7 @@
 pub(crate) mod bounds;
 pub(crate) mod dedup;
 pub mod filter;
+pub(crate) mod links;
 pub(crate) mod locks;
 pub(crate) mod offsets;
 pub(crate) mod pop;

@@ -14,6 +14,7 @@ use raftmq_store::{DurationCounts, State};
 
 use super::checks;
 use super::dedup::write_dedup;
+use super::links::write_links;
 use super::pop::write_pop;
 use super::security::write_security;
 use super::top::{NAMES_TOLD, OTHERS, Top};
@@ -95,6 +96,7 @@ impl MemberFigures {
         write_dead_letters(page, &dispatch.group);
         write_pop(page, &dispatch.pops);
         write_dedup(page, &dispatch.sends.dedup, &dispatch.group.store().state);
+        write_links(page, &dispatch.links);
         write_security(page, &dispatch);
         if dispatch.group.serves() {
             write_lag(page, &dispatch.group, &dispatch.pops);

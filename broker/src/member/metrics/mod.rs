@@ -5,6 +5,7 @@
 
 mod checks;
 mod dedup;
+mod links;
 mod member;
 mod pop;
 mod rocketmq;

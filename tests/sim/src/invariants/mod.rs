@@ -13,6 +13,7 @@
 //! | [`delivery_by_row`] | at the end | the same |
 //! | [`pop_promises`] | with `--pop`, at the end | what consumers were told |
 //! | [`exactly_once`] | with `--dedup`, at the end | what producers of a topic with `dedup.window` were told |
+//! | [`linked_once`] | with `--link`, at the end | the promise of topic links |
 //! | [`needed_records`] | when the log is trimmed, whenever a member begins to lead | rows that name records |
 //! | [`dense_offsets`] | at the end | RocketMQ's consume queues |
 //! | [`identical_segments`] | at the end | one log, byte for byte |
@@ -28,6 +29,7 @@ pub mod exactly_once;
 pub mod failover_time;
 pub mod identical_segments;
 pub mod leader_completeness;
+pub mod linked_once;
 pub mod liveness;
 pub mod log_matching;
 pub mod needed_records;

@@ -11,6 +11,7 @@ use crate::invariants::{
     election_safety, leader_completeness, liveness, needed_records, needless_recovery,
     state_machine_order,
 };
+use crate::link;
 use crate::member::DiskFault;
 use crate::os::{self, MS};
 use crate::pop;
@@ -55,6 +56,11 @@ impl Simulation {
                         let timers = timers::run(group.clone(), network, self.plan.flaw);
                         life.runtime.spawn(timers);
                         member.wakes = Some(os::now());
+                    }
+                    if self.plan.link {
+                        let random = self.random.fork();
+                        life.runtime
+                            .spawn(link::run(group.clone(), random, self.plan.flaw));
                     }
                     if self.plan.pop {
                         let (jobs, inbox) = tokio::sync::mpsc::unbounded_channel();

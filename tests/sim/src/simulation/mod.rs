@@ -34,9 +34,10 @@ use crate::faults::Plan;
 use crate::history::{Check, EntryMark, History, QUEUES, Violation};
 use crate::invariants::failover_time::Outage;
 use crate::invariants::{
-    delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments, liveness,
-    log_matching, no_acknowledged_loss, single_delivery, whole_steps,
+    delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments, linked_once,
+    liveness, log_matching, no_acknowledged_loss, single_delivery, whole_steps,
 };
+use crate::link;
 use crate::member::{Member, Settings};
 use crate::net::{DiskLatency, Link, Network};
 use crate::os::{self, MS, Nanos, SECOND};
@@ -423,7 +424,8 @@ impl Simulation {
         // Looked at last, as it is read from the database.
         let waits = |id: &usize| {
             let state = &self.members[*id].group()?.store().state;
-            Some(!state.rows(table::TIMERS, &[], 1).ok()?.is_empty())
+            let copies = self.plan.link && link::cursor(state)?.next < link::MESSAGES;
+            Some(copies || !state.rows(table::TIMERS, &[], 1).ok()?.is_empty())
         };
         Ok(is_quiet && leader.and_then(waits) == Some(false) && self.is_all_acked())
     }
@@ -440,6 +442,9 @@ impl Simulation {
         }
         let replay = &self.history.replay;
         exactly_once::check(&self.producers.attempts, replay)?;
+        if self.plan.link {
+            linked_once::check(replay)?;
+        }
         single_delivery::check(replay)?;
         delivery_by_row::check(replay)?;
         delivery::check(&self.history)?;

@@ -25,6 +25,7 @@ use raftmq_proto::body::{CheckClientRequestBody, SubscriptionGroupConfig};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{Header, LARGE_PULL_FIELD, PullMessageRequestHeader};
+use raftmq_proto::link;
 use raftmq_proto::message::{name, pull_sys_flag};
 use raftmq_raft::Group;
 use raftmq_store::Records;
@@ -334,17 +335,24 @@ impl PullProcessor {
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0);
         let config = self.config.get();
-        let messages_max = match pull.pending.request.ext_fields.get(LARGE_PULL_FIELD) {
-            Some("true") => config.large_messages_max,
-            _ => config.messages_max,
+        let has = |field| pull.pending.request.ext_fields.get(field) == Some("true");
+        let ((messages_max, bytes_max), examine_max) = if has(link::PULL_FIELD) {
+            (config.link_max, config.link_max.0)
+        } else if has(LARGE_PULL_FIELD) {
+            (
+                (config.large_messages_max, config.bytes_max),
+                config.examine_max,
+            )
+        } else {
+            ((config.messages_max, config.bytes_max), config.examine_max)
         };
         let wish = ReadLimits {
             offset: header.queue_offset,
             filter: &allowed.filter,
             expression: allowed.expression.as_ref(),
             messages_max: wanted.min(messages_max),
-            bytes_max: of_client.unwrap_or(usize::MAX).min(config.bytes_max),
-            examine_max: config.examine_max,
+            bytes_max: of_client.unwrap_or(usize::MAX).min(bytes_max),
+            examine_max,
         };
         let state = &self.group.store().state;
         read::read(

@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
+use raftmq_link::without_mark;
 use raftmq_proto::command::Write;
 use raftmq_proto::header::SendMessageRequestHeader;
 use raftmq_proto::message::batch::decode_batch;
@@ -98,7 +99,12 @@ pub(crate) fn single(
     } else {
         waits(stamp, envelope.topic, header, now_ms)?
     };
-    let (text, unique_key) = stored_properties(stamp, envelope, header, given, waits, unique_key);
+    // A retry or dead letter is still the message that a link has copied.
+    let given = match envelope.dead || name::is_retry_topic(envelope.topic) {
+        true => given.into(),
+        false => without_mark(given),
+    };
+    let (text, unique_key) = stored_properties(stamp, envelope, header, &given, waits, unique_key);
     let (topic, queue_id) = match waits {
         Some(waits) => waits.place(),
         None => (envelope.topic, envelope.queue_id),
@@ -209,7 +215,7 @@ pub(crate) fn batch(
             header,
             item.flag,
             item.body,
-            &item.properties,
+            &without_mark(&item.properties),
             &mut records,
         )?;
         count += 1;

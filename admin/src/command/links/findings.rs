@@ -1,0 +1,114 @@
+//! What `doctor` says about links.
+
+use raftmq_proto::link::{LinkConfig, LinkStatus};
+
+use super::Survey;
+use crate::command::live::doctor::{Finding, finding};
+use crate::command::message_text::visible;
+
+/// A longer lag is no failover.
+const LAG_SECONDS_MAX: u64 = 60;
+
+impl Survey {
+    /// Problems, and advice.
+    pub(crate) fn findings(&self) -> (Vec<Finding>, Vec<Finding>) {
+        let (mut problems, mut advice) = (Vec::new(), Vec::new());
+        for link in &self.links {
+            let (name, broker) = (&link.config.name, &link.broker_name);
+            let place = format!("link {name} in {}", visible(broker));
+            problems.extend(trouble(link, &place));
+            if link.skipped > 0 {
+                advice.push(finding(
+                    format!("{place} has skipped {} message(s)", link.skipped),
+                    format!("see linkStatus -l {name}; keep messages in the source for longer"),
+                ));
+            }
+            if link.config.paused {
+                let what = format!("{place} is paused");
+                advice.push(finding(what, "resume it with updateLink --paused false"));
+            }
+        }
+        for parts in self.links.chunk_by(|a, b| a.config.name == b.config.name) {
+            problems.extend(self.disagreement(parts));
+        }
+        (problems, advice)
+    }
+
+    /// Each group copies only its share, so all of them need the link, with the same settings.
+    fn disagreement(&self, parts: &[LinkStatus]) -> Option<Finding> {
+        let settings = |it: &LinkStatus| LinkConfig {
+            created_ms: 0,
+            ..it.config.clone()
+        };
+        parts.iter().find_map(|part| {
+            let name = &part.config.name;
+            let group = part.config.groups.iter().find(|group| {
+                match parts.iter().find(|it| it.broker_name == **group) {
+                    Some(other) => settings(other) != settings(part),
+                    // A silent group has its own finding.
+                    None => self.failure.is_none() || self.addresses.contains_key(*group),
+                }
+            })?;
+            Some(finding(
+                format!(
+                    "link {name} is missing or has other settings in {}",
+                    visible(group)
+                ),
+                format!("repeat updateLink -l {name}, with its password if it has one"),
+            ))
+        })
+    }
+}
+
+fn trouble(link: &LinkStatus, place: &str) -> Option<Finding> {
+    let status = format!("see linkStatus -l {}", link.config.name);
+    Some(match &link.error {
+        _ if link.diverged_queues > 0 => finding(
+            format!(
+                "{place}: the source of {} queue(s) was rewound",
+                link.diverged_queues
+            ),
+            format!("{status}, and choose with resetLink where they continue"),
+        ),
+        Some(error) => finding(
+            format!("{place}: {}", visible(error)),
+            format!("{status}; the link continues when the cause is removed"),
+        ),
+        None if link.lag_seconds > LAG_SECONDS_MAX && !link.config.paused => finding(
+            format!("{place} is {} s behind", link.lag_seconds),
+            format!("{status}; check the bandwidth and the source's maxTransfer… keys"),
+        ),
+        None => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_groups_need_the_same_link() {
+        let part = |broker: &str, tags: &str| LinkStatus {
+            broker_name: broker.to_owned(),
+            config: LinkConfig {
+                name: "east".to_owned(),
+                groups: vec!["a".to_owned(), "b".to_owned()],
+                tags: tags.to_owned(),
+                ..LinkConfig::default()
+            },
+            ..LinkStatus::default()
+        };
+        let problems = |links| {
+            let (problems, _) = Survey {
+                links,
+                ..Survey::default()
+            }
+            .findings();
+            Vec::from_iter(problems.into_iter().map(|it| it.what))
+        };
+        assert_eq!(problems(vec![part("a", ""), part("b", "")]), [""; 0]);
+        let expected = ["link east is missing or has other settings in b"];
+        assert_eq!(problems(vec![part("a", "")]), expected);
+        assert_eq!(problems(vec![part("a", ""), part("b", "x")]), expected);
+    }
+}

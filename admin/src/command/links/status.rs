@@ -1,0 +1,153 @@
+//! `linkStatus`.
+
+use std::io::Write;
+
+use raftmq_proto::link::{LinkConfig, LinkStatus, QueueStatus};
+use serde_json::json;
+
+use super::Survey;
+use crate::command::message_text::visible;
+use crate::command::{Call, Command, Running};
+use crate::options::{Need, Opt};
+
+pub(super) const COMMAND: Command = Command {
+    name: "linkStatus",
+    class: "LinkStatusCommand",
+    description: "Show the lag and errors of all links, or the queues of one.",
+    own_options: &[
+        Opt::value(
+            "c",
+            "clusterName",
+            Need::Optional,
+            "only this destination cluster",
+        ),
+        Opt::value(
+            "l",
+            "linkName",
+            Need::Optional,
+            "only this link, with its queues",
+        ),
+    ],
+    run: |call| -> Running<'_> { Box::pin(run(call)) },
+};
+
+async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+    let (info, name) = (call.admin.cluster_info().await?, call.given.value("l"));
+    let survey = Survey::of(call.admin, &info, call.given.value("c"), name).await?;
+    if let (Some(name), [], None) = (name, &*survey.links, &survey.failure) {
+        anyhow::bail!("there is no link {name}");
+    }
+    if !call.json(|| json!(survey.links))? {
+        write_links(call.out, &survey.links)?;
+        if let (Some(_), Some(link)) = (name, survey.links.first()) {
+            writeln!(call.out, "\n{}\n", summary(&link.config))?;
+            write_queues(
+                call.out,
+                survey.links.iter().flat_map(|it| &it.queues).collect(),
+            )?;
+        }
+    }
+    survey.failure.map_or(Ok(()), Err)
+}
+
+/// A link's settings in one line.
+pub(super) fn summary(link: &LinkConfig) -> String {
+    let (topics, source) = (link.topics.join(", "), link.source.join(";"));
+    let (name, groups) = (&link.name, link.groups.join(", "));
+    let mut text = format!("link {name} copies {topics} from {source} to {groups}");
+    for (label, value) in [
+        ("tags", &link.tags),
+        ("sql", &link.sql),
+        ("user", &link.access_key),
+    ] {
+        if !value.is_empty() {
+            text += &format!("; {label}: {value}");
+        }
+    }
+    text += if link.tls { "; TLS" } else { "" };
+    text += if link.paused { "; paused" } else { "" };
+    visible(&text).into_owned()
+}
+
+fn write_row(out: &mut dyn Write, cells: [&dyn std::fmt::Display; 7]) -> std::io::Result<()> {
+    let [name, place, seconds, messages, copied, skipped, state] = cells;
+    let numbers = format!("{seconds:>8} {messages:>10} {copied:>12} {skipped:>9}");
+    writeln!(
+        out,
+        "{}",
+        visible(&format!("{name:<32} {place:<16} {numbers}  {state}"))
+    )
+}
+
+fn write_head(out: &mut dyn Write, name: &str, place: &str) -> std::io::Result<()> {
+    write_row(
+        out,
+        [
+            &name,
+            &place,
+            &"#Lag(s)",
+            &"#Lag",
+            &"#Copied",
+            &"#Skipped",
+            &"#State",
+        ],
+    )
+}
+
+fn write_links(out: &mut dyn Write, links: &[LinkStatus]) -> std::io::Result<()> {
+    write_head(out, "#Link", "#Broker Name")?;
+    for it in links {
+        let state = match &it.error {
+            _ if it.config.paused => "paused",
+            Some(error) => error,
+            None => "ok",
+        };
+        let (name, broker) = (&it.config.name, &it.broker_name);
+        write_row(
+            out,
+            [
+                name,
+                broker,
+                &it.lag_seconds,
+                &it.lag_messages,
+                &it.copied,
+                &it.skipped,
+                &state,
+            ],
+        )?;
+    }
+    Ok(())
+}
+
+fn write_queues(out: &mut dyn Write, mut queues: Vec<&QueueStatus>) -> std::io::Result<()> {
+    queues.sort_by_key(|it| &it.source);
+    write_head(out, "#Source Queue", "#Next Offset")?;
+    for QueueStatus {
+        source,
+        cursor,
+        lag_seconds,
+        lag_messages,
+        error,
+    } in queues
+    {
+        let mut state = error.clone().unwrap_or_else(|| "ok".to_owned());
+        if cursor.skipped > 0 {
+            let (from, last) = (cursor.skipped_from, cursor.skipped_to.saturating_sub(1));
+            state += &format!("; last skipped: offsets {from} to {last}");
+        }
+        let source = source.to_string();
+        write_row(
+            out,
+            [
+                &source,
+                &cursor.next,
+                lag_seconds,
+                lag_messages,
+                &cursor.copied,
+                &cursor.skipped,
+                &state,
+            ],
+        )?;
+    }
+    Ok(())
+}

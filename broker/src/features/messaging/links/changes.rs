@@ -1,0 +1,189 @@
+//! `updateLink`, `resetLink` and `deleteLink`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftmq_link::Rules;
+use raftmq_proto::body::{from_json, to_json};
+use raftmq_proto::code::response;
+use raftmq_proto::command::Write;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::link::{LinkChange, LinkConfig, LinkReset, NAME_FIELD, SECRET_FIELD};
+use raftmq_proto::table;
+use raftmq_raft::{ProposeError, Step};
+use serde::de::DeserializeOwned;
+
+use super::link::Filter;
+use super::rows::{self, LINKS_MAX, StoredLink};
+use super::{Links, Term};
+use crate::base::request::{Outcome, Refusal};
+use crate::base::runtime::spawn;
+use crate::features::cluster::metadata_writer::refusal_of;
+
+/// `mqadmin` waits for 5 s.
+const OUTCOME_WITHIN: Duration = Duration::from_secs(4);
+const SECRET_MAX: usize = 1024;
+
+enum Change {
+    Update(LinkChange, Option<String>),
+    Reset(LinkReset),
+    Delete,
+}
+
+fn body<T: DeserializeOwned>(request: &RemotingCommand) -> Result<T, Refusal> {
+    from_json(&request.body.to_bytes()).map_err(|error| Refusal::invalid(error.to_string()))
+}
+
+impl Links {
+    /// Handles `RAFT_UPDATE_LINK` (41014). The response has the new [`LinkConfig`].
+    pub(crate) async fn update(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let secret = request.ext_fields.get(SECRET_FIELD).map(str::to_owned);
+        self.change(request, Change::Update(body(request)?, secret))
+            .await
+    }
+
+    /// Handles `RAFT_RESET_LINK` (41016).
+    pub(crate) async fn reset(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        self.change(request, Change::Reset(body(request)?)).await
+    }
+
+    /// Handles `RAFT_DELETE_LINK` (41017).
+    pub(crate) async fn delete(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        self.change(request, Change::Delete).await
+    }
+
+    async fn change(self: &Arc<Self>, request: &RemotingCommand, change: Change) -> Outcome {
+        let name = request.ext_fields.get(NAME_FIELD).unwrap_or_default();
+        let (links, term, name) = (Arc::clone(self), self.term()?, name.to_owned());
+        // On a task, which holds the gate until the step has an outcome, however late.
+        let done = spawn(async move {
+            let gate = term.gate.write().await;
+            let (writes, response) = links.plan(&term, &name, change).await?;
+            let outcome = match writes.is_empty() {
+                true => Ok(()),
+                false => {
+                    term.running.lock().remove(&name);
+                    let step = Step {
+                        writes,
+                        ..Step::default()
+                    };
+                    term.leadership.apply(step).await.map(drop)
+                }
+            };
+            if links.start_missing(&term).await.is_err() {
+                drop(gate);
+                links.start_all(&term).await;
+            }
+            outcome.map_err(|error| refusal_of(&error))?;
+            Ok(RemotingCommand::success().with_body(response))
+        });
+        match tokio::time::timeout(OUTCOME_WITHIN, done).await {
+            Ok(Ok(outcome)) => outcome,
+            _ => Err(refusal_of(&ProposeError::Late {
+                within_ms: OUTCOME_WITHIN.as_secs() * 1000,
+            })),
+        }
+    }
+
+    /// The writes of a change, and the body of its response.
+    async fn plan(
+        &self,
+        term: &Term,
+        name: &str,
+        change: Change,
+    ) -> Result<(Vec<Write>, Vec<u8>), Refusal> {
+        let links = rows::links(&self.group).await?;
+        let count = links.len();
+        let stored = links.into_iter().find(|it| it.config.name == name);
+        match (change, stored) {
+            (Change::Update(..), None) if count >= LINKS_MAX => Err(Refusal::invalid(format!(
+                "broker group {} has {count} links, which is the limit",
+                self.names.broker
+            ))),
+            (Change::Update(change, secret), stored) => {
+                let new = self.updated(name, stored, change, secret)?;
+                Ok((vec![new.write()], to_json(&new.config)))
+            }
+            (_, None) => Err(self.unknown(name)),
+            (Change::Delete, Some(_)) => {
+                let cursors = rows::cursors(&self.group, name).await?.into_iter();
+                let cursors =
+                    cursors.map(|(it, _)| Write::delete(table::LINK_CURSORS, it.key(name)));
+                let writes = cursors.chain([Write::delete(table::LINKS, name)]);
+                Ok((writes.collect(), Vec::new()))
+            }
+            (Change::Reset(reset), Some(_)) => {
+                let running = term.running.lock();
+                let link = &running.get(name).ok_or_else(|| self.unknown(name))?.link;
+                let (mut writes, mut moved) = (Vec::new(), Vec::new());
+                for (queue, progress) in link.queues.lock().iter() {
+                    let is_named = reset.topic.iter().all(|it| *it == queue.topic)
+                        && reset.broker_name.iter().all(|it| *it == queue.broker_name);
+                    let may_move = match (reset.time_ms, &reset.topic, &reset.broker_name) {
+                        (None, ..) => progress.is_rejected,
+                        (_, None, None) => progress.has_stopped(),
+                        _ => true,
+                    };
+                    if is_named && may_move {
+                        let cursor = raftmq_link::reset(progress.cursor.clone(), reset.time_ms);
+                        writes.push(cursor.write(name, queue));
+                        moved.push(queue.clone());
+                    }
+                }
+                Ok((writes, to_json(&moved)))
+            }
+        }
+    }
+
+    fn updated(
+        &self,
+        name: &str,
+        stored: Option<StoredLink>,
+        change: LinkChange,
+        secret: Option<String>,
+    ) -> Result<StoredLink, Refusal> {
+        let (level, needed) = (
+            self.group.store().state.feature_level(),
+            table::FEATURE_LEVEL_LINKS,
+        );
+        if level < needed {
+            return Err(refusal_of(&ProposeError::FeatureLevel { level, needed }));
+        }
+        let old = stored.unwrap_or_else(|| StoredLink {
+            config: LinkConfig {
+                name: name.to_owned(),
+                tls: self.tls.is_some(),
+                created_ms: self.group.clock().now_ms(),
+                ..LinkConfig::default()
+            },
+            secret_key: String::new(),
+        });
+        let config = raftmq_link::updated(old.config, change, &self.names.broker);
+        let config = config.map_err(Refusal::invalid)?;
+        Filter::of(&config)?;
+        let secret_key = match secret {
+            None if config.access_key.is_empty() => String::new(),
+            None => old.secret_key,
+            Some(secret) => secret,
+        };
+        let rules = Rules::parse(&config.topics).map_err(Refusal::invalid)?;
+        let own = self.registered.nameservers();
+        let why = if config.access_key.is_empty() != secret_key.is_empty() {
+            "a link needs both a user and a password, or neither".to_owned()
+        } else if secret_key.len() > SECRET_MAX {
+            format!("the password has more than {SECRET_MAX} bytes")
+        } else if config.tls && self.tls.is_none() && !config.paused {
+            super::source::NO_TLS.to_owned()
+        } else if rules.keeps_a_name() && config.source.iter().any(|it| own.contains(it)) {
+            "the source is this cluster, so each topic needs a new name: TOPIC=NEW".to_owned()
+        } else {
+            return Ok(StoredLink { config, secret_key });
+        };
+        Err(Refusal::invalid(why))
+    }
+
+    pub(super) fn unknown(&self, name: &str) -> Refusal {
+        let text = format!("broker group {} has no link {name:?}", self.names.broker);
+        Refusal::new(response::QUERY_NOT_FOUND, text)
+    }
+}

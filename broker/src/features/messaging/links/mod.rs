@@ -1,0 +1,119 @@
+//! Topic links: the leader copies topics of another cluster. Drives [`raftmq_link`].
+//!
+//! ```text
+//! rows ─▶ a task for each link: routes ─▶ a task for each queue: pull ─▶ step: copies + cursor
+//! ```
+//!
+//! Invariant: a cursor's row has one writer. That is its queue's task, or an operator's change,
+//! which first waits for the outcome of all steps in flight and then restarts the link.
+
+mod changes;
+mod link;
+mod queue;
+mod rows;
+mod source;
+mod status;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use raftmq_raft::Group;
+use raftmq_remoting::log_limited;
+use raftmq_tls::Connector;
+use tokio::sync::{RwLock, Semaphore};
+
+use crate::base::names::Names;
+use crate::base::request::Refusal;
+use crate::config::SendSettings;
+use crate::config::running::Live;
+use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::metadata_writer::MetadataWriter;
+use crate::features::cluster::register::KnownTopics;
+use crate::features::cluster::stats::Stats;
+use link::Running;
+
+/// How often the leader starts links whose rows it could not read before.
+const START_PERIOD: Duration = Duration::from_secs(1);
+/// Bytes of all links' steps in flight. More would fill the proposer's queue, and delay the timers
+/// and acks that take turns with them.
+const IN_FLIGHT_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// See the module's description.
+pub(crate) struct Links {
+    pub(crate) group: Group,
+    pub(crate) names: Names,
+    pub(crate) addresses: Arc<Addresses>,
+    pub(crate) metadata: MetadataWriter,
+    pub(crate) registered: Arc<KnownTopics>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) send: Live<SendSettings>,
+    /// From `tls.client.*`, if `tls.enable` is set.
+    pub(crate) tls: Option<Connector>,
+    pub(crate) term: Mutex<Weak<Term>>,
+}
+
+/// The links of one leadership. Dropping it stops them.
+pub(crate) struct Term {
+    leadership: Leadership,
+    /// Read while a link's step is in flight, written during an operator's change.
+    gate: Arc<RwLock<()>>,
+    in_flight: Arc<Semaphore>,
+    running: Mutex<BTreeMap<String, Running>>,
+}
+
+impl Links {
+    fn term(&self) -> Result<Arc<Term>, Refusal> {
+        let term = self.term.lock().upgrade();
+        term.ok_or_else(|| Refusal::not_leader("the leader has not started its links yet"))
+    }
+
+    /// Starts the stored links that are not running. The caller holds the gate for writing.
+    async fn start_missing(self: &Arc<Self>, term: &Term) -> Result<(), Refusal> {
+        for stored in rows::links(&self.group).await? {
+            let name = stored.config.name.clone();
+            if !term.running.lock().contains_key(&name) {
+                let cursors = rows::cursors(&self.group, &name).await?;
+                let running = Running::start(self, term, stored, cursors)?;
+                term.running.lock().insert(name, running);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns once all stored links are running.
+    async fn start_all(self: &Arc<Self>, term: &Term) {
+        loop {
+            let gate = term.gate.write().await;
+            let Err(refusal) = self.start_missing(term).await else {
+                return;
+            };
+            drop(gate);
+            log_limited!(
+                error,
+                cause = refusal.remark,
+                "cannot start the topic links"
+            );
+            tokio::time::sleep(START_PERIOD).await;
+        }
+    }
+}
+
+impl LeaderService for Links {
+    fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let term = Arc::new(Term {
+                leadership,
+                gate: Arc::default(),
+                in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
+                running: Mutex::default(),
+            });
+            *self.term.lock() = Arc::downgrade(&term);
+            self.start_all(&term).await;
+            std::future::pending().await
+        })
+    }
+}

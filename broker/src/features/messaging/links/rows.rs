@@ -1,0 +1,71 @@
+//! Reads the rows of links.
+
+use raftmq_proto::body::{from_json, to_json};
+use raftmq_proto::command::Write;
+use raftmq_proto::link::{Cursor, LinkConfig, SourceQueue, cursors_prefix};
+use raftmq_proto::table;
+use raftmq_raft::Group;
+use serde::{Deserialize, Serialize};
+
+use crate::base::request::Refusal;
+use crate::base::runtime::spawn_blocking;
+
+/// Most links of a broker group.
+pub(super) const LINKS_MAX: usize = 16;
+/// Most source queues that one link copies in one broker group.
+pub(super) const QUEUES_MAX: usize = 4096;
+
+/// The value of a row of [`table::LINKS`]. It has no `Debug`, because of the password.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct StoredLink {
+    pub(super) config: LinkConfig,
+    pub(super) secret_key: String,
+}
+
+impl StoredLink {
+    pub(super) fn write(&self) -> Write {
+        Write::put(table::LINKS, &*self.config.name, to_json(self))
+    }
+}
+
+async fn read(
+    group: &Group,
+    table: u16,
+    from: Vec<u8>,
+    max: usize,
+) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Refusal> {
+    let state = group.store().state.clone();
+    let rows = spawn_blocking(move || state.rows(table, &from, max)).await;
+    let rows = rows.map_err(|_cancelled| Refusal::ending())?;
+    rows.map_err(|error| Refusal::error(error.to_string()))
+}
+
+fn unreadable(key: &[u8]) -> Refusal {
+    Refusal::error(format!("the link row {} is unreadable", key.escape_ascii()))
+}
+
+pub(super) async fn links(group: &Group) -> Result<Vec<StoredLink>, Refusal> {
+    let rows = read(group, table::LINKS, Vec::new(), LINKS_MAX).await?;
+    let parse = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        from_json(value).map_err(|_may_quote_password| unreadable(key))
+    };
+    rows.iter().map(parse).collect()
+}
+
+pub(super) async fn cursors(
+    group: &Group,
+    link: &str,
+) -> Result<Vec<(SourceQueue, Cursor)>, Refusal> {
+    let prefix = cursors_prefix(link);
+    let rows = read(group, table::LINK_CURSORS, prefix.clone(), QUEUES_MAX).await?;
+    let own = rows.iter().map_while(|(key, value)| {
+        let queue = SourceQueue::of_key(key.strip_prefix(&*prefix)?);
+        Some(
+            queue
+                .zip(Cursor::of_row(value))
+                .ok_or_else(|| unreadable(key)),
+        )
+    });
+    own.collect()
+}

@@ -1,0 +1,257 @@
+//! Requests to a link's source cluster, which may be RaftMQ or RocketMQ.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftmq_link::{Pull, Pulled};
+use raftmq_proto::body::{
+    ClusterInfo, EXPRESSION_TAG, MASTER_ID, TopicConfig, TopicList, TopicRouteData, from_json,
+};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{
+    Header, PullMessageRequestHeader, PullMessageResponseHeader, SearchOffsetRequestHeader,
+    SearchOffsetResponseHeader,
+};
+use raftmq_proto::link::{PULL_FIELD, PULL_MESSAGES_MAX, SourceQueue};
+use raftmq_proto::message::pull_sys_flag::{COMMIT_OFFSET, SUBSCRIPTION, SUSPEND};
+use raftmq_proto::signature::Credentials;
+use raftmq_remoting::{Client, ClientOptions};
+use raftmq_tls::Connector;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use super::rows::StoredLink;
+use crate::base::request::wire;
+
+pub(super) const NO_TLS: &str = "the link uses TLS, which needs tls.enable = true and the \
+    tls.client.* keys on every member";
+/// How long the source holds a poll.
+pub(super) const HOLD: Duration = Duration::from_secs(5);
+/// For a small response.
+pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
+/// For a response that waits behind those of all other queues, on a slow line.
+const PULL_WITHIN: Duration = Duration::from_secs(60);
+/// Characters of a remark of the source that are kept.
+const REMARK_MAX: usize = 300;
+
+/// A source broker group that has a leader.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Leader {
+    address: String,
+    pub(super) cluster: String,
+}
+
+pub(super) struct Source {
+    /// `None` if the link needs TLS and this member has none: it never falls back to plain TCP.
+    client: Option<Client>,
+    nameservers: Vec<String>,
+    consumer_group: String,
+    /// By broker name.
+    pub(super) leaders: watch::Sender<BTreeMap<String, Leader>>,
+}
+
+fn rejection(address: &str, response: &RemotingCommand) -> String {
+    let remark = response.remark.as_deref().unwrap_or_default();
+    let remark = String::from_iter(remark.chars().take(REMARK_MAX));
+    format!("{address} responds with code {}: {remark}", response.code)
+}
+
+fn offset(value: i64) -> Result<u64, String> {
+    u64::try_from(value).map_err(|_negative| format!("the source responds with the offset {value}"))
+}
+
+pub(super) fn no_leader(broker: &str) -> String {
+    format!("the source's nameservers know no leader of {broker}")
+}
+
+impl Source {
+    pub(super) fn new(link: &StoredLink, tls: Option<&Connector>) -> Source {
+        let StoredLink { config, secret_key } = link;
+        let user = Some(&config.access_key).filter(|it| !it.is_empty());
+        let options = ClientOptions {
+            credentials: user.map(|user| Credentials::new(user, secret_key)),
+            tls: tls.filter(|_| config.tls).cloned(),
+            ..ClientOptions::default()
+        };
+        Source {
+            client: (options.tls.is_some() == config.tls).then(|| Client::new(options)),
+            nameservers: config.source.clone(),
+            consumer_group: raftmq_link::consumer_group(&config.name),
+            leaders: watch::Sender::default(),
+        }
+    }
+
+    fn client(&self) -> Result<&Client, String> {
+        self.client.as_ref().ok_or_else(|| NO_TLS.to_owned())
+    }
+
+    /// `None` if the nameservers do not know the request's topic.
+    async fn ask_nameservers<T: DeserializeOwned>(
+        &self,
+        request: RemotingCommand,
+    ) -> Result<Option<T>, String> {
+        let is_final = |it: &RemotingCommand| it.code == response::SUCCESS;
+        let (client, addresses) = (self.client()?, &self.nameservers);
+        let outcomes = client.invoke_any(addresses, &request, RESPONSE_WITHIN, is_final);
+        let mut result = Err("no nameserver of the source responds".to_owned());
+        for (nth, outcome) in outcomes.await {
+            let address = &addresses[nth];
+            result = match outcome {
+                Ok(it) if is_final(&it) => from_json(&it.body.to_bytes())
+                    .map(Some)
+                    .map_err(|error| format!("nameserver {address}: {error}")),
+                Ok(it) if it.code == response::TOPIC_NOT_EXIST => Ok(None),
+                Ok(it) => result.or(Err(rejection(address, &it))),
+                Err(error) => result.or(Err(format!("the source's nameserver: {error}"))),
+            };
+        }
+        result
+    }
+
+    pub(super) async fn find_leaders(&self) -> Result<(), String> {
+        let request = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
+        let info: ClusterInfo = self.ask_nameservers(request).await?.unwrap_or_default();
+        let groups = info.broker_addr_table.into_iter();
+        let leaders = groups.filter_map(|(name, mut group)| {
+            let (address, cluster) = (group.broker_addrs.remove(&MASTER_ID)?, group.cluster);
+            Some((name, Leader { address, cluster }))
+        });
+        let leaders = leaders.collect();
+        self.leaders.send_if_modified(|known| {
+            let is_new = *known != leaders;
+            *known = leaders;
+            is_new
+        });
+        Ok(())
+    }
+
+    /// All topics, except for those that brokers name after themselves and their cluster.
+    pub(super) async fn topics(&self) -> Result<Vec<String>, String> {
+        let request = RemotingCommand::request(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER);
+        let list: TopicList = self.ask_nameservers(request).await?.unwrap_or_default();
+        let mut topics = list.topic_list;
+        for (broker, leader) in self.leaders.borrow().iter() {
+            topics.remove(broker);
+            topics.remove(&leader.cluster);
+        }
+        Ok(topics.into_iter().collect())
+    }
+
+    pub(super) async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, String> {
+        let request = RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC);
+        self.ask_nameservers(request.with_field("topic", topic))
+            .await
+    }
+
+    /// Gives up as soon as another leader is known, as the old one may hang.
+    async fn ask_leader(
+        &self,
+        broker: &str,
+        request: RemotingCommand,
+        within: Duration,
+    ) -> Result<(Leader, RemotingCommand), String> {
+        let mut leaders = self.leaders.subscribe();
+        let leader = leaders.borrow().get(broker).cloned();
+        let leader = leader.ok_or_else(|| no_leader(broker))?;
+        let client = self.client()?;
+        let is_replaced = |all: &BTreeMap<_, _>| all.get(broker).is_some_and(|it| *it != leader);
+        let response = tokio::select! {
+            response = client.invoke(&leader.address, request, within) => response,
+            _ = async { leaders.wait_for(is_replaced).await.map(drop) } => {
+                return Err(format!("{broker} has a new leader"));
+            }
+        };
+        Ok((leader, response.map_err(|error| error.to_string())?))
+    }
+
+    /// A topic's settings; `None` if the source does not tell them, as RocketMQ 4 does not.
+    pub(super) async fn topic(&self, queue: &SourceQueue) -> Result<Option<TopicConfig>, String> {
+        let request = RemotingCommand::request(request::GET_TOPIC_CONFIG);
+        let request = request.with_field("topic", &queue.topic);
+        let (leader, it) = self
+            .ask_leader(&queue.broker_name, request, RESPONSE_WITHIN)
+            .await?;
+        match it.code {
+            response::SUCCESS => Ok(TopicConfig::from_json(&it.body.to_bytes()).ok()),
+            response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
+            _ => Err(rejection(&leader.address, &it)),
+        }
+    }
+
+    /// The offset of the first message that was stored at or after a time.
+    pub(super) async fn seek(&self, queue: &SourceQueue, time_ms: i64) -> Result<u64, String> {
+        let header = SearchOffsetRequestHeader {
+            topic: queue.topic.clone(),
+            queue_id: queue.queue_id,
+            timestamp: time_ms,
+            boundary_type: None,
+        };
+        let code = match time_ms {
+            ..=0 => request::GET_MIN_OFFSET,
+            _ => request::SEARCH_OFFSET_BY_TIMESTAMP,
+        };
+        let request = RemotingCommand::request(code).with_header(&header);
+        let (leader, it) = self
+            .ask_leader(&queue.broker_name, request, RESPONSE_WITHIN)
+            .await?;
+        let header = SearchOffsetResponseHeader::decode(&it.ext_fields).ok();
+        let header = header.filter(|_| it.code == response::SUCCESS);
+        offset(
+            header
+                .ok_or_else(|| rejection(&leader.address, &it))?
+                .offset,
+        )
+    }
+
+    /// Also commits `copied_to` as the offset of the link's consumer group. Returns the name of the
+    /// source's cluster with the response.
+    pub(super) async fn pull(
+        &self,
+        queue: &SourceQueue,
+        pull: Pull,
+        (copied_to, bytes_max): (Option<u64>, u32),
+    ) -> Result<(Pulled, String), String> {
+        let (from, count, suspend) = match pull {
+            Pull::Fetch(from) => (from, PULL_MESSAGES_MAX as i32, 0),
+            Pull::Poll(from) => (from, 1, SUSPEND),
+        };
+        let header = PullMessageRequestHeader {
+            consumer_group: self.consumer_group.clone(),
+            topic: queue.topic.clone(),
+            queue_id: queue.queue_id,
+            queue_offset: wire(from),
+            max_msg_nums: count,
+            sys_flag: SUBSCRIPTION | suspend | copied_to.map_or(0, |_| COMMIT_OFFSET),
+            commit_offset: wire(copied_to.unwrap_or(0)),
+            suspend_timeout_millis: wire(HOLD.as_secs() * 1000),
+            subscription: Some("*".to_owned()),
+            expression_type: Some(EXPRESSION_TAG.to_owned()),
+            max_msg_bytes: i32::try_from(bytes_max).ok(),
+            ..PullMessageRequestHeader::default()
+        };
+        let request = RemotingCommand::request(request::PULL_MESSAGE).with_header(&header);
+        let request = request.with_field(PULL_FIELD, "true");
+        let (leader, it) = self
+            .ask_leader(&queue.broker_name, request, PULL_WITHIN)
+            .await?;
+        let is_served = matches!(
+            it.code,
+            response::SUCCESS
+                | response::PULL_NOT_FOUND
+                | response::PULL_RETRY_IMMEDIATELY
+                | response::PULL_OFFSET_MOVED
+        );
+        let header = PullMessageResponseHeader::decode(&it.ext_fields).ok();
+        let header = header.filter(|_| is_served);
+        let header = header.ok_or_else(|| rejection(&leader.address, &it))?;
+        let pulled = Pulled {
+            code: it.code,
+            next: offset(header.next_begin_offset)?,
+            min: offset(header.min_offset)?,
+            max: offset(header.max_offset)?,
+            records: it.body.into_bytes(),
+        };
+        Ok((pulled, leader.cluster))
+    }
+}

@@ -1,0 +1,106 @@
+//! What operators see of links.
+
+use raftmq_proto::body::to_json;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::link::{LinkStatus, NAME_FIELD, QueueStatus};
+
+use super::Links;
+use super::link::{Link, Progress};
+use super::source::{HOLD, RESPONSE_WITHIN};
+use crate::base::request::Outcome;
+
+const DIVERGED: &str = "the source no longer has the message that was copied last";
+
+fn seconds_since(then_ms: i64, now_ms: i64) -> u64 {
+    u64::try_from(now_ms.saturating_sub(then_ms) / 1000).unwrap_or(0)
+}
+
+impl Progress {
+    fn lag_seconds(&self, now_ms: i64) -> u64 {
+        // A poll that is overdue says nothing about the source.
+        let is_idle = self
+            .idle_since
+            .is_some_and(|it| it.elapsed() < HOLD + RESPONSE_WITHIN);
+        match self.is_gone || is_idle {
+            true => 0,
+            false => seconds_since(self.cursor.complete_ms, now_ms),
+        }
+    }
+
+    fn error(&self) -> Option<&str> {
+        let diverged = self.cursor.diverged.then_some(DIVERGED);
+        diverged.or(self.error.as_deref()).filter(|_| !self.is_gone)
+    }
+}
+
+impl Link {
+    fn status(&self, with_queues: bool) -> LinkStatus {
+        let now_ms = self.links.group.clock().now_ms();
+        let mut status = LinkStatus {
+            broker_name: self.links.names.broker.clone(),
+            config: self.config.clone(),
+            error: self.error.lock().clone(),
+            ..LinkStatus::default()
+        };
+        let queues = self.queues.lock();
+        if queues.is_empty() && status.error.is_some() {
+            status.lag_seconds = seconds_since(self.config.created_ms, now_ms);
+        }
+        for (queue, progress) in queues.iter() {
+            let (lag_seconds, error) = (progress.lag_seconds(now_ms), progress.error());
+            let lag_messages = if progress.is_gone {
+                0
+            } else {
+                progress.backlog
+            };
+            status.lag_seconds = status.lag_seconds.max(lag_seconds);
+            status.lag_messages = status.lag_messages.saturating_add(lag_messages);
+            status.copied += progress.cursor.copied;
+            status.skipped = status.skipped.saturating_add(progress.cursor.skipped);
+            status.diverged_queues += u64::from(progress.cursor.diverged && !progress.is_gone);
+            if status.error.is_none() {
+                status.error = error.map(|error| format!("{queue}: {error}"));
+            }
+            status.queues.extend(with_queues.then(|| QueueStatus {
+                source: queue.clone(),
+                cursor: progress.cursor.clone(),
+                lag_seconds,
+                lag_messages,
+                error: error.map(str::to_owned),
+            }));
+        }
+        status
+    }
+}
+
+impl Links {
+    /// Of all links, without their queues; empty on a follower.
+    pub(crate) fn statuses(&self) -> Vec<LinkStatus> {
+        let Ok(term) = self.term() else {
+            return Vec::new();
+        };
+        let running = term.running.lock();
+        running.values().map(|it| it.link.status(false)).collect()
+    }
+
+    /// Handles `RAFT_LINK_STATUS` (41015).
+    pub(crate) async fn status(&self, request: &RemotingCommand) -> Outcome {
+        let term = self.term()?;
+        // While it is written, a link may be missing.
+        let _gate = term.gate.read().await;
+        let statuses = match request.ext_fields.get(NAME_FIELD) {
+            None => self.statuses(),
+            Some(name) => {
+                let running = term.running.lock();
+                vec![
+                    running
+                        .get(name)
+                        .ok_or_else(|| self.unknown(name))?
+                        .link
+                        .status(true),
+                ]
+            }
+        };
+        Ok(RemotingCommand::success().with_body(to_json(&statuses)))
+    }
+}

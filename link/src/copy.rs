@@ -1,0 +1,89 @@
+//! The destination's copy of a source record.
+
+use std::borrow::Cow;
+use std::net::SocketAddr;
+
+use bytes::BytesMut;
+use raftmq_proto::message::properties::{self as p, PropertiesBuilder};
+use raftmq_proto::message::record::{NewRecord, RecordRef};
+use raftmq_proto::message::{id, sys_flag};
+
+/// RocketMQ's checksum of a whole record, which would be wrong in the copy.
+const RECORD_CRC: &str = "__CRC32#";
+
+/// Where copies go, and which messages are wanted.
+pub struct Target<'a> {
+    /// The destination topic.
+    pub topic: &'a str,
+    /// Its number of write queues, at least 1.
+    pub queues: i32,
+    /// The source cluster's name, with which copies are marked.
+    pub source_cluster: &'a str,
+    /// The destination's leader.
+    pub store_host: SocketAddr,
+    /// The destination's `maxMessageSize`.
+    pub body_max: usize,
+    /// The link's filter, for a message's properties.
+    pub filter: &'a dyn Fn(&str) -> bool,
+}
+
+impl Target<'_> {
+    /// Appends the copy, and tells whether the message is wanted. The record is stored in its queue
+    /// directly, so its properties do not delay it or begin a transaction again.
+    pub(crate) fn copy(
+        &self,
+        record: RecordRef<'_>,
+        queue_id: i32,
+        out: &mut BytesMut,
+    ) -> Result<bool, String> {
+        if record.property(p::LINK_SOURCE).is_some() || !(self.filter)(record.properties()) {
+            return Ok(false);
+        }
+        let (size, limit) = (record.body().len(), self.body_max);
+        if size > limit {
+            return Err(format!(
+                "its body has {size} bytes, the limit is maxMessageSize = {limit}"
+            ));
+        }
+        record.verify_body_crc().map_err(|it| it.to_string())?;
+        let mut properties = PropertiesBuilder::from_encoded(record.properties());
+        properties.remove(p::POP_CK);
+        properties.remove(RECORD_CRC);
+        if record.property(p::UNIQ_KEY).is_none() {
+            // Consumers of the source see this as the message's ID.
+            let id = id::offset_message_id(record.store_host(), record.physical_offset());
+            properties.set(p::UNIQ_KEY, &id);
+        }
+        properties.set(p::LINK_SOURCE, self.source_cluster);
+        if properties.get(p::LINK_SOURCE).is_none() {
+            properties.set(p::LINK_SOURCE, "unnamed");
+        }
+        let copy = NewRecord {
+            queue_id,
+            flag: record.flag(),
+            sys_flag: sys_flag::with_transaction_type(
+                record.sys_flag(),
+                sys_flag::TRANSACTION_NOT_TYPE,
+            ),
+            born_timestamp: record.born_timestamp(),
+            born_host: record.born_host(),
+            store_host: self.store_host,
+            reconsume_times: record.reconsume_times(),
+            prepared_transaction_offset: 0,
+            body: record.body(),
+            topic: self.topic,
+            properties: properties.as_str(),
+        };
+        copy.encode(out).map_err(|it| it.to_string())?;
+        Ok(true)
+    }
+}
+
+/// The properties of a sent message without a link's mark. An application that forwards a copy
+/// makes a new message, which links have to copy.
+pub fn without_mark(properties: &str) -> Cow<'_, str> {
+    if p::get(properties, p::LINK_SOURCE).is_none() {
+        return properties.into();
+    }
+    p::encode(p::parse(properties).filter(|(name, _)| *name != p::LINK_SOURCE)).into()
+}
