@@ -26,6 +26,7 @@ mod failover;
 mod groups;
 mod grpc;
 mod kafka;
+mod link;
 mod nats;
 mod pop;
 mod replay;
@@ -147,6 +148,16 @@ fn main() -> Result<()> {
             Err(error) => say(format!("  groups failed: {error:#}")),
         }
     }
+    if let Some(ms) = matches.get_one::<u64>("link") {
+        match link::table(
+            Duration::from_millis(*ms),
+            seconds,
+            number(&matches, "rounds"),
+        ) {
+            Ok(table) => text += &table,
+            Err(error) => say(format!("  link failed: {error:#}")),
+        }
+    }
     println!("{text}");
     if let Some(folder) = matches.get_one::<PathBuf>("out") {
         report.write(folder, &text)?;
@@ -225,6 +236,13 @@ fn command() -> Command {
             list("groups", "Last measures three processes with each of these numbers of groups")
                 .value_name("N,…")
                 .value_parser(value_parser!(u64).range(1..=100)),
+        )
+        .arg(
+            Arg::new("link")
+                .long("link")
+                .value_name("MS")
+                .value_parser(value_parser!(u64).range(..=1000))
+                .help("Last measures a topic link with this round trip to its source"),
         )
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(

@@ -11,6 +11,7 @@ mod followers;
 mod forwarding;
 mod grown;
 mod handover;
+mod links;
 mod locks;
 mod membership;
 mod metrics;

@@ -104,6 +104,20 @@ impl Links {
         Ok(())
     }
 
+    /// A loopback port that leads to `to` with this round trip. It needs no [`Network`].
+    pub fn distant(&self, to: SocketAddr, round_trip: Duration) -> Result<u16> {
+        let listener = self.runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
+        let port = listener.local_addr()?.port();
+        let quality = Quality::Slow(round_trip / 2);
+        let state = watch::Sender::new(State { quality, resets: 0 });
+        self.runtime.spawn(async move {
+            while let Ok((near, _)) = listener.accept().await {
+                tokio::spawn(relay(near, None, to, state.subscribe()));
+            }
+        });
+        Ok(port)
+    }
+
     /// Changes the links between two members, in both directions.
     pub fn set(&self, one: usize, other: usize, quality: Quality) {
         for pair in [(one, other), (other, one)] {
@@ -161,7 +175,7 @@ async fn serve(listener: TcpListener, states: Arc<States>) {
         let Ok(to) = near.local_addr() else { continue };
         let pair = (member_at(from.ip()), member_at(to.ip()));
         let state = states.with(pair, watch::Sender::subscribe);
-        tokio::spawn(relay(near, from.ip(), to, state));
+        tokio::spawn(relay(near, Some(from.ip()), to, state));
     }
 }
 
@@ -174,10 +188,18 @@ fn member_at(address: IpAddr) -> usize {
 }
 
 /// Relays one connection until it ends or is reset.
-async fn relay(mut near: TcpStream, from: IpAddr, to: SocketAddr, state: watch::Receiver<State>) {
+async fn relay(
+    mut near: TcpStream,
+    from: Option<IpAddr>,
+    to: SocketAddr,
+    state: watch::Receiver<State>,
+) {
     let reset = reset_of(state.clone());
     tokio::pin!(reset);
     let connecting = async {
+        let Some(from) = from else {
+            return TcpStream::connect(to).await;
+        };
         let socket = transparent()?;
         socket.bind(SocketAddr::new(from, 0))?;
         socket.connect(to).await

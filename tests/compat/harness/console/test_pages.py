@@ -38,6 +38,7 @@ def pages(ctx):
                 dead_letters(browser, scene, consumer)
                 consumer.finish()
             language_and_theme(browser)
+            links(browser, cluster)
             failover(browser)
             outage(browser, cluster)
 
@@ -224,6 +225,18 @@ def language_and_theme(browser):
     browser.shot("topics-zh-dark")
     browser.press("浅色")
     browser.press("English")
+
+
+def links(browser, cluster):
+    link = ["-c", CLUSTER, "-l", "east", "-n", cluster.namesrv]
+    update = [binaries() / "mqadmin", "updateLink", *link, "-f", cluster.namesrv, "-t"]
+    run([*update, "orders=copies"])
+    browser.open("cluster")
+    browser.row("east", "orders=copies", "Copying")
+    run([*update, "orders=copies,missing=other"])
+    browser.row("east", "Failing", "the source has no topic missing")
+    browser.shot("cluster-links")
+    run([binaries() / "mqadmin", "deleteLink", *link])
 
 
 def leader(browser):

@@ -17,7 +17,7 @@ Each ends with `@response call=N`, which has `error` if the SDK reported a failu
 Drivers of remoting clients have `producer`, `push`, `send` and `request` (which responds with
 `reply`). Their clients also take `trace`, and `eager` for short route and heartbeat intervals.
 `producer` takes `transactional`; `push` takes `orderly`, and `replier`, the name of the producer
-that sends its replies; `send` takes `copies` for a batch.
+that sends its replies; `send` takes `copies` for a batch, and in Java a delay `level`.
 
 The Go SDK's `push` takes `blocked`: its listener returns only after the verb `unblock`.
 

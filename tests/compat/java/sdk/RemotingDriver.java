@@ -168,6 +168,9 @@ public final class RemotingDriver {
         if (command.has("group")) {
             message.putUserProperty(SHARDING_KEY, command.text("group"));
         }
+        if (command.has("level")) {
+            message.setDelayTimeLevel((int) command.number("level"));
+        }
         if (command.has("due")) {
             Message.class.getMethod("setDeliverTimeMs", long.class)
                 .invoke(message, command.number("due"));

@@ -1,0 +1,271 @@
+//! Topic links between clusters of real processes, managed with `mqadmin`.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use raftmq_tests::calls;
+use raftmq_tests::cluster::{Cluster, Options};
+use raftmq_tests::figures::say;
+use raftmq_tests::suite::sized;
+use raftmq_tests::wait::{pause, wait_ok};
+use raftmq_tests::wire::Connection;
+use serde_json::Value;
+
+const TOPIC: &str = "Orders";
+
+fn until<T>(what: &str, probe: impl FnMut() -> Result<T>) -> Result<T> {
+    let (within, step) = (Duration::from_secs(60), Duration::from_millis(100));
+    wait_ok(what, within, step, probe)
+}
+
+fn admin(cluster: &Cluster, line: &str) -> Result<String> {
+    let words = line.split_whitespace().chain(["-c", "RaftCluster"]);
+    cluster.admin(&words.collect::<Vec<_>>())
+}
+
+/// Repeats the command, as a new group takes a moment to reach its feature level.
+fn link(from: &Cluster, to: &Cluster, options: &str) -> Result<()> {
+    let line = format!("updateLink -f {} {options}", from.nameserver_addresses());
+    until("the link", || admin(to, &line).map(drop))
+}
+
+/// Waits until a number in the status of the link `east` satisfies a condition.
+fn status(to: &Cluster, field: &str, holds: impl Fn(u64) -> bool) -> Result<Value> {
+    until(field, || {
+        let mut all: Value = serde_json::from_str(&admin(to, "linkStatus -l east --json")?)?;
+        ensure!(all[0][field].as_u64().is_some_and(&holds), "{all}");
+        Ok(all[0].take())
+    })
+}
+
+fn doctor_says(cluster: &Cluster, text: &str) -> Result<()> {
+    until("doctor's finding", || {
+        let printed = String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?;
+        ensure!(printed.contains(text), "{printed}");
+        Ok(())
+    })
+}
+
+fn connect(cluster: &Cluster) -> Result<Connection> {
+    Connection::open(&cluster.members[0].address())
+}
+
+fn send(cluster: &Cluster, properties: &str, body: &str) -> Result<()> {
+    let request = calls::send_request(TOPIC, 0, properties, body.as_bytes());
+    calls::send(&mut connect(cluster)?, &request).map(drop)
+}
+
+/// The bodies in a queue, without their padding.
+fn bodies(cluster: &Cluster, topic: &str, queue: i32) -> Result<Vec<String>> {
+    let (broker, mut bodies) = (&mut connect(cluster)?, Vec::new());
+    let mut offset = calls::min_offset(broker, topic, queue)?;
+    while offset < calls::max_offset(broker, topic, queue)? {
+        let pulled = calls::pull(broker, "reader", topic, queue, offset, Duration::ZERO)?;
+        for record in pulled.records()? {
+            bodies.push(str::from_utf8(record.body)?.trim_end().to_owned());
+        }
+        offset = pulled.next;
+    }
+    Ok(bodies)
+}
+
+fn has(cluster: &Cluster, expected: &[&str]) -> Result<()> {
+    until("the copies", || {
+        let found = bodies(cluster, TOPIC, 0)?;
+        ensure!(found == expected, "found {found:?}");
+        Ok(())
+    })
+}
+
+fn single(options: Options) -> Result<Cluster> {
+    let mut cluster = Cluster::start(Options {
+        members: 1,
+        ..options
+    })?;
+    cluster.create_topic(TOPIC, 1)?;
+    Ok(cluster)
+}
+
+/// Sends through any member that responds. What the source has in the end is what counts.
+fn keep_sending(addresses: &[String], stop: &AtomicBool) {
+    let mut number = 0;
+    for address in addresses.iter().cycle().take_while(|_| !stop.load(Relaxed)) {
+        let mut connection = Connection::open(address).ok();
+        while let Some(broker) = connection.as_mut().filter(|_| !stop.load(Relaxed)) {
+            number += 1;
+            let tag = ["a", "b", "unwanted"][number as usize % 3];
+            let (tags, body) = (format!("TAGS\u{1}{tag}\u{2}"), format!("{tag}{number}"));
+            let request = calls::send_request(TOPIC, number % 4, &tags, body.as_bytes());
+            if calls::send(broker, &request).is_err() {
+                break;
+            }
+            pause(Duration::from_millis(2));
+        }
+    }
+}
+
+/// Kills or freezes the leader of each side in turn. The link has to continue without it.
+fn fail_leaders(sides: &mut [Cluster; 2]) -> Result<()> {
+    let progress = |to: &Cluster| {
+        let before = status(to, "copied", |_| true)?["copied"].as_u64();
+        let goal = before.context("no count")? + 30;
+        status(to, "copied", |copied| copied >= goal)
+    };
+    for round in 0..sized(4, 40) {
+        let (side, freezes) = (round % 2, round % 4 >= 2);
+        progress(&sides[1])?;
+        let leader = sides[side].wait_leader()?;
+        match freezes {
+            true => sides[side].signal(leader, libc::SIGSTOP)?,
+            false => sides[side].kill(leader).map(drop)?,
+        }
+        progress(&sides[1])?;
+        match freezes {
+            true => sides[side].signal(leader, libc::SIGCONT)?,
+            false => sides[side].start_member(leader)?,
+        }
+        sides[side].wait_serving()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_destination_equals_the_filtered_source_through_failovers() -> Result<()> {
+    let start = || Cluster::start(Options::default());
+    let mut sides = [start()?, start()?];
+    sides[0].create_topic(TOPIC, 4)?;
+    link(&sides[0], &sides[1], "-l east -t Ord*=East* --tags a||b")?;
+    let (addresses, stop) = (sides[0].addresses(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        scope.spawn(|| keep_sending(&addresses, &stop));
+        let outcome = fail_leaders(&mut sides);
+        stop.store(true, Relaxed);
+        outcome
+    })?;
+    let mut count = 0;
+    for queue in 0..4 {
+        count += until("equal queues", || {
+            let mut wanted = bodies(&sides[0], TOPIC, queue)?;
+            wanted.retain(|body| !body.starts_with("unwanted"));
+            let copies = bodies(&sides[1], "Easters", queue)?;
+            ensure!(
+                copies == wanted,
+                "{} copies of {}",
+                copies.len(),
+                wanted.len()
+            );
+            Ok(copies.len() as u64)
+        })?;
+    }
+    let end = status(&sides[1], "copied", |copied| copied == count)?;
+    ensure!(end["skipped"] == 0 && end["divergedQueues"] == 0, "{end}");
+    say(format!("{count} messages were copied once and in order"));
+    sides.iter_mut().try_for_each(Cluster::passed)
+}
+
+#[test]
+fn a_mesh_of_three_has_every_message_once() -> Result<()> {
+    let start = || single(Options::default());
+    let mut mesh = [start()?, start()?, start()?];
+    for (nth, to) in mesh.iter().enumerate() {
+        link(&mesh[(nth + 1) % 3], to, "-l east -t *")?;
+        link(&mesh[(nth + 2) % 3], to, "-l west -t Orders")?;
+        send(to, "", &nth.to_string())?;
+    }
+    // An application that forwards a copy with its properties makes a new message.
+    send(&mesh[0], "LINK_SOURCE\u{1}other\u{2}", "forwarded")?;
+    for cluster in &mesh {
+        // Then each link has also read the copies in its source, and nothing is left to travel.
+        for group in ["link-east", "link-west"] {
+            until("the link's offset in its source", || {
+                let offset = calls::query_offset(&mut connect(cluster)?, group, TOPIC, 0)?;
+                ensure!(offset == Some(4), "{group} is at {offset:?}");
+                Ok(())
+            })?;
+        }
+    }
+    for cluster in &mesh {
+        let mut found = bodies(cluster, TOPIC, 0)?;
+        found.sort();
+        ensure!(found == ["0", "1", "2", "forwarded"], "{found:?}");
+    }
+    mesh.iter_mut().try_for_each(Cluster::passed)
+}
+
+#[test]
+fn a_trimmed_source_gives_the_exact_skipped_count() -> Result<()> {
+    let mut from = single(Options {
+        segment_bytes: 3 << 20,
+        ..Options::default()
+            .prompt_retention()
+            .with("maxMessageSize", "65536")
+    })?;
+    let mut to = single(Options::default())?;
+    link(&from, &to, "-l east -t Orders")?;
+    send(&from, "", "0")?;
+    has(&to, &["0"])?;
+    admin(&to, "updateLink -l east --paused true")?;
+    (1..100).try_for_each(|nth| send(&from, "", &format!("{nth:<50000}")))?;
+    admin(&from, "updateBrokerConfig -k fileReservedTime -v 0")?;
+    until("a trim", || {
+        ensure!(
+            calls::min_offset(&mut connect(&from)?, TOPIC, 0)? > 1,
+            "none"
+        );
+        Ok(())
+    })?;
+    admin(&to, "updateLink -l east --paused false")?;
+    let copies = until("the last message", || {
+        let copies = bodies(&to, TOPIC, 0)?;
+        ensure!(copies.last().is_some_and(|last| last == "99"), "{copies:?}");
+        Ok(copies.len() as u64)
+    })?;
+    status(&to, "skipped", |skipped| {
+        skipped > 0 && skipped == 100 - copies
+    })?;
+    doctor_says(&to, &format!("has skipped {} message(s)", 100 - copies))?;
+    from.passed().and_then(|()| to.passed())
+}
+
+#[test]
+fn a_recreated_topic_and_a_rejected_message_wait_for_a_reset() -> Result<()> {
+    let mut from = single(Options::default())?;
+    let mut to = single(Options::default().with("maxMessageSize", "4096"))?;
+    send(&from, "", "before the start")?;
+    link(&from, &to, "-l east -t Orders -s last")?;
+    send(&from, "", "old")?;
+    has(&to, &["old"])?;
+
+    // The link does not see the queue while it is shorter.
+    admin(&to, "updateLink -l east --paused true")?;
+    admin(&from, "deleteTopic -t Orders")?;
+    from.create_topic(TOPIC, 1)?;
+    for body in ["a", "b", &"large".repeat(1000), "c"] {
+        send(&from, "", body)?;
+    }
+    admin(&to, "updateLink -l east --paused false")?;
+    status(&to, "divergedQueues", |count| count == 1)?;
+    doctor_says(&to, "the source of 1 queue(s) was rewound")?;
+    has(&to, &["old"])?;
+
+    admin(&to, "resetLink -l east -s first")?;
+    doctor_says(&to, "offset 2 is rejected: its body has 5000 bytes")?;
+    admin(&to, "resetLink -l east -s next")?;
+    has(&to, &["old", "a", "b", "c"])?;
+    status(&to, "skipped", |skipped| skipped == 1)?;
+
+    from.kill(0)?;
+    status(&to, "lagSeconds", |lag| lag >= 3)?;
+    let error = admin(&to, "resetLink -l east -s first").unwrap_err();
+    ensure!(
+        error.to_string().contains("no queue has stopped"),
+        "{error}"
+    );
+    from.start_member(0)?;
+    status(&to, "lagSeconds", |lag| lag == 0)?;
+    admin(&to, "deleteLink -l east")?;
+    ensure!(admin(&to, "linkStatus --json")?.trim() == "[]");
+    has(&to, &["old", "a", "b", "c"])?;
+    from.passed().and_then(|()| to.passed())
+}
