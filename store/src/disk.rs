@@ -5,10 +5,13 @@
 //! the commit log, the vote and other small files are used through [`Disk`]; those of RocksDB are
 //! not.
 
+mod hot;
 mod memory;
 mod real;
+mod sigbus;
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -93,6 +96,12 @@ pub trait DiskFile: Send + Sync {
     fn read_cached(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_at(buffer, offset)
     }
+    /// Appends these ranges to `out`, up to the first that [`read_cached`](Self::read_cached) could
+    /// not read. `size` is the full size of the file. Unreadable bytes may also arrive as zeros, so
+    /// the caller needs checksums.
+    fn gather_cached(&self, ranges: &[Range<u64>], _size: u64, out: &mut Vec<u8>) {
+        let _complete = ranges.iter().all(|range| append_cached(self, range, out));
+    }
     /// Has the page cache read a range from the device in the background.
     fn prefetch(&self, _offset: u64, _size: u64) {}
     /// Makes reads through this handle fetch only the pages that they need, and leave the file's
@@ -116,8 +125,16 @@ pub trait DiskFile: Send + Sync {
     }
     /// The first range at or after `offset` that may hold other bytes than zero, as
     /// `start..end`, or `None` when only zeros follow. May report too much, never too little.
-    fn data_after(&self, offset: u64) -> io::Result<Option<std::ops::Range<u64>>>;
+    fn data_after(&self, offset: u64) -> io::Result<Option<Range<u64>>>;
     /// Maps the first `size` bytes for reading. The map shows later writes at once. The caller must
     /// read only ranges that are not written any more.
     fn map(&self, size: u64) -> io::Result<Bytes>;
+}
+
+/// Appends all of a range to `out`, or nothing.
+fn append_cached(file: &(impl DiskFile + ?Sized), range: &Range<u64>, out: &mut Vec<u8>) -> bool {
+    let at = out.len();
+    out.resize(at + (range.end - range.start) as usize, 0);
+    let read = file.read_cached(&mut out[at..], range.start);
+    read.inspect_err(|_| out.truncate(at)).is_ok()
 }

@@ -7,11 +7,12 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::{Disk, DiskFile, DiskSpace, Open};
+use super::hot::HotMap;
+use super::{Disk, DiskFile, DiskSpace, Open, append_cached};
 
 /// Most buffers one `pwritev` takes on Linux (`IOV_MAX`).
 const BUFFERS_PER_CALL: usize = 1024;
@@ -41,7 +42,8 @@ impl Disk for RealDisk {
             .truncate(false)
             .mode(0o644)
             .open(path)?;
-        Ok(Arc::new(RealFile { file }))
+        let hot = OnceLock::new();
+        Ok(Arc::new(RealFile { file, hot }))
     }
 
     fn size_of(&self, path: &Path) -> io::Result<u64> {
@@ -109,6 +111,7 @@ impl Disk for RealDisk {
 
 struct RealFile {
     file: File,
+    hot: OnceLock<Option<HotMap>>,
 }
 
 impl RealFile {
@@ -192,6 +195,15 @@ impl DiskFile for RealFile {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn gather_cached(&self, ranges: &[Range<u64>], size: u64, out: &mut Vec<u8>) {
+        let hot = self.hot.get_or_init(|| HotMap::new(&self.file, size));
+        let hot = hot.as_ref().map(|hot| (hot, hot.now()));
+        let _complete = ranges.iter().all(|range| {
+            hot.is_some_and(|(hot, now)| hot.append(range, now, out))
+                || append_cached(self, range, out)
+        });
     }
 
     fn prefetch(&self, offset: u64, size: u64) {

@@ -80,7 +80,7 @@ impl CommitLog {
             .count();
         let has_copies = 2 * close < records.len() && bytes <= COPIED_MAX;
         let each = match has_copies {
-            true => copies(&*file, &records, bytes as usize),
+            true => copies(&*file, &records, bytes as usize, &segment),
             false => slices(&*file, &records, &segment),
         };
         Some(Records { each, has_copies })
@@ -136,14 +136,20 @@ impl Shared {
 }
 
 /// The intact prefix of scattered records, in the buffer in which they were verified. Through the
-/// map, each of them would cost a page fault.
-fn copies(file: &dyn DiskFile, records: &[(Range<u64>, u32)], bytes: usize) -> Vec<Bytes> {
+/// segment's map, each of them would cost a page fault.
+fn copies(
+    file: &dyn DiskFile,
+    records: &[(Range<u64>, u32)],
+    bytes: usize,
+    segment: &Segment,
+) -> Vec<Bytes> {
     let size = |record: &Range<u64>| (record.end - record.start) as usize;
-    let (mut buffer, mut at) = (vec![0; bytes], 0);
+    let ranges: Vec<_> = records.iter().map(|(record, _)| record.clone()).collect();
+    let mut buffer = Vec::with_capacity(bytes);
+    file.gather_cached(&ranges, segment.size, &mut buffer);
+    let mut rest = &buffer[..];
     let intact = records.iter().take_while(|(record, expected)| {
-        let copy = &mut buffer[at..][..size(record)];
-        at += copy.len();
-        file.read_cached(copy, record.start).is_ok() && checksum(copy) == *expected
+        rest.split_off(..size(record)).map(checksum) == Some(*expected)
     });
     let intact = &records[..intact.count()];
     // The memory budget counts only the records.
