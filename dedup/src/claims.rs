@@ -1,6 +1,6 @@
 //! The keys of the sends in flight, which the index does not have yet.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
@@ -11,7 +11,9 @@ use crate::check::{Check, Verdict};
 /// share them: one key in two topics at once only makes the second send wait.
 #[derive(Debug)]
 pub struct Claims<W> {
-    claimed: HashMap<u64, Vec<W>, RandomState>,
+    claimed: HashSet<u64, RandomState>,
+    /// Apart from `claimed`, which two threads write for each send and which should be small.
+    waiters: HashMap<u64, Vec<W>, RandomState>,
 }
 
 /// The keys that one send has claimed.
@@ -37,7 +39,8 @@ pub enum Next<'a, W> {
 impl<W> Default for Claims<W> {
     fn default() -> Self {
         Claims {
-            claimed: HashMap::default(),
+            claimed: HashSet::default(),
+            waiters: HashMap::default(),
         }
     }
 }
@@ -51,7 +54,8 @@ impl<W> Claims<W> {
         room: u64,
         positions: impl Fn(&str, u64) -> Vec<u64>,
     ) -> Next<'_, W> {
-        let (topic, mut keys, mut unknown) = (check.topic(), SmallVec::new(), Vec::new());
+        let (topic, mut unknown) = (check.topic(), Vec::new());
+        let mut keys = SmallVec::<[u64; 2]>::new();
         for (item, fingerprint, compared) in check.open() {
             let found = positions(&topic, fingerprint).into_iter();
             let found = found.filter(|position| !compared.contains(position));
@@ -61,21 +65,24 @@ impl<W> Claims<W> {
         if !unknown.is_empty() {
             return Next::Compare(check, unknown);
         }
-        if let Some(key) = keys.iter().find(|key| self.claimed.contains_key(*key)) {
-            return Next::Wait(check, self.claimed.entry(*key).or_default());
+        if let Some(key) = keys.iter().find(|key| self.claimed.contains(*key)) {
+            return Next::Wait(check, self.waiters.entry(*key).or_default());
         }
         if !keys.is_empty() && (self.claimed.len() + keys.len()) as u64 > room {
             return Next::Full;
         }
-        let claimed = keys.iter().map(|key| (*key, Vec::new()));
-        self.claimed.extend(claimed);
+        self.claimed.extend(&keys);
         Next::Store(check.verdict(Claim(keys)))
     }
 
     /// Frees the keys, and returns their waiters. If the step was applied, the index has the keys
     /// by now.
     pub fn release(&mut self, claim: Claim) -> Vec<W> {
-        let waiters = claim.0.iter().filter_map(|key| self.claimed.remove(key));
-        waiters.flatten().collect()
+        let mut waiters = Vec::new();
+        for key in &claim.0 {
+            self.claimed.remove(key);
+            waiters.extend(self.waiters.remove(key).unwrap_or_default());
+        }
+        waiters
     }
 }

@@ -46,7 +46,8 @@ impl<'a> Identity<'a> {
             topic => topic,
         };
         let key = dedup_key(record.properties());
-        let is_identified = key.is_some() || record.property(p::UNIQ_KEY).is_some();
+        let has_unique_key = || p::parse(record.properties()).any(|(name, _)| name == p::UNIQ_KEY);
+        let is_identified = key.is_some() || has_unique_key();
         is_identified.then_some(Identity { record, topic, key })
     }
 

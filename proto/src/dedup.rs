@@ -49,6 +49,30 @@ impl<'a> Key<'a> {
         Write::put_for(nth, table::DEDUP, prefix(fingerprint, topic), [])
     }
 
+    /// One write that adds many keys of a topic, each with the index of its record in the step. It
+    /// needs [`table::FEATURE_LEVEL_PACKED_KEYS`].
+    pub fn pack(topic: &str, keys: impl Iterator<Item = (u64, u32)>) -> Write {
+        let mut value = Vec::new();
+        for (fingerprint, nth) in keys {
+            value.extend(fingerprint.to_be_bytes());
+            value.extend(nth.to_be_bytes());
+        }
+        Write::put(table::DEDUP, topic, value)
+    }
+
+    /// The topic and keys of a write from [`pack`](Self::pack); `None` for any other.
+    pub fn unpack(write: &Write) -> Option<(&str, impl Iterator<Item = (u64, u32)>)> {
+        let is_packed = write.table == u32::from(table::DEDUP) && write.record.is_none();
+        let mut rest = write.value.as_deref().filter(|_| is_packed)?;
+        let keys = std::iter::from_fn(move || {
+            let (fingerprint, after) = rest.split_first_chunk()?;
+            let (nth, after) = after.split_first_chunk()?;
+            rest = after;
+            Some((u64::from_be_bytes(*fingerprint), u32::from_be_bytes(*nth)))
+        });
+        Some((std::str::from_utf8(&write.key).ok()?, keys))
+    }
+
     /// The write that removes this key before it expires.
     pub fn remove(self) -> Write {
         let prefix = prefix(self.fingerprint, self.topic);

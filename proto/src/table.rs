@@ -92,7 +92,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 6 | units have their record's checksum; an older member would misread their tags codes |
 /// | 7 | writes to [`DEDUP`]; an older leader would store duplicates |
 /// | 8 | [`LINKS`]; an older leader would not run them |
-pub const FEATURE_LEVEL_NEWEST: u32 = 8;
+/// | 9 | packed writes to [`DEDUP`]; an older member would drop their keys |
+pub const FEATURE_LEVEL_NEWEST: u32 = 9;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -107,6 +108,8 @@ pub const FEATURE_LEVEL_CHECKSUMS: u32 = 6;
 pub const FEATURE_LEVEL_DEDUP: u32 = 7;
 /// The level from which topic links may be stored.
 pub const FEATURE_LEVEL_LINKS: u32 = 8;
+/// The level from which one write may add many keys to [`DEDUP`].
+pub const FEATURE_LEVEL_PACKED_KEYS: u32 = 9;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

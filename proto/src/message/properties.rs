@@ -88,11 +88,21 @@ pub const TIMER_DEQUEUE_MS: &str = "TIMER_DEQUEUE_MS";
 pub const TIMER_DEL_UNIQKEY: &str = "TIMER_DEL_UNIQKEY";
 
 /// All pairs, in order. A name may occur several times; its last value counts.
-pub fn parse(properties: &str) -> impl Iterator<Item = (&str, &str)> {
-    properties.split(PROPERTY_SEPARATOR).filter_map(|pair| {
-        pair.split_once(NAME_VALUE_SEPARATOR)
-            .filter(|(name, value)| !name.is_empty() && !value.is_empty())
-    })
+pub fn parse<'a>(properties: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    // Pairs are short, so a loop over bytes is several times faster than a search for a `char`.
+    let cut = |text: &'a str, separator: char| {
+        let at = text.bytes().position(|byte| byte == separator as u8)?;
+        Some((&text[..at], &text[at + 1..]))
+    };
+    let mut rest = Some(properties);
+    let pairs = std::iter::from_fn(move || {
+        let text = rest?;
+        let split = cut(text, PROPERTY_SEPARATOR);
+        rest = split.map(|(_, rest)| rest);
+        Some(split.map_or(text, |(pair, _)| pair))
+    });
+    let pairs = pairs.filter_map(move |pair| cut(pair, NAME_VALUE_SEPARATOR));
+    pairs.filter(|(name, value)| !name.is_empty() && !value.is_empty())
 }
 
 /// The value of a property.

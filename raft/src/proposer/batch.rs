@@ -301,6 +301,7 @@ pub(super) struct UnderWay {
 pub(super) fn assemble(
     mut items: Vec<Item>,
     time_ms: i64,
+    feature_level: u32,
     counters: &mut Counters,
     next_offset: impl Fn(&str, i32) -> u64,
 ) -> (Proposal, Vec<UnderWay>) {
@@ -308,7 +309,7 @@ pub(super) fn assemble(
         // Apply takes the entry's first records for those of its steps, so the steps go first.
         items.sort_by_key(|item| !item.content.is_step);
     }
-    let command = encode_command(&items, time_ms);
+    let command = encode_command(&items, time_ms, feature_level);
     let len = command.len() + items.iter().map(|item| item.content.len).sum::<usize>();
     let alone = command.is_empty() && items.len() == 1;
     let mut body = if alone {
@@ -402,7 +403,7 @@ fn stamp(
     first
 }
 
-fn encode_command(items: &[Item], time_ms: i64) -> Vec<u8> {
+fn encode_command(items: &[Item], time_ms: i64, feature_level: u32) -> Vec<u8> {
     if items.iter().all(|item| item.content.ops == 0) {
         return Vec::new();
     }
@@ -414,7 +415,7 @@ fn encode_command(items: &[Item], time_ms: i64) -> Vec<u8> {
     let have_keys = |a: &Item, b: &Item| a.content.keys.is_some() && b.content.keys.is_some();
     for items in items.chunk_by(have_keys) {
         match items[0].content.keys {
-            Some(_) => command.extend(encode(vec![Op::Step(shared_step(items))])),
+            Some(_) => command.extend(encode(vec![Op::Step(shared_step(items, feature_level))])),
             None => command.extend_from_slice(&items[0].content.command),
         }
     }
@@ -422,16 +423,20 @@ fn encode_command(items: &[Item], time_ms: i64) -> Vec<u8> {
 }
 
 /// One step with the keys of all these sends. If apply rejects it, all are retried.
-fn shared_step(items: &[Item]) -> command::Step {
-    let (mut records, mut writes) = (0, Vec::with_capacity(items.len()));
-    for Item { content, .. } in items {
-        if let (Some(keys), Some(messages)) = (&content.keys, &content.messages) {
-            let add = |(fingerprint, nth): &(u64, u32)| {
-                Key::add(*fingerprint, &messages.topic, records + nth)
-            };
-            writes.extend(keys.iter().map(add));
-            records += messages.count;
+fn shared_step(items: &[Item], feature_level: u32) -> command::Step {
+    let (mut records, mut writes, mut keys) = (0, Vec::new(), Vec::with_capacity(items.len()));
+    for items in items.chunk_by(|a, b| a.content.topic() == b.content.topic()) {
+        for Item { content, .. } in items {
+            let own = content.keys.iter().flatten();
+            keys.extend(own.map(|(fingerprint, nth)| (*fingerprint, records + nth)));
+            records += content.messages.as_ref().map_or(0, |it| it.count);
         }
+        let topic = items[0].content.topic().map_or("", |topic| topic);
+        if feature_level >= table::FEATURE_LEVEL_PACKED_KEYS && !keys.is_empty() {
+            writes.push(Key::pack(topic, keys.drain(..)));
+        }
+        let add = |(fingerprint, nth)| Key::add(fingerprint, topic, nth);
+        writes.extend(keys.drain(..).map(add));
     }
     command::Step { records, writes }
 }
@@ -479,6 +484,8 @@ impl UnderWay {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const LEVEL: u32 = table::FEATURE_LEVEL_PACKED_KEYS;
     use crate::proposer::admission::Admission;
     use parking_lot::Mutex;
     use raftmq_proto::command::PutKv;
@@ -562,7 +569,7 @@ mod tests {
         let (e, e_outcome) = messages(0, &[0]);
         let mut counters = Counters::default();
         let load = |_: &str, queue: i32| 10 * (queue as u64 + 1);
-        let (proposal, under_way) = assemble(vec![a, b, c, d, e], 77, &mut counters, load);
+        let (proposal, under_way) = assemble(vec![a, b, c, d, e], 77, LEVEL, &mut counters, load);
 
         let command = Command::decode(&proposal.body[..proposal.command_len as usize]).unwrap();
         assert_eq!((command.time_ms, command.ops.len()), (77, 2));
@@ -622,7 +629,7 @@ mod tests {
         });
         assert!(c.content.holds_in(3) && !c.content.holds_in(4) && a.content.holds_in(4));
         let mut counters = Counters::default();
-        let (proposal, under_way) = assemble(vec![a, b, c], 7, &mut counters, |_, _| 5);
+        let (proposal, under_way) = assemble(vec![a, b, c], 7, LEVEL, &mut counters, |_, _| 5);
         assert_eq!(
             stamped(&proposal),
             [(1, 5, 7), (1, 6, 7), (0, 5, 7), (0, 6, 7)]
@@ -654,6 +661,11 @@ mod tests {
 
     #[test]
     fn adjacent_deduplicated_sends_share_a_step() {
+        require_shared_step(LEVEL - 1, &[Key::add(1, "t", 1), Key::add(2, "t", 3)]);
+        require_shared_step(LEVEL, &[Key::pack("t", [(1, 1), (2, 3)].into_iter())]);
+    }
+
+    fn require_shared_step(level: u32, writes: &[Write]) {
         let keyed = |fingerprint, flags: &[i32]| {
             item(Step {
                 term: Some(3),
@@ -674,14 +686,14 @@ mod tests {
         ];
         let (items, outcomes): (Vec<Item>, Vec<Outcome>) = all.into_iter().unzip();
         let admitted: usize = items.iter().map(|item| item.content.len).sum();
-        let (proposal, under_way) = assemble(items, 0, &mut Counters::default(), |_, _| 0);
+        let (proposal, under_way) = assemble(items, 0, level, &mut Counters::default(), |_, _| 0);
         assert!(proposal.body.len() <= admitted);
 
         let command = Command::decode(&proposal.body[..proposal.command_len as usize]).unwrap();
         let [Op::Step(shared), Op::Step(_), Op::Step(last), Op::PutKv(_)] = &*command.ops else {
             panic!("{command:?}");
         };
-        assert_eq!(shared.writes, [Key::add(1, "t", 1), Key::add(2, "t", 3)]);
+        assert_eq!(shared.writes, writes);
         assert_eq!((shared.records, last.records), (4, 1));
         let applied = EntryApplied {
             refused_ops: vec![0],
@@ -699,10 +711,12 @@ mod tests {
         let (item, outcome) = messages(3, &[0]);
         let bytes = item.content.messages.as_ref().unwrap().records.as_ptr();
         let mut counters = Counters::default();
-        let (proposal, under_way) = assemble(vec![item], 5, &mut counters, |_, _| 0);
+        let (proposal, under_way) = assemble(vec![item], 5, LEVEL, &mut counters, |_, _| 0);
         assert_eq!((proposal.command_len, proposal.body.as_ptr()), (0, bytes));
         let (second, _second_outcome) = messages(3, &[0]);
-        let (proposal, _second) = assemble(vec![second], 6, &mut counters, |_, _| panic!("known"));
+        let (proposal, _second) = assemble(vec![second], 6, LEVEL, &mut counters, |_, _| {
+            panic!("known")
+        });
         assert_eq!(stamped(&proposal), [(3, 1, 6)]);
         // The core went away: whatever was proposed may have been stored.
         drop(under_way);

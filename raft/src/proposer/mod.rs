@@ -372,9 +372,13 @@ impl Proposer {
                 continue;
             }
             let state = &self.state;
-            let (proposal, under_way) = assemble(items, time_ms, &mut counters, |topic, queue| {
-                state.next_offset(topic, queue)
-            });
+            let (proposal, under_way) = assemble(
+                items,
+                time_ms,
+                state.feature_level(),
+                &mut counters,
+                |topic, queue| state.next_offset(topic, queue),
+            );
             if renumbers {
                 self.stale.store(true, Ordering::Release);
             }

@@ -315,6 +315,19 @@ impl Call<'_> {
         for write in &step.writes {
             if let Some(key) = added_key(write, records) {
                 keys.push(key);
+            } else if let Some((topic, packed)) = dedup::Key::unpack(write) {
+                keys.reserve(records.len());
+                for (fingerprint, nth) in packed {
+                    let Some(record) = records.get(nth as usize) else {
+                        return false;
+                    };
+                    let position = record.unit.physical_offset;
+                    keys.push(dedup::Key {
+                        fingerprint,
+                        topic,
+                        position,
+                    });
+                }
             } else if let Some(row) = RowWrite::parse(write, records) {
                 writes.push(row);
             } else {

@@ -135,6 +135,12 @@ fn options(table: &BlockBasedOptions) -> Options {
     options.set_max_file_opening_threads(1);
     options.set_manifest_preallocation_size(64 * 1024);
     options.set_compression_type(rocksdb::DBCompressionType::Lz4);
+    // The first two levels are small, and are rewritten within seconds.
+    let (plain, lz4) = (
+        rocksdb::DBCompressionType::None,
+        rocksdb::DBCompressionType::Lz4,
+    );
+    options.set_compression_per_level(&[plain, plain, lz4]);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(4 * MIB);
     options.set_max_manifest_file_size(4 * MIB);
