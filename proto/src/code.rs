@@ -233,6 +233,10 @@ codes! {
         RAFT_RESET_LINK = 41_016,
         /// RaftMQ's own request: deletes a topic link.
         RAFT_DELETE_LINK = 41_017,
+        /// RaftMQ's own request: a broker group's regions, and the lag of its standby.
+        RAFT_REGION_STATUS = 41_018,
+        /// RaftMQ's own request: moves a broker group's voters and leader to a region.
+        RAFT_SWITCH_REGION = 41_019,
     }
 }
 

@@ -26,5 +26,6 @@ pub mod message;
 pub mod properties_file;
 mod read;
 pub mod reason;
+pub mod region;
 pub mod signature;
 pub mod table;

@@ -92,7 +92,7 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 6 | units have their record's checksum; an older member would misread their tags codes |
 /// | 7 | writes to [`DEDUP`]; an older leader would store duplicates |
 /// | 8 | [`LINKS`]; an older leader would not run them |
-/// | 9 | packed writes to [`DEDUP`]; an older member would drop their keys |
+/// | 9 | packed writes to [`DEDUP`], and regions in the membership; an older member would drop both |
 pub const FEATURE_LEVEL_NEWEST: u32 = 9;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
@@ -110,6 +110,8 @@ pub const FEATURE_LEVEL_DEDUP: u32 = 7;
 pub const FEATURE_LEVEL_LINKS: u32 = 8;
 /// The level from which one write may add many keys to [`DEDUP`].
 pub const FEATURE_LEVEL_PACKED_KEYS: u32 = 9;
+/// The level from which the membership may record regions.
+pub const FEATURE_LEVEL_REGIONS: u32 = 9;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

@@ -9,6 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::network::{Links, PeerAddress};
+use crate::regions::Layout;
 use crate::role::{Role, RoleState};
 use crate::types::{Membership, Node, Raft, Vote};
 
@@ -116,7 +117,7 @@ impl CoreWatch {
     fn report_disagreement(&self, membership: &Membership, told: &mut Option<BTreeMap<u64, Node>>) {
         let nodes: BTreeMap<u64, Node> = membership
             .nodes()
-            .map(|(id, node)| (*id, node.clone()))
+            .map(|(id, node)| (*id, Node::new(&node.addr)))
             .collect();
         if nodes == self.configured {
             *told = None;
@@ -156,4 +157,5 @@ pub(crate) fn connect_members(links: &Links, membership: &Membership) {
         (*id, PeerAddress { address, voter })
     };
     links.set_members(membership.nodes().map(place).collect());
+    links.layout.send_replace(Arc::new(Layout::of(membership)));
 }

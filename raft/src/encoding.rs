@@ -84,6 +84,7 @@ pub(crate) fn to_membership(membership: &Membership) -> pb::Membership {
             .map(|(id, node)| pb::membership::Node {
                 id: *id,
                 address: node.addr.clone(),
+                region: node.region.clone(),
             })
             .collect(),
     }
@@ -110,7 +111,21 @@ pub(crate) fn from_membership(decoded: pb::Membership) -> Result<Membership, Mal
     let nodes: BTreeMap<u64, Node> = decoded
         .nodes
         .into_iter()
-        .map(|n| (n.id, Node { addr: n.address }))
+        .map(
+            |pb::membership::Node {
+                 id,
+                 address,
+                 region,
+             }| {
+                (
+                    id,
+                    Node {
+                        addr: address,
+                        region,
+                    },
+                )
+            },
+        )
         .collect();
     Membership::new(voters, nodes).map_err(|error| MalformedMembership(error.to_string()))
 }
@@ -158,6 +173,7 @@ mod tests {
             nodes: vec![pb::membership::Node {
                 id: 1,
                 address: "a:1".to_owned(),
+                region: String::new(),
             }],
         }
         .encode_to_vec();

@@ -15,6 +15,7 @@ use openraft::async_runtime::WatchReceiver;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::table;
+use raftmq_store::budget::WriteClass;
 use raftmq_store::{DurationCounts, LogId, Store};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
@@ -28,8 +29,9 @@ use crate::network::{Forwarded, all_responses, first_response};
 use crate::options::{GroupOptions, Peer, StartError};
 use crate::parts::Parts;
 use crate::progress::{MemberProgress, progress};
-use crate::proposer::{Done, ProposeError, ProposerLoad, Stored, Submission};
+use crate::proposer::{Done, ProposeError, ProposerLoad, Stored, Submission, classify};
 use crate::quorum_state::{QuorumLoss, QuorumState, lost};
+use crate::regions::{RegionStatus, SwitchError};
 use crate::role::{NotLeader, Role, RoleState};
 use crate::start::start;
 use crate::transfer::{TransferError, is_fit};
@@ -164,6 +166,12 @@ impl Group {
         let needed = table::FEATURE_LEVEL_STEPS;
         if level < needed {
             return done(Err(ProposeError::FeatureLevel { level, needed }));
+        }
+        if let Some(limit) = self.inner.options.standby_lag_max
+            && let WriteClass::Send | WriteClass::Pending = classify(&submission)
+            && let Err(error) = self.inner.regions.admit_send(limit)
+        {
+            return done(Err(error));
         }
         self.inner.proposer.submit(submission, done);
     }
@@ -340,7 +348,7 @@ impl Group {
         })
     }
 
-    /// Sends a request to all other members, each of which answers it for itself, and returns the answers that arrive in time.
+    /// Sends a request to all [other members](Self::others_with_clients), each of which answers it for itself, and returns the answers that arrive in time.
     pub fn ask_others<'a>(
         &'a self,
         request: &'a RemotingCommand,
@@ -399,7 +407,7 @@ impl Group {
             .filter(|member| hurry && member.silent.is_none_or(|silent| silent > lease))
             .map(|member| member.id)
             .collect();
-        let others = self.inner.transfer.network.links.others();
+        let others = self.others_with_clients();
         let asked = others.into_iter().map(|member| {
             let timeout = match silent.contains(&member) {
                 true => timeout.min(SILENT_MEMBER_WAIT),
@@ -428,6 +436,45 @@ impl Group {
     /// does not count for a quorum.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.inner.removed.clone()
+    }
+
+    /// The group's regions, and the lag of its standby.
+    pub fn region_status(&self) -> RegionStatus {
+        self.inner.regions.status()
+    }
+
+    /// Has the voters and the leader move to a region, and returns once that order is replicated.
+    /// Clients get `wait` to connect to that region before, and to leave the others afterwards.
+    ///
+    /// # Errors
+    /// See [`SwitchError`].
+    pub fn switch_region<'a>(
+        &'a self,
+        region: &'a str,
+        wait: Duration,
+    ) -> BoxFuture<'a, Result<(), SwitchError>> {
+        Box::pin(self.inner.regions.switch(region, wait))
+    }
+
+    /// Whether a member is in a region without voters.
+    pub fn is_standby(&self, member: u64) -> bool {
+        let links = &self.inner.transfer.network.links;
+        links.layout().is_standby(member)
+    }
+
+    /// Whether this member is a standby, and no switchover is moving to its region.
+    pub fn is_idle_standby(&self) -> bool {
+        self.inner.regions.is_idle_standby()
+    }
+
+    /// Whether this member belongs in the routes. A standby member does only during a switchover.
+    pub fn listed(&self) -> watch::Receiver<bool> {
+        self.inner.regions.is_listed.subscribe()
+    }
+
+    /// The other members that belong in the routes.
+    pub fn others_with_clients(&self) -> Vec<u64> {
+        self.inner.regions.others_with_clients()
     }
 
     /// Whether the leader that this member knows answers; true if this member leads itself.

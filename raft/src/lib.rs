@@ -24,6 +24,7 @@ mod blocking;
 mod clock;
 mod core_watch;
 mod encoding;
+mod generation;
 mod group;
 mod health;
 mod lease;
@@ -41,6 +42,7 @@ mod proposer;
 mod quorum_state;
 mod read_index;
 mod recovery;
+mod regions;
 mod role;
 mod seed;
 #[cfg(feature = "sim")]
@@ -79,6 +81,7 @@ pub const LOG_FILTER: &str = "openraft=error,openraft::raft=off,openraft::core::
     tonic=warn,h2=warn,hyper=warn,tower=warn";
 
 pub use clock::{GroupClock, is_future, now_ms};
+pub use generation::{Fence, Takeover, TakeoverError, TakeoverPlan, generation_of};
 pub use group::{Group, Watermarks};
 pub use health::{Obstacle, Trouble};
 pub use members::{MemberChange, MemberError, MemberRole, MemberStatus};
@@ -89,6 +92,7 @@ pub use proposer::{
     Done, Messages, PhysicalOffsets, ProposeError, ProposerLoad, Step, Stored, Submission,
 };
 pub use quorum_state::{QuorumLoss, QuorumState};
+pub use regions::{RegionMember, RegionStatus, SwitchError};
 pub use role::{NotLeader, Role, RoleState};
 pub use seed::{SeedClient, SeedCopy, SeedStream, open_store};
 pub use transfer::TransferError;

@@ -125,7 +125,8 @@ impl LogRepair {
             let trimmed_to = trimmed_to.unwrap_or_default();
             // A silent member is asked last, so that it delays no repair that another can serve.
             let mut peers = self.network.links.others();
-            peers.sort_by_key(|peer| answers.iter().all(|(id, _)| id != peer));
+            let is_silent = |peer: &u64| answers.iter().all(|(id, _)| id != peer);
+            peers.sort_by_key(|peer| (is_silent(peer), self.network.links.is_distant(*peer)));
             // Set at the first hole that stays. The log is not truncated at a hole behind it.
             let mut stays = false;
             for hole in &holes {

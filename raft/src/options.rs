@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
@@ -36,8 +39,7 @@ impl Peer {
 
     /// The member as a membership names it.
     pub(crate) fn node(&self) -> (u64, Node) {
-        let addr = self.address();
-        (self.id, Node { addr })
+        (self.id, Node::new(self.address()))
     }
 }
 
@@ -110,6 +112,14 @@ pub struct GroupOptions {
     pub scrub_rate: u64,
     /// How long a flush may take before a leader hands over (`flushStallMax`). Default 5 s.
     pub flush_stall_max: Duration,
+    /// Where this member runs (`regionId`). Default `DefaultRegion`.
+    pub region: String,
+    /// Sends are rejected while the standby is further behind (`standbyLagMax`). Default: never.
+    pub standby_lag_max: Option<Duration>,
+    /// While this file exists, requests from other regions are rejected. For trials on one host.
+    pub cut_marker: Option<PathBuf>,
+    /// Set while this member is fenced, during which [`Group::start`](crate::Group::start) waits.
+    pub fenced: Arc<AtomicBool>,
 }
 
 impl GroupOptions {
@@ -138,6 +148,10 @@ impl GroupOptions {
             seed_from: 64 * 1024 * 1024,
             scrub_rate: 20 * 1024 * 1024,
             flush_stall_max: Duration::from_secs(5),
+            region: "DefaultRegion".to_owned(),
+            standby_lag_max: None,
+            cut_marker: None,
+            fenced: Arc::default(),
         }
     }
 

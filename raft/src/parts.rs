@@ -21,6 +21,7 @@ use crate::options::GroupOptions;
 use crate::proposer::ProposerHandle;
 use crate::quorum_state::QuorumState;
 use crate::read_index::ReadIndex;
+use crate::regions::Regions;
 use crate::role::Role;
 use crate::transfer::Transfer;
 use crate::types::Raft;
@@ -49,6 +50,7 @@ pub(crate) struct Parts {
     pub(crate) transfer: Arc<Transfer>,
     pub(crate) members: Arc<Members>,
     pub(crate) levels: Levels,
+    pub(crate) regions: Arc<Regions>,
     pub(crate) removed: watch::Receiver<bool>,
     pub(crate) scrubber: Scrubber,
     pub(crate) scrub_stats: Arc<ScrubStats>,

@@ -172,7 +172,7 @@ impl Watch {
 
     /// The members that answer, this one included, and those of them that do not vote; `None` as soon as there is a leader.
     async fn ask(&self, touched: &mut Instant) -> Option<(BTreeSet<u64>, BTreeSet<u64>)> {
-        let mut answers = pin!(self.network.survey_others());
+        let mut answers = pin!(self.network.survey_active());
         let answers = loop {
             tokio::select! {
                 answers = &mut answers => break answers,

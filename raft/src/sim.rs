@@ -40,6 +40,8 @@ pub enum Safeguard {
     LostTail,
     /// A member believes others that it had more entries.
     Witnesses,
+    /// Members of different generations reject each other.
+    Generations,
 }
 
 static WORLD: OnceLock<Box<dyn World>> = OnceLock::new();

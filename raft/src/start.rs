@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::clock::{ClockSync, GroupClock};
 use crate::core_watch::{CoreWatch, connect_members, set_reason};
 use crate::encoding::decode_membership;
+use crate::generation::{self, Generations};
 use crate::health::{GiveWay, ProbeHandler};
 use crate::lease::Lease;
 use crate::level::Levels;
@@ -29,6 +30,7 @@ use crate::proposer::Proposer;
 use crate::quorum_state::{self, QuorumState};
 use crate::read_index::Confirm;
 use crate::recovery::{RollbackCheck, VotingRecovery, Witness, warn_of_override};
+use crate::regions::Regions;
 use crate::role::Role;
 use crate::state_machine::StateMachine;
 use crate::transfer::{self, Transfer};
@@ -58,11 +60,10 @@ pub(crate) async fn start(
     let storage = |error: &dyn std::fmt::Display| StartError::Store(error.to_string());
     let vote = VoteKeeper::open(store.vote.clone()).map_err(|error| storage(&error))?;
     let vote = Arc::new(vote);
-    let identity = Arc::new(Identity::new(
-        options.group.clone(),
-        options.self_id,
-        Some(store.log.clone()),
-    ));
+    let lineage = generation::lineage(&store, &vote).map_err(|error| storage(&error))?;
+    let log = Some(store.log.clone());
+    let identity = Identity::new(options.group.clone(), options.self_id, log);
+    let identity = Arc::new(identity.in_generation(lineage).in_region(&options));
     let configured: HashMap<u64, String> = options
         .peers
         .iter()
@@ -134,7 +135,17 @@ pub(crate) async fn start(
         vote: vote.clone(),
         voter_state: voter_state_tx.clone(),
     };
+    let generations = Generations::new(
+        options.clone(),
+        store.clone(),
+        vote.clone(),
+        network.clone(),
+        repair_source.clone(),
+    );
+    let generations = Arc::new(generations.map_err(|error| storage(&error))?);
     let server = ServerParts {
+        generations: generations.clone(),
+        region: options.region.clone(),
         rollback: rollback.clone(),
         clock: clock.clone(),
         links: links.clone(),
@@ -159,6 +170,12 @@ pub(crate) async fn start(
             tracing::error!(%error, "the port for other members is closed");
         }
     });
+    let generation = network.identity.lineage.number();
+    let settled = generations.settle().await;
+    settled.map_err(|error| storage(&error))?;
+    if network.identity.lineage.number() != generation {
+        voter_state_tx.send_replace(VoterState::at_start(&store, &vote));
+    }
     let checked = rollback.before_start().await;
     checked.map_err(|error| storage(&error))?;
     // From here on other members can fetch entries from this one to repair their logs. This
@@ -355,6 +372,14 @@ pub(crate) async fn start(
     };
     let members = Arc::new(members);
     tokio::spawn(finish_changes(members.clone(), role.clone()));
+    let regions = Regions::new(
+        members.clone(),
+        proposer_handle.clone(),
+        quorum_state.clone(),
+    );
+    let regions = Arc::new(regions);
+    tokio::spawn(regions.clone().run());
+    tokio::spawn(generations.run(lease.clone(), Arc::downgrade(&regions)));
     let levels = Levels {
         options: options.clone(),
         raft: raft.clone(),
@@ -396,6 +421,7 @@ pub(crate) async fn start(
         transfer,
         members,
         levels,
+        regions,
         removed,
         scrubber,
         scrub_stats,

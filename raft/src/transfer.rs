@@ -209,6 +209,11 @@ impl Transfer {
         let window = u64::from(self.window.size());
         let deadline = Instant::now() + max * ELECTIONS_MAX;
         let left = || deadline.saturating_duration_since(Instant::now());
+        // Over a long distance, many entries are in flight even to a member that keeps up.
+        if self.network.links.is_distant(to) {
+            let closed = timeout(max, self.window.close()).await.ok().flatten();
+            return self.within(to, term, 0, max * 2).await.map(|()| closed);
+        }
         for patience in [min / 4, min / 2, max] {
             self.within(to, term, window, left()).await?;
             let until = Instant::now() + patience;

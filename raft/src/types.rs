@@ -46,8 +46,24 @@ impl RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// Address of a member as the membership entry records it: `host:port` or `[ipv6]:port`.
-pub(crate) type Node = openraft::BasicNode;
+/// A member as the membership entry records it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Node {
+    /// `host:port` or `[ipv6]:port`.
+    pub(crate) addr: String,
+    /// Empty in a group that has never had two regions.
+    pub(crate) region: String,
+}
+
+impl Node {
+    pub(crate) fn new(addr: impl ToString) -> Node {
+        Node {
+            addr: addr.to_string(),
+            region: String::new(),
+        }
+    }
+}
+
 /// At most one leader a term, as in the Raft paper: an entry's id is its term and index.
 pub(crate) type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
 pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;

@@ -12,6 +12,7 @@
 //!   last entries corrupt or missing ──────────────▶ Recovering
 //!                         no quorum of others left ──▶ Salvaging ──▶ Full
 //!   Full ──── another member saw a longer log ────▶ no vote
+//!   took part in a takeover ──────────────────────▶ Joining ─────▶ Full   (has its first entry)
 //! ```
 //!
 //! *Recovering* is saved with the vote before anything else is done, so that another restart in
@@ -33,6 +34,8 @@ pub(crate) enum VoterState {
     Recovering,
     /// Votes only for candidates that have at least this entry.
     Salvaging { floor: Option<LogId> },
+    /// Has taken part in a takeover, and lacks its first entry. Votes only for candidates that have it.
+    Joining { floor: LogId },
     /// Votes.
     Full,
 }
@@ -47,12 +50,15 @@ impl VoterState {
         let forgot = lost_tail || store.last_stop() == LastStop::Machine { was_async: true };
         // With a vote and no log, a member either stopped before its first entry or lost the log.
         let empty = store.log.last().is_none() && store.log.purged().is_none();
+        let floor = crate::generation::floor(crate::generation_of(vote.term()));
         if vote.vote().is_none() {
             VoterState::Undecided
         } else if forgot || vote.recovering() {
             VoterState::Recovering
         } else if empty {
             VoterState::Undecided
+        } else if store.log.last().or_else(|| store.log.purged()) < Some(floor) {
+            VoterState::Joining { floor }
         } else {
             VoterState::Full
         }
@@ -69,6 +75,7 @@ impl VoterState {
         match self {
             VoterState::Full => true,
             VoterState::Salvaging { floor } => last >= floor,
+            VoterState::Joining { floor } => last >= Some(floor),
             VoterState::Undecided | VoterState::Recovering => false,
         }
     }

@@ -6,6 +6,7 @@
 //! | `identity` | whose store it is |
 //! | `abort` | there while a process uses the store; left behind by a crash |
 //! | `vote`, `committed` | Raft's small files |
+//! | `generation`, `fence` | records of takeovers, in the layout of `vote`; absent without one |
 //! | `reserve` | disk space that is released when the disk is full |
 //! | `commitlog/` | segments and their checkpoint; may be elsewhere |
 //! | `state/` | the state database |
@@ -36,7 +37,12 @@ use crate::vote::VoteFile;
 /// File names in the store folder.
 pub(crate) const ABORT: &str = "abort";
 pub(crate) const COMMITTED: &str = "committed";
-pub(crate) const VOTE: &str = "vote";
+/// See [`Store::vote`].
+pub const VOTE: &str = "vote";
+/// See [`Store::generation`].
+pub const GENERATION: &str = "generation";
+/// See [`Store::fence`].
+pub const FENCE: &str = "fence";
 
 /// Room that the file system must have for a start: what is prepared ahead of the log at first,
 /// and as much for the state.
@@ -113,6 +119,10 @@ pub struct Store {
     pub state: Arc<State>,
     /// The vote.
     pub vote: Arc<VoteFile>,
+    /// The takeovers in which this member has taken part.
+    pub generation: Arc<VoteFile>,
+    /// A later takeover that it has learned of.
+    pub fence: Arc<VoteFile>,
     /// The committed mark.
     pub committed: Arc<CommittedMark>,
     pub(crate) disk: Arc<dyn Disk>,
@@ -177,7 +187,8 @@ impl Store {
         let log_ms = begun.elapsed().as_millis();
         let state = State::open_with(root.join("state"), log.clone(), options.state, Some(format))?;
         let state_ms = begun.elapsed().as_millis() - log_ms;
-        let vote = VoteFile::new(disk.clone(), root.join(VOTE), poison.clone());
+        let file = |name| Arc::new(VoteFile::new(disk.clone(), root.join(name), poison.clone()));
+        let [vote, generation, fence] = [VOTE, GENERATION, FENCE].map(file);
         let committed = CommittedMark::open(&*disk, root.join(COMMITTED))?;
         tracing::info!(root = %root.display(), last = ?log.last(), applied = ?state.applied(),
             ?last_stop, log_ms, state_ms, "store is open");
@@ -185,7 +196,9 @@ impl Store {
             lost_tail: log.may_have_lost_entries(),
             log,
             state: Arc::new(state),
-            vote: Arc::new(vote),
+            vote,
+            generation,
+            fence,
             committed: Arc::new(committed),
             disk,
             places,

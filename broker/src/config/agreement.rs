@@ -7,6 +7,14 @@ use raftmq_remoting::mentions_secret;
 
 use super::keys::{self, Kind};
 
+/// Keys that are compared only within the first member's region.
+const PER_REGION: [&str; 4] = [
+    "regionId",
+    "leaderEndpoint",
+    "leaderEndpointGrpcPort",
+    "preferredLeaderId",
+];
+
 /// A member's settings by key, as it reports them (`getBrokerConfig`).
 pub type MemberSettings = BTreeMap<String, String>;
 
@@ -17,9 +25,11 @@ pub fn differences(members: &[MemberSettings]) -> BTreeMap<&'static str, String>
     let shared = |key: &&keys::Key| {
         key.is_obeyed() && !keys::OWN.contains(&key.name) && !mentions_secret(key.name)
     };
+    let region = members.first().and_then(|member| member.get("regionId"));
     let differs = |key: &keys::Key| {
         let known = members
             .iter()
+            .filter(|member| !PER_REGION.contains(&key.name) || member.get("regionId") == region)
             .filter_map(|member| Some((member, member.get(key.name)?)));
         let known: Vec<(&MemberSettings, &String)> = known.collect();
         let first = known.first().map(|(_, value)| *value)?;

@@ -117,7 +117,10 @@ fn check(
     }
     let preferred_leaders = preferred_leaders(values, &group.peers)?;
     let shutdown_forward = millis(values, "shutdownForwardMs", 0, 600_000);
-    let raft = raft(values, &listen, &me)?;
+    let raft = RaftConfig {
+        cut_marker: environment.cut_marker.clone(),
+        ..raft(values, &listen, &me)?
+    };
     let store = store(values)?;
     let nameservers = nameservers(values)?;
     let delays = delays(values)?;
@@ -140,6 +143,7 @@ fn check(
         listen,
         advertised: Live::new(&running, |settings| &settings.advertised),
         resolved_host: Arc::default(),
+        fenced: Arc::default(),
         endpoint,
         grpc,
         access,
@@ -358,7 +362,22 @@ fn raft(
         seed_rate_max: values
             .number("seedRateMax", 64 * 1024, 10 * GIB)
             .unsigned_abs(),
+        standby_lag_max: standby_lag_max(values)?,
+        cut_marker: None,
     })
+}
+
+/// A value out of range is not adjusted: someone who means seconds would stop all sends.
+fn standby_lag_max(values: &mut Values) -> Result<Option<Duration>, ConfigError> {
+    let key = "standbyLagMax";
+    match values.number(key, i64::MIN, i64::MAX) {
+        0 => Ok(None),
+        ms @ 2000..=86_400_000 => Ok(Some(Duration::from_millis(ms.unsigned_abs()))),
+        _ => {
+            let allowed = "0 for no limit, or 2000 to 86400000 milliseconds";
+            Err(refused(key, values.text(key), allowed))
+        }
+    }
 }
 
 /// `raftQueueCountMax`. If it is not given, RocketMQ's limit for waiting sends holds: `sendThreadPoolQueueCapacity`.

@@ -24,6 +24,8 @@ pub struct Environment {
     pub rocketmq_home: Option<PathBuf>,
     /// `$RMQ_PROXY_HOME`, below which the proxy's config file is.
     pub proxy_home: Option<PathBuf>,
+    /// `$RAFTMQ_TRY_CUT`, the file with which `fast-try.sh` cuts the link between regions.
+    pub cut_marker: Option<PathBuf>,
     /// Java's `-D` options, from `$JAVA_OPT` and `$JAVA_OPT_EXT`; later ones win.
     pub java_properties: Vec<(String, String)>,
 }
@@ -50,6 +52,9 @@ impl Environment {
                 .map(PathBuf::from),
             proxy_home: std::env::var_os("RMQ_PROXY_HOME")
                 .filter(|home| !home.is_empty())
+                .map(PathBuf::from),
+            cut_marker: std::env::var_os("RAFTMQ_TRY_CUT")
+                .filter(|path| !path.is_empty())
                 .map(PathBuf::from),
             java_properties: raftmq_tls::java_properties(),
         }

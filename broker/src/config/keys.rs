@@ -686,6 +686,7 @@ pub const KEYS: &[Key] = &[
     key("dedupMemoryMax", Int, "134217728", Changeable),
     key("storeScrubRate", Int, "20971520", Applied),
     key("seedRateMax", Int, "104857600", Applied),
+    key("standbyLagMax", Int, "0", Applied),
     key("flushStallMax", Int, "5000", Applied),
     key("shutdownForwardMs", Int, "31000", Applied),
     key("logDir", Text, "", Applied),

@@ -85,6 +85,8 @@ pub struct NodeConfig {
     pub advertised: Live<Advertised>,
     /// What its host last resolved to.
     pub resolved_host: ResolvedHost,
+    /// Set while this member is fenced. Shared by the clones of a config.
+    pub fenced: Arc<std::sync::atomic::AtomicBool>,
     /// `leaderEndpoint`: the address that follows leadership, if there is one.
     pub endpoint: Option<EndpointConfig>,
     /// Where gRPC clients connect.
@@ -187,6 +189,10 @@ pub struct RaftConfig {
     pub feature_level_max: u32,
     /// `seedRateMax`, 64 KiB to 10 GiB: bytes per second that this member fetches while it is seeded.
     pub seed_rate_max: u64,
+    /// `standbyLagMax`: sends are rejected while the standby region is further behind.
+    pub standby_lag_max: Option<Duration>,
+    /// `$RAFTMQ_TRY_CUT`: while this file exists, requests from other regions are rejected.
+    pub cut_marker: Option<PathBuf>,
 }
 
 /// Where and how the store keeps its files.

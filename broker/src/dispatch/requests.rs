@@ -337,6 +337,10 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, _| d.clients.report_census())),
         RAFT_TRANSFER_LEADER                => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.transfer_leader(r)))),
+        RAFT_REGION_STATUS                  => row(List, cluster, LeaderElseHere,
+            Now(|d, _| d.admin.region_status())),
+        RAFT_SWITCH_REGION                  => row(Update, cluster, Leader(Never),
+            Later(|d, r| Box::pin(d.admin.switch_region(r)))),
 
         // Topic links. They write to any topic and hold passwords, so only super users change them.
         RAFT_UPDATE_LINK                    => row(Grant, cluster, ConfirmedLeader(Idempotent),
@@ -558,6 +562,7 @@ mod tests {
                     SET_MESSAGE_REQUEST_MODE,
                     RAFT_TRANSFER_LEADER,
                     RAFT_CHANGE_MEMBERS,
+                    RAFT_SWITCH_REGION,
                 ],
             ),
             (
@@ -648,6 +653,7 @@ mod tests {
                     QUERY_ASSIGNMENT,
                     GET_ALL_MESSAGE_REQUEST_MODE,
                     RAFT_MEMBER_STATUS,
+                    RAFT_REGION_STATUS,
                     RAFT_TOPIC_SUMMARIES,
                     RAFT_GROUP_SUMMARIES,
                 ],

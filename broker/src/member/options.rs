@@ -38,6 +38,7 @@ pub fn group_options(group: &GroupConfig, node: &NodeConfig) -> GroupOptions {
         host: peer.host.clone(),
         port: peer.port,
     });
+    let region = Some(node.send.get().region.clone()).filter(|it| !it.is_empty());
     GroupOptions {
         tls: node.tls.members.clone(),
         heartbeat: node.raft.heartbeat,
@@ -52,6 +53,10 @@ pub fn group_options(group: &GroupConfig, node: &NodeConfig) -> GroupOptions {
         seed_rate_max: node.raft.seed_rate_max,
         scrub_rate: node.store.scrub_rate.unwrap_or_default(),
         flush_stall_max: node.store.flush_stall_max,
+        region: region.unwrap_or_else(|| "DefaultRegion".to_owned()),
+        standby_lag_max: node.raft.standby_lag_max,
+        cut_marker: node.raft.cut_marker.clone(),
+        fenced: node.fenced.clone(),
         ..GroupOptions::new(&group.name, node.self_id, peers.collect(), node.raft.bind)
     }
 }

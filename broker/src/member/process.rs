@@ -206,11 +206,8 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
     // Before anything else, so that a signal during the start is not lost.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let groups = members
-        .iter()
-        .map(|member| member.config.group.name.clone());
-    let figures = Arc::new(ProcessFigures::new(groups));
     let configs = members.iter().map(|member| &member.config);
+    let figures = Arc::new(ProcessFigures::of(configs.clone()));
     let _told_until_the_end = export(configs, Arc::clone(&figures))?;
     let configs: Vec<_> = members.iter().map(|it| &it.config.node).collect();
     let (front, _accepts_until_the_end) = grpc::start(&configs)?;

@@ -119,7 +119,7 @@ impl GiveWay {
 
     async fn successor(&self, term: u64) -> Option<u64> {
         let Transfer { raft, network, .. } = &*self.transfer;
-        let mut replies = network.survey_others().await;
+        let mut replies = network.survey_active().await;
         // A member whose Raft core waits for the disk responds to a survey, but not to heartbeats.
         let mut heard = progress(raft);
         heard.retain(|member| member.silent.is_some_and(|it| it < self.lease.length()));

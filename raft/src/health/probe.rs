@@ -182,7 +182,7 @@ impl Prober {
     async fn survey(&self) -> Others {
         let (parts, began) = (&self.parts, Instant::now());
         let network = &parts.transfer.network;
-        let others = network.links.others().into_iter();
+        let others = network.links.others_active().into_iter();
         let mut replies: FuturesUnordered<_> = others.map(|id| self.ask(id)).collect();
         let mut responding = BTreeSet::from([parts.options.self_id]);
         let mut heard = BTreeSet::new();

@@ -1,6 +1,6 @@
 //! Changes the membership: the leader checks a change, then commits it with openraft's joint consensus.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
@@ -78,12 +78,12 @@ impl Members {
                     return Err(MemberError::IdInUse { id, address });
                 }
                 let node = self.check_address(&membership, id, address).await?;
-                ChangeMembers::AddNodes(BTreeMap::from([(id, node)]))
+                ChangeMembers::SetNodes(self.with_regions(&membership, id, node).await)
             }
             MemberChange::Move { id, address } => {
                 require_member(&membership, id)?;
                 let node = self.check_address(&membership, id, address).await?;
-                ChangeMembers::SetNodes(BTreeMap::from([(id, node)]))
+                ChangeMembers::SetNodes(self.with_regions(&membership, id, node).await)
             }
             MemberChange::Promote { id } => {
                 require_member(&membership, id)?;
@@ -131,14 +131,23 @@ impl Members {
     }
 
     /// Returns once a quorum has the change.
-    pub(super) async fn commit(&self, change: ChangeMembers<u64, Node>) -> Result<(), MemberError> {
+    pub(crate) async fn commit(&self, change: ChangeMembers<u64, Node>) -> Result<(), MemberError> {
+        self.commit_keeping(change, false).await
+    }
+
+    /// With `keeps_learners`, members that lose their vote stay in the group.
+    pub(super) async fn commit_keeping(
+        &self,
+        change: ChangeMembers<u64, Node>,
+        keeps_learners: bool,
+    ) -> Result<(), MemberError> {
         let what = change.to_string();
         // The Raft core waits for the flush of this entry, with ASYNC_FLUSH too. Flushing the log before leaves it little to
         // wait for.
         let log = self.store.log.clone();
         let changing = async {
             drop(crate::blocking::spawn_blocking(move || log.flush()).await);
-            self.raft.change_membership(change, false).await
+            self.raft.change_membership(change, keeps_learners).await
         };
         let outcome = timeout(COMMITTED_WITHIN, changing)
             .await

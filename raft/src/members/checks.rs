@@ -39,12 +39,16 @@ impl Members {
             let id = *other;
             return Err(MemberError::AddressInUse { address, id });
         }
-        if id != self.options.self_id
-            && let Err(cause) = self.network.survey_at(id, &address).await
-        {
-            return Err(MemberError::Silent { id, address, cause });
+        if id == self.options.self_id {
+            return Ok(Node::new(address));
         }
-        Ok(Node { addr: address })
+        match self.network.survey_at(id, &address).await {
+            Ok(reply) => Ok(Node {
+                addr: address,
+                region: reply.region,
+            }),
+            Err(cause) => Err(MemberError::Silent { id, address, cause }),
+        }
     }
 
     /// Waits a little until a learner has nearly all entries and may vote.
@@ -62,7 +66,7 @@ impl Members {
     }
 
     /// Why a learner may not vote yet, if anything speaks against it.
-    async fn lacks(&self, id: u64) -> Option<String> {
+    pub(crate) async fn lacks(&self, id: u64) -> Option<String> {
         let last = self.store.log.last().map_or(0, |last| last.index);
         let members = progress(&self.raft);
         let matched = members.iter().find(|member| member.id == id)?.matched;

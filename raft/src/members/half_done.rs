@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::Members;
+use crate::regions::Order;
 use crate::role::Role;
 
 /// Time from the beginning of a leadership to the first look for a half-done change, and between two looks.
@@ -34,9 +35,9 @@ pub(crate) async fn finish_changes(members: Arc<Members>, mut role: watch::Recei
                 }
                 continue;
             }
-            let outcome = members
-                .commit(ChangeMembers::ReplaceAllVoters(voters.clone()))
-                .await;
+            let change = ChangeMembers::ReplaceAllVoters(voters.clone());
+            let is_switchover = Order::of(&members.store.state).is_some();
+            let outcome = members.commit_keeping(change, is_switchover).await;
             tracing::info!(group = %members.options.group, ?outcome,
                 "finishing a change of members that another leader began");
         }

@@ -13,6 +13,7 @@ mod change;
 mod checks;
 mod error;
 mod half_done;
+mod regions;
 mod removal;
 mod status;
 
@@ -49,7 +50,7 @@ pub(crate) struct Members {
 
 impl Members {
     /// The newest membership in the log.
-    fn membership(&self) -> Arc<StoredMembership> {
+    pub(crate) fn membership(&self) -> Arc<StoredMembership> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.clone()

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::append::{Idle, Replies, without_unread};
+use super::distant::DistantHeartbeats;
 use super::election_window::ElectionWindow;
 use super::forward::cause;
 use super::link::Link;
@@ -41,6 +42,8 @@ pub(super) const RETRY_MS: [u64; 4] = [10, 20, 40, 80];
 /// Time between two questions to a member whether it has been seeded.
 const RESEED_PAUSE: Duration = Duration::from_millis(200);
 
+/// How long the seeding of one standby member keeps the others waiting, in case it has died.
+const STANDBY_SEEDING_MAX: Duration = Duration::from_secs(3600);
 /// How long the leader may take to trim the log.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -77,17 +80,47 @@ impl Network {
         member: u64,
         address: &str,
     ) -> Result<pb::SurveyReply, String> {
-        self.ask(&self.links.link_at(member, address)).await
+        let link = self.links.link_at(member, address);
+        // To another region, the handshakes alone can take as long as one attempt.
+        match self.ask(&link).await {
+            Ok(reply) => Ok(reply),
+            Err(_) => self.ask(&link).await,
+        }
     }
 
     /// Asks the other members of the group about themselves; those that do not answer are left out.
     pub(crate) async fn survey_others(&self) -> Vec<(u64, pb::SurveyReply)> {
-        let asked = self.links.others().into_iter().map(|member| async move {
+        self.survey_each(self.links.others()).await
+    }
+
+    /// The same without standby members.
+    pub(crate) async fn survey_active(&self) -> Vec<(u64, pb::SurveyReply)> {
+        self.survey_each(self.links.others_active()).await
+    }
+
+    async fn survey_each(&self, members: Vec<u64>) -> Vec<(u64, pb::SurveyReply)> {
+        let asked = members.into_iter().map(|member| async move {
             let reply = self.survey(member).await?;
             Some((member, reply))
         });
         let answers = futures::future::join_all(asked).await;
-        answers.into_iter().flatten().collect()
+        let mut answers: Vec<_> = answers.into_iter().flatten().collect();
+        // An empty member gets responses from both sides of a takeover.
+        let newest = answers.iter().filter_map(|(_, it)| it.generation).max();
+        answers.retain(|(_, it)| it.generation.is_none() || it.generation == newest);
+        answers
+    }
+
+    /// Exchanges records of takeovers; `None` if the member does not respond in time.
+    pub(crate) async fn generation(
+        &self,
+        member: u64,
+        request: pb::GenerationRequest,
+    ) -> Option<pb::GenerationReply> {
+        let link = self.links.link(member, Lane::Control);
+        let call = async { link.client()?.generation(request).await };
+        let reply = tokio::time::timeout(SURVEY_TIMEOUT, call).await;
+        Some(reply.ok()?.ok()?.into_inner())
     }
 
     async fn ask(&self, link: &Link) -> Result<pb::SurveyReply, String> {
@@ -151,6 +184,8 @@ impl Network {
         self.links.learn(member, &node.addr);
         Peer {
             identity: self.identity.clone(),
+            links: self.links.clone(),
+            distant: DistantHeartbeats::default(),
             appends_in_flight: self.appends_in_flight,
             raft: self.raft.clone(),
             election: self.election.clone(),
@@ -179,6 +214,8 @@ impl RaftNetworkFactory<Types> for Network {
 /// A member as openraft's tasks address it.
 pub(crate) struct Peer {
     identity: Arc<Identity>,
+    links: Arc<Links>,
+    distant: DistantHeartbeats,
     appends_in_flight: usize,
     raft: Arc<OnceLock<Raft>>,
     election: Arc<ElectionWindow>,
@@ -252,9 +289,17 @@ impl Peer {
             flushed: self.flushed(),
             ..wire::to_heartbeat(self.hello(), request)
         };
-        let sent = tokio::time::Instant::now();
-        let reply = self.link.client()?.heartbeat(request).await?.into_inner();
-        self.round_trip.add(sent.elapsed());
+        let (mut client, round_trip) = (self.link.client()?, self.round_trip.clone());
+        let (previous, sent) = (request.previous, Instant::now());
+        let call = async move {
+            let reply = client.heartbeat(request).await?.into_inner();
+            round_trip.add(sent.elapsed());
+            Ok(reply)
+        };
+        let reply = match self.links.is_distant(self.link.member()) {
+            true => self.distant.send(previous, call).await?,
+            false => call.await?,
+        };
         self.result(reply)
     }
 
@@ -282,6 +327,7 @@ impl Peer {
         self.link.answered();
         let mut result = wire::from_append_reply(reply)?;
         if let Err(StreamAppendError::HigherVote(higher)) = &mut result {
+            self.require_generation(higher)?;
             // Any vote for this member that rejects its leadership is from a later term.
             *higher = disown(*higher, self.identity.id(), 0);
         }
@@ -293,9 +339,18 @@ impl Peer {
         Ok(result)
     }
 
+    /// An empty member may have admitted a request just before it learned of a later generation.
+    fn require_generation(&self, vote: &Vote) -> Result<(), Status> {
+        match self.identity.lineage.has_term(vote.leader_id.term) {
+            true => Ok(()),
+            false => Err(Status::unavailable("its vote is of another generation")),
+        }
+    }
+
     fn vote_response(&self, reply: pb::VoteReply, own_term: u64) -> Result<VoteResponse, Status> {
         let mut response = wire::from_vote_reply(reply)?;
         if !response.vote_granted {
+            self.require_generation(&response.vote)?;
             response.vote = disown(response.vote, self.identity.id(), own_term);
         }
         Ok(response)
@@ -457,7 +512,15 @@ impl NetSnapshot<Types> for Peer {
             member = self.control.member(),
             "member needs entries that are gone from the log: it has to be seeded"
         );
+        let mut turn = None;
         loop {
+            if turn.is_none() && self.links.layout().is_standby(self.control.member()) {
+                let next = std::pin::pin!(self.links.standby_seeding.lock());
+                match futures::future::select(&mut cancel, next).await {
+                    Either::Left((closed, _)) => return Err(StreamingError::Closed(closed)),
+                    Either::Right((guard, _)) => turn = Some((guard, None)),
+                }
+            }
             let request = pb::ReseedRequest {
                 hello: Some(self.identity.hello(self.control.member())),
                 leader: Some(wire::to_ballot(&vote)),
@@ -474,7 +537,9 @@ impl NetSnapshot<Types> for Peer {
             };
             match answer {
                 Ok(reply) if reply.higher.is_some() => {
-                    let higher = wire::from_ballot(reply.higher).map_err(|status| {
+                    let higher = wire::from_ballot(reply.higher);
+                    let higher = higher.and_then(|it| self.require_generation(&it).map(|()| it));
+                    let higher = higher.map_err(|status| {
                         let control = &self.control;
                         StreamingError::from(failed(&self.identity, control, &address, &status))
                     })?;
@@ -482,10 +547,16 @@ impl NetSnapshot<Types> for Peer {
                     return Ok(SnapshotResponse::new(higher));
                 }
                 Ok(reply) if reply.have => return Ok(SnapshotResponse::new(vote)),
-                Ok(_) => {}
+                Ok(_) => {
+                    if let Some((_, began)) = &mut turn {
+                        began.get_or_insert_with(Instant::now);
+                    }
+                }
                 // The follower does not answer while it is being seeded.
                 Err(status) => drop(failed(&self.identity, &self.control, &address, &status)),
             }
+            // A member that is down has not begun, and must not keep its turn.
+            turn.take_if(|(_, began)| began.is_none_or(|at| at.elapsed() > STANDBY_SEEDING_MAX));
             let pause = std::pin::pin!(tokio::time::sleep(RESEED_PAUSE));
             if let Either::Left((closed, _)) = futures::future::select(&mut cancel, pause).await {
                 return Err(StreamingError::Closed(closed));

@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -13,10 +14,14 @@ use parking_lot::Mutex;
 use raftmq_store::CommitLog;
 use tonic::Status;
 
+use crate::generation::Lineage;
+use crate::options::GroupOptions;
 use crate::pb;
 
 /// Version of the messages in `raft.proto` and of the entry layout they carry.
 pub(crate) const FORMAT: u32 = 1;
+/// The member ID under which all tools appear.
+pub(crate) const OUTSIDER: u64 = u64::MAX;
 
 /// The same complaint is logged once in this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(10);
@@ -40,6 +45,10 @@ pub(crate) struct Identity {
     /// `None` before this member's store is open.
     log: Option<CommitLog>,
     genesis: OnceLock<u32>,
+    pub(crate) lineage: Lineage,
+    /// Empty unless a trial may cut the link between regions.
+    region: String,
+    cut_marker: Option<PathBuf>,
     peers: Mutex<HashMap<u64, PeerProcess>>,
     complaints: Mutex<HashMap<String, Instant>>,
 }
@@ -68,8 +77,29 @@ impl Identity {
             process: random(),
             log,
             genesis: OnceLock::new(),
+            lineage: Lineage::default(),
+            region: String::new(),
+            cut_marker: None,
             peers: Mutex::default(),
             complaints: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn in_generation(self, lineage: Lineage) -> Self {
+        Identity { lineage, ..self }
+    }
+
+    pub(crate) fn in_region(self, options: &GroupOptions) -> Self {
+        // A tool does not know of the trial, but has to be on one side of it.
+        let is_named = options.cut_marker.is_some() || self.id == OUTSIDER;
+        Identity {
+            region: if is_named {
+                options.region.clone()
+            } else {
+                String::new()
+            },
+            cut_marker: options.cut_marker.clone(),
+            ..self
         }
     }
 
@@ -87,7 +117,40 @@ impl Identity {
             process: self.process,
             genesis: self.genesis(),
             witnessed: None,
+            generation: self.lineage.number(),
+            lineage: self.lineage.id(),
+            any_generation: self.lineage.is_open(),
+            region: self.region.clone(),
         }
+    }
+
+    /// Rejects a request from a region to which a trial has cut the link.
+    pub(crate) fn require_link(&self, region: &str) -> Result<(), Status> {
+        match &self.cut_marker {
+            Some(marker) if !region.is_empty() && self.region != region && marker.exists() => {
+                Err(Status::unavailable("the link between the regions is cut"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects a request from another generation.
+    pub(crate) fn require_generation(&self, hello: &pb::Hello) -> Result<(), Status> {
+        if self.lineage.admits(hello) {
+            return Ok(());
+        }
+        let complaint = format!(
+            "member {} is in generation {} and member {} in generation {}: a takeover separates \
+             them. If this lasts, repeat the takeover, or salvage the member that it left behind",
+            hello.from,
+            hello.generation,
+            self.id,
+            self.lineage.number()
+        );
+        if self.should_log(&complaint) {
+            tracing::warn!(group = %self.group, member = self.id, "rejected: {complaint}");
+        }
+        Err(Status::failed_precondition(complaint))
     }
 
     /// CRC of the first entry of the log. It never changes once it is there.
@@ -110,6 +173,7 @@ impl Identity {
                 "the request does not say who sends it",
             ));
         };
+        self.require_link(&hello.region)?;
         match self.complaint(hello, remote) {
             None => Ok(()),
             Some(complaint) => {
@@ -273,8 +337,7 @@ mod tests {
             to,
             format: FORMAT,
             process,
-            genesis: None,
-            witnessed: None,
+            ..pb::Hello::default()
         }
     }
 

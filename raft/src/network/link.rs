@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
 use raftmq_tls::MemberTls;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
@@ -23,6 +23,7 @@ use super::{
     STREAM_WINDOW_BYTES,
 };
 use crate::pb::raft_client::RaftClient;
+use crate::regions::Layout;
 
 /// The HTTP/2 stream window of [`Lane::Forward`]. It is part of the protocol: it arrives in a
 /// connection's first frame, and tells the other member to serve the connection outside its Raft
@@ -60,6 +61,10 @@ pub(crate) struct Links {
     configured: HashMap<u64, String>,
     /// The members of the current membership; the configured ones as long as there is none.
     members: RwLock<BTreeMap<u64, PeerAddress>>,
+    /// The regions of that membership.
+    pub(crate) layout: watch::Sender<Arc<Layout>>,
+    /// Held while a standby member is seeded, so that the others keep their stores meanwhile.
+    pub(crate) standby_seeding: tokio::sync::Mutex<()>,
     links: Mutex<HashMap<(u64, Lane), Arc<Link>>>,
     tls: MemberTls,
 }
@@ -74,6 +79,8 @@ impl Links {
             own,
             members: RwLock::new(configured.iter().map(place).collect()),
             configured,
+            layout: watch::Sender::default(),
+            standby_seeding: tokio::sync::Mutex::default(),
             links: Mutex::default(),
             tls,
         }
@@ -116,6 +123,22 @@ impl Links {
             .copied()
             .filter(|id| *id != self.own)
             .collect()
+    }
+
+    /// The same without standby members, for decisions that must not wait for another region.
+    pub(crate) fn others_active(&self) -> Vec<u64> {
+        let (layout, mut others) = (self.layout(), self.others());
+        others.retain(|id| !layout.is_standby(*id));
+        others
+    }
+
+    pub(crate) fn layout(&self) -> Arc<Layout> {
+        self.layout.borrow().clone()
+    }
+
+    /// Whether a member is in another region than this one.
+    pub(crate) fn is_distant(&self, member: u64) -> bool {
+        self.layout.borrow().are_apart(self.own, member)
     }
 
     /// The other members and their addresses.

@@ -31,6 +31,7 @@ use super::{
     KEEPALIVE_TIMEOUT, Links, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, wire,
 };
 use crate::clock::{GroupClock, now_ms};
+use crate::generation::Generations;
 use crate::pb;
 use crate::pb::raft_server::RaftServer;
 use crate::prompt_election::EndOfStream;
@@ -51,6 +52,8 @@ const DECIDE_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a connection stays open after a refusal. Closing it while it has unread requests would
 /// discard the refusal before the other member reads it.
 const REFUSAL_TIME: Duration = Duration::from_secs(1);
+/// How long a leader has to be silent before a takeover.
+const LEADER_GONE: Duration = Duration::from_secs(1);
 /// Longest first message on a connection with entries.
 const HELLO_BYTES_MAX: usize = 4096;
 /// Connections that wait for gRPC's server to take them.
@@ -73,6 +76,7 @@ pub(crate) struct ServerParts {
     pub(crate) links: Arc<Links>,
     pub(crate) vote: Arc<VoteKeeper>,
     pub(crate) rollback: RollbackCheck,
+    pub(crate) generations: Arc<Generations>,
     /// `raftVoteDespiteLoss`.
     pub(crate) vote_despite_loss: bool,
     /// Notified when a request waits for this member to leave [`VoterState::Undecided`].
@@ -80,6 +84,7 @@ pub(crate) struct ServerParts {
     /// When a leader was last heard.
     pub(crate) heard: Arc<Mutex<Instant>>,
     pub(crate) heartbeat: Duration,
+    pub(crate) region: String,
     /// The newest leader that was heard.
     pub(crate) newest: watch::Sender<Option<Vote>>,
     /// Told when the leader's stream of entries has ended.
@@ -143,7 +148,7 @@ macro_rules! from_member {
 
 from_member! {
     HeartbeatRequest VoteRequest TransferLeaderRequest SurveyRequest FetchRequest ReseedRequest
-    SeedBeginRequest SeedFileRequest SeedLogRequest TrimRequest ForwardRequest
+    SeedBeginRequest SeedFileRequest SeedLogRequest TrimRequest ForwardRequest GenerationRequest
 }
 
 impl Service {
@@ -155,12 +160,26 @@ impl Service {
         Ok(request)
     }
 
+    fn admit_from_any_generation<R: FromMember>(&self, request: Request<R>) -> Result<R, Status> {
+        let (hello, remote) = (request.get_ref().hello(), request.remote_addr());
+        self.parts.identity.check(hello, remote)?;
+        Ok(request.into_inner())
+    }
+
     fn check(&self, hello: Option<&pb::Hello>, remote: Option<SocketAddr>) -> Result<(), Status> {
         self.parts.identity.check(hello, remote)?;
         if let Some(hello) = hello {
+            self.parts.identity.require_generation(hello)?;
             self.parts.rollback.on_request(hello);
         }
         Ok(())
+    }
+
+    /// The leader whose heartbeats have arrived within this time.
+    fn hears(&self, within: Duration) -> Option<u64> {
+        let is_led = self.parts.heard.lock().elapsed() < within;
+        let leader = self.parts.newest.borrow().filter(|_| is_led);
+        leader.map(|vote| vote.leader_id.voted_for)
     }
 
     /// The Raft core, once this member knows which terms to reject. Every request of a leader or
@@ -227,6 +246,9 @@ impl Service {
             self.parts.links.learn(from, address);
         }
 
+        let (identity, hello) = (self.parts.identity.clone(), first.hello.clone());
+        let region = hello.unwrap_or_default().region;
+        let inbound = inbound.map(move |message| identity.require_link(&region).and(message));
         let failure = Arc::new(Mutex::new(None));
         let raft = self.raft().await?;
         // Only leaders send entries.
@@ -486,7 +508,12 @@ impl pb::raft_server::Raft for Service {
         &self,
         request: Request<pb::SurveyRequest>,
     ) -> Result<Response<pb::SurveyReply>, Status> {
-        let request = self.admit(request)?;
+        let lineage = &self.parts.identity.lineage;
+        // An empty member belongs to no generation yet, and has to be found by any.
+        let request = match lineage.is_open() {
+            true => self.admit_from_any_generation(request)?,
+            false => self.admit(request)?,
+        };
         let from = request.hello.map(|hello| hello.from);
         if let Some((from, trouble)) = from.zip(request.trouble) {
             let health = &self.parts.repair_source.health;
@@ -496,16 +523,27 @@ impl pb::raft_server::Raft for Service {
         let voter_state = *self.parts.voter_state.borrow();
         let raft = self.parts.raft.get();
         let reply = self.parts.repair_source.survey(voter_state, raft);
-        let is_led = self.parts.heard.lock().elapsed() < self.parts.heartbeat * 2;
-        let leader = self.parts.newest.borrow().filter(|_| is_led);
         Ok(Response::new(pb::SurveyReply {
-            hears: leader.map(|vote| vote.leader_id.voted_for),
+            hears: self.hears(self.parts.heartbeat * 2),
+            region: self.parts.region.clone(),
+            generation: (!lineage.is_open()).then(|| lineage.number()),
             witnessed: from.and_then(|from| witness.of(from)),
             saved_term: Some(self.parts.vote.term()),
             wall_ms: Some(now_ms()),
             group_ms: self.parts.clock.agreed_ms(),
             ..reply
         }))
+    }
+
+    async fn generation(
+        &self,
+        request: Request<pb::GenerationRequest>,
+    ) -> Result<Response<pb::GenerationReply>, Status> {
+        let request = self.admit_from_any_generation(request)?;
+        let (generations, hears) = (self.parts.generations.clone(), self.hears(LEADER_GONE));
+        // On a task of its own: a caller that gives up must not interrupt a change of the files.
+        let responded = tokio::spawn(async move { generations.respond(request, hears).await });
+        responded.await.map_err(stopped)?.map(Response::new)
     }
 
     async fn fetch_entries(
@@ -579,6 +617,10 @@ impl pb::raft_server::Raft for Service {
         request: Request<pb::TrimRequest>,
     ) -> Result<Response<pb::TrimReply>, Status> {
         let message = self.admit(request)?;
+        let from = message.hello.as_ref().map_or(0, |hello| hello.from);
+        if self.parts.links.layout().is_standby(from) {
+            return Err(Status::permission_denied("a standby does not trim the log"));
+        }
         let proposer = self.parts.proposer.get();
         let proposer = proposer.ok_or_else(|| Status::unavailable("this member does not lead"))?;
         trim(self.parts.repair_source.store(), proposer, message.position)

@@ -12,6 +12,18 @@ use crate::types::{
     TransferLeaderRequest, TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
 };
 
+impl From<pb::LogId> for raftmq_store::LogId {
+    fn from(pb::LogId { term, index }: pb::LogId) -> Self {
+        Self { term, index }
+    }
+}
+
+impl From<raftmq_store::LogId> for pb::LogId {
+    fn from(raftmq_store::LogId { term, index }: raftmq_store::LogId) -> Self {
+        Self { term, index }
+    }
+}
+
 pub(crate) fn to_log_id(id: &LogId) -> pb::LogId {
     pb::LogId {
         term: id.leader_id.term,

@@ -42,6 +42,7 @@ use admission::{Admission, Admitted};
 use batch::{Content, Counters, Item, UnderWay, assemble};
 use pace::{Commits, Pace, Situation};
 use queue::Queue;
+pub(crate) use room::classify;
 use submission::Waiter;
 pub use submission::{Done, Messages, PhysicalOffsets, ProposeError, Step, Stored, Submission};
 

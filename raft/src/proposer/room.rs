@@ -40,7 +40,7 @@ impl SpaceGate {
 }
 
 /// The class follows from the content, so no submitter can forget the quota or misuse the reserve.
-pub(super) fn classify(submission: &Submission) -> WriteClass {
+pub(crate) fn classify(submission: &Submission) -> WriteClass {
     match submission {
         Submission::Messages(_) => WriteClass::Send,
         Submission::Step(step) => classify_step(step),

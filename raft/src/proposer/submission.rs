@@ -158,6 +158,12 @@ pub enum ProposeError {
         /// Which folder, how much is used, and the limit.
         what: Arc<str>,
     },
+    /// A majority of the standby lacks too much of the log. Nothing was stored.
+    #[error("the standby region is more than standbyLagMax = {limit_ms} ms behind, or unreachable")]
+    StandbyBehind {
+        /// The limit.
+        limit_ms: u64,
+    },
     /// Longer than any entry of the log may be. Nothing was stored; retrying is pointless.
     #[error("{size} bytes do not fit into one log entry of at most {limit}")]
     TooLarge {

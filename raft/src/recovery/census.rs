@@ -18,6 +18,8 @@ pub(super) struct Census {
     pub(super) configs: Vec<BTreeSet<u64>>,
     /// Whether `configs` comes from a log.
     pub(super) has_membership: bool,
+    /// Whether `configs` is from before this member's generation, and so has the wrong voters.
+    pub(super) predates_takeover: bool,
     pub(super) replies: BTreeMap<u64, pb::SurveyReply>,
 }
 
@@ -140,6 +142,7 @@ mod tests {
             last: None,
             configs: configs.iter().map(set).collect(),
             has_membership: true,
+            predates_takeover: false,
             replies: responders.iter().map(|id| (*id, intact(2))).collect(),
         }
     }

@@ -21,7 +21,7 @@ pub(crate) use self::witness::Witness;
 use crate::encoding::newest_membership;
 use crate::network::{Network, RepairSource};
 use crate::options::GroupOptions;
-use crate::types::{Raft, RaftState, Types};
+use crate::types::{Raft, RaftState, Types, store_log_id};
 use crate::vote_keeper::VoteKeeper;
 use crate::voter_state::VoterState;
 
@@ -74,6 +74,14 @@ impl VotingRecovery {
             state = self.decide().await?;
             self.set(state);
         }
+        if let VoterState::Joining { floor } = state {
+            let mut metrics = self.raft.metrics();
+            while self.store.log.last() < Some(floor) {
+                metrics.changed().await.ok()?;
+            }
+            self.set(VoterState::Full);
+            return Some(());
+        }
         if state != VoterState::Full {
             return self.recover().await;
         }
@@ -97,6 +105,7 @@ impl VotingRecovery {
         if let (None, Some(floor)) = (self.vote.vote(), census.floor()) {
             self.save_floor(floor).await?;
         }
+        self.network.identity.lineage.decide(self.vote.term());
         Some(match exists {
             true => VoterState::Recovering,
             false => VoterState::Full,
@@ -137,7 +146,8 @@ impl VotingRecovery {
     async fn recover(&self) -> Option<()> {
         let options = &self.options;
         if options.vote_despite_loss {
-            self.set(VoterState::Salvaging { floor: None });
+            let floor = self.generation_floor();
+            self.set(VoterState::Salvaging { floor });
         } else if self.store.log.last().is_some() {
             tracing::warn!(group = %options.group, member = options.self_id,
                 "this member may lack entries it acknowledged: it does not vote until it has caught up");
@@ -181,6 +191,13 @@ impl VotingRecovery {
         Some(())
     }
 
+    /// What a candidate needs at least. With an older log it would count the voters from before the
+    /// takeover.
+    fn generation_floor(&self) -> Option<LogId> {
+        let generation = self.network.identity.lineage.number();
+        (generation > 0).then(|| crate::generation::floor(generation))
+    }
+
     fn leader(&self) -> Option<u64> {
         self.raft.server_metrics().borrow_watched().current_leader
     }
@@ -215,9 +232,10 @@ impl VotingRecovery {
     /// that have lost nothing are no quorum.
     async fn salvage(&self) -> Option<()> {
         let census = self.census().await?;
-        let floor = census.longest_log();
+        let floor = census.longest_log().max(self.generation_floor());
         let voter_state = VoterState::Salvaging { floor };
         let is_outdated = self.vote.vote().is_some_and(|vote| census.predates(vote));
+        let is_outdated = is_outdated || census.predates_takeover;
         let knows_voters = (census.has_membership || !self.options.join) && !is_outdated;
         if knows_voters && census.needs_salvage() && *self.voter_state.borrow() != voter_state {
             tracing::error!(group = %self.options.group, member = self.options.self_id,
@@ -253,6 +271,8 @@ impl VotingRecovery {
             self_id: self.options.self_id,
             last: self.store.log.last().or_else(|| self.store.log.purged()),
             has_membership: newest.is_some(),
+            predates_takeover: newest.as_ref().map(|(at, _)| store_log_id(at))
+                < self.generation_floor(),
             configs: match newest {
                 Some((_, membership)) => membership.get_joint_config().clone(),
                 None => vec![

@@ -40,6 +40,7 @@ impl VotingRecovery {
             let (exists, missing) = (census.group_exists(), census.missing());
             // The config of a joining member does not list the voters.
             let knows_voters = !options.join || (exists && census.has_membership);
+            let knows_voters = knows_voters && !census.predates_takeover;
             let conclusive = missing.is_empty()
                 || (exists && self.vote.vote().is_some())
                 || (exists && lost_vote_expired && census.intersects_every_quorum());

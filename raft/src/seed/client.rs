@@ -18,14 +18,12 @@ use super::plan::{Goal, SILENCE, entry_id, next};
 use super::receive::{BEGIN_WITHIN, choose};
 use super::source::RELEASE;
 use crate::encoding::newest_membership;
-use crate::network::{Identity, Lane, Links, cause};
+use crate::network::{Identity, Lane, Links, OUTSIDER, cause};
 use crate::options::Peer;
 use crate::pb;
 use crate::pb::raft_client::RaftClient;
 use crate::read_index::is_quorum;
 
-/// The member ID under which all clients appear.
-const OUTSIDER: u64 = u64::MAX;
 /// Timeout of requests that do not wait for the member's disk.
 const RESPOND_WITHIN: Duration = Duration::from_secs(2);
 
@@ -111,7 +109,7 @@ impl SeedClient {
         // What a recovering member has applied is committed too.
         let furthest = replies.iter().max_by_key(|(_, reply)| applied(reply));
         let furthest = furthest.map(|(member, _)| *member);
-        choose(replies, None).or(furthest).ok_or_else(|| {
+        choose(replies, None, None).or(furthest).ok_or_else(|| {
             let entry = barrier.unwrap_or_default();
             format!("no member that responds has applied entry {entry}{failures}")
         })
@@ -286,6 +284,7 @@ mod tests {
         let node = |id| pb::membership::Node {
             id,
             address: "host:1".to_owned(),
+            region: String::new(),
         };
         let membership = pb::Membership {
             voters: vec![pb::membership::VoterSet { ids: vec![0, 1, 2] }],

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ async fn needs_seed(options: &GroupOptions, store: &Store) -> Option<String> {
 /// member has to apply the hole or to keep its end.
 async fn beyond_repair(options: &GroupOptions, store: &Store) -> Option<String> {
     let _port = reserve(options.bind).await.ok()?;
-    let answers = network(options).survey_others().await;
+    let answers = network(options, store.root()).survey_others().await;
     let complete = answers.iter().filter(|(_, reply)| is_complete(reply));
     let firsts = complete.map(|(_, reply)| reply.first_index);
     let (trimmed_to, kept_from) = (firsts.clone().min()?, firsts.max()?);
@@ -112,7 +113,7 @@ async fn better_seeded(options: &GroupOptions, store: &Store) -> Option<String> 
     // must not listen: the members of a new group ask each other here, and would wait for an
     // answer.
     let _port = reserve(options.bind).await.ok()?;
-    let answers = network(options).survey_others().await;
+    let answers = network(options, store.root()).survey_others().await;
     let (source, _) = answers
         .iter()
         .find(|(_, reply)| is_complete(reply) && reply.log_end >= options.seed_from)?;
@@ -123,14 +124,15 @@ async fn better_seeded(options: &GroupOptions, store: &Store) -> Option<String> 
 }
 
 /// The connections to the other members before the Raft core runs.
-fn network(options: &GroupOptions) -> Network {
+fn network(options: &GroupOptions, root: &Path) -> Network {
     let configured: HashMap<u64, String> = options
         .peers
         .iter()
         .map(|peer| (peer.id, peer.address()))
         .collect();
+    let identity = Identity::new(options.group.clone(), options.self_id, None).in_region(options);
     Network {
-        identity: Arc::new(Identity::new(options.group.clone(), options.self_id, None)),
+        identity: Arc::new(identity.in_generation(crate::generation::lineage_at(root))),
         links: Arc::new(Links::new(options.self_id, configured, options.tls.clone())),
         appends_in_flight: options.appends_in_flight,
         raft: Arc::new(OnceLock::new()),
@@ -212,7 +214,7 @@ impl Receiver {
         );
         let vote = VoteKeeper::open(Arc::new(vote))?;
         vote.set_recovering(true)?;
-        let network = network(&options);
+        let network = network(&options, &store.root);
         for (id, address) in hints::load(&store.root) {
             network.links.learn(id, &address);
         }
@@ -433,7 +435,10 @@ impl Receiver {
         let applied = |(id, reply): &(u64, pb::SurveyReply)| Some((reply.applied?.index, *id));
         let furthest = answers.iter().filter_map(applied).max();
         let all_responded = answers.len() == self.network.links.others().len();
-        match (choose(answers, self.silent), furthest) {
+        match (
+            choose(answers, self.silent, Some(&self.options.region)),
+            furthest,
+        ) {
             (Some(complete), _) => Ok((complete, true)),
             (None, Some((_, id))) => Ok((id, all_responded || self.options.vote_despite_loss)),
             (None, None) => Err(Stop::Again(
@@ -562,7 +567,14 @@ fn is_complete(reply: &pb::SurveyReply) -> bool {
     !reply.recovering && reply.applied.is_some()
 }
 
-pub(super) fn choose(answers: Vec<(u64, pb::SurveyReply)>, silent: Option<u64>) -> Option<u64> {
+/// Prefers a member in `region`, by default the leader's.
+pub(super) fn choose(
+    answers: Vec<(u64, pb::SurveyReply)>,
+    silent: Option<u64>,
+    region: Option<&str>,
+) -> Option<u64> {
+    let leader = answers.iter().map(|(_, it)| it).find(|it| it.leads);
+    let region = region.or_else(|| Some(&leader?.region));
     let applied = |reply: &pb::SurveyReply| reply.applied.map_or(0, |id| id.index);
     let furthest = answers.iter().map(|(_, reply)| applied(reply)).max()?;
     answers
@@ -571,7 +583,11 @@ pub(super) fn choose(answers: Vec<(u64, pb::SurveyReply)>, silent: Option<u64>) 
         .min_by_key(|(member, reply)| {
             let behind = furthest - applied(reply);
             let is_bad = silent == Some(*member) || reply.disk_trouble;
-            (is_bad, behind > CLOSE, reply.leads, behind)
+            // The leader could not continue its copy.
+            let is_overtaken = leader.is_some_and(|it| applied(reply) + 1 < it.first_index);
+            let is_distant = region.is_some_and(|region| region != reply.region);
+            let is_behind = behind > CLOSE || is_overtaken;
+            (is_bad, is_behind, is_distant, reply.leads, behind)
         })
         .map(|(member, _)| *member)
 }
@@ -594,16 +610,28 @@ mod tests {
     #[test]
     fn a_follower_that_is_close_is_preferred_to_the_leader() {
         let close = vec![(0, reply(50_000, true)), (1, reply(49_000, false))];
-        assert_eq!(choose(close.clone(), None), Some(1));
-        assert_eq!(choose(close.clone(), Some(1)), Some(0));
-        assert_eq!(choose(close[1..].to_vec(), Some(1)), Some(1));
+        assert_eq!(choose(close.clone(), None, None), Some(1));
+        assert_eq!(choose(close.clone(), Some(1), None), Some(0));
+        assert_eq!(choose(close[1..].to_vec(), Some(1), None), Some(1));
         let far = vec![(0, reply(50_000, true)), (1, reply(100, false))];
-        assert_eq!(choose(far, None), Some(0));
+        assert_eq!(choose(far, None, None), Some(0));
+        let west = |applied| pb::SurveyReply {
+            region: "west".to_owned(),
+            ..reply(applied, false)
+        };
+        let leader = pb::SurveyReply {
+            first_index: 50,
+            ..reply(90, true)
+        };
+        let source =
+            |applied, region| choose(vec![(0, leader.clone()), (3, west(applied))], None, region);
+        assert_eq!(source(60, Some("west")), Some(3));
+        assert_eq!([source(40, Some("west")), source(60, None)], [Some(0); 2]);
         let recovering = pb::SurveyReply {
             recovering: true,
             ..reply(50_000, false)
         };
-        assert_eq!(choose(vec![(1, recovering)], None), None);
-        assert_eq!(choose(Vec::new(), None), None);
+        assert_eq!(choose(vec![(1, recovering)], None, None), None);
+        assert_eq!(choose(Vec::new(), None, None), None);
     }
 }

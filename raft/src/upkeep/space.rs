@@ -46,7 +46,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
 
 async fn survey(upkeep: &Upkeep) {
     let (store, own) = (&upkeep.store, upkeep.transfer.options.self_id);
-    let replies = upkeep.transfer.network.survey_others().await;
+    let replies = upkeep.transfer.network.survey_active().await;
     let limit_of = |id: &u64| {
         if *id == own {
             return Some(u64::MAX);

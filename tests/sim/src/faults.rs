@@ -1,10 +1,10 @@
 //! What goes wrong in a run. Each seed has its own mix: with everything at once, nothing would get
 //! far enough to go wrong in an interesting way.
 
-use crate::MEMBERS;
 use crate::os::{MS, Nanos, SECOND};
 use crate::random::Random;
 use crate::run::{Flaw, Variant};
+use crate::{MEMBERS, REGION_MEMBERS};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -42,6 +42,13 @@ pub enum Kind {
     HungDisk,
     /// A member's large packets are dropped, and its heartbeats arrive.
     LargePackets,
+    /// The link between the regions is cut.
+    CutWan,
+    Switchover,
+    /// That link is cut for long, and operators take over.
+    LoseRegion,
+    /// A member loses its store around a takeover.
+    Wipe,
 }
 
 const PARTIAL: [Kind; 4] = [
@@ -70,6 +77,8 @@ const ALL: [Kind; 14] = [
 
 /// Spare machines, for members that are added later.
 const SPARE: usize = 2;
+/// The time in which a group gets its standby, before the first fault.
+pub const SETUP: Nanos = 3 * SECOND;
 
 /// The settings of a run, which follow from its seed.
 #[derive(Debug)]
@@ -111,6 +120,14 @@ pub struct Plan {
     pub link: bool,
     /// The only fault is the loss of the leader.
     pub failover: bool,
+    /// The latency between the regions, if there are two.
+    pub wan: Option<(Nanos, Nanos)>,
+    /// Faults hit only the standby.
+    pub spares_primary: bool,
+    /// The log may fork.
+    pub takeover: bool,
+    /// Whether `standbyLagMax` is set.
+    pub limits_lag: bool,
 }
 
 impl Plan {
@@ -169,6 +186,10 @@ impl Plan {
             padding: *random.pick(&[50, 500, 4000]),
             failover: variant.failover || flaw == Some(Flaw::SilentKill),
             timers: !variant.messages_only,
+            wan: None,
+            spares_primary: false,
+            takeover: variant.takeover || flaw == Some(Flaw::NoGenerations),
+            limits_lag: false,
             pop: variant.pop || flaw.is_some_and(Flaw::is_in_pop),
             dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
             link: variant.link || flaw.is_some_and(Flaw::is_in_link),
@@ -221,7 +242,50 @@ impl Plan {
             (plan.loss_percent, plan.async_flush) = (0, false);
             plan.trouble = 3 * SECOND;
         }
+        if variant.regions || plan.takeover {
+            plan.add_regions(random);
+        }
         plan
+    }
+
+    fn add_regions(&mut self, random: &mut Random) {
+        self.machines = REGION_MEMBERS;
+        self.wan = Some(*random.pick(&[(MS, 3 * MS), (10 * MS, 20 * MS), (45 * MS, 55 * MS)]));
+        self.trouble += SETUP;
+        // Six members under this load would take most of the time of a run.
+        self.think = self.think.max(40 * MS);
+        self.trim_every = None;
+        self.kinds.retain(|kind| *kind != Kind::OlderCopy);
+        if self.takeover {
+            // The machines of two operators.
+            self.machines += 2;
+            (self.timers, self.async_flush) = (false, false);
+            self.limits_lag = random.percent(40);
+            self.kinds
+                .retain(|it| ALL.contains(it) && *it != Kind::Clock);
+            let weight = self.kinds.len().div_ceil(3).max(1);
+            self.kinds.extend([Kind::LoseRegion].repeat(weight));
+            for kind in [Kind::Switchover, Kind::Wipe] {
+                self.kinds.extend(random.percent(30).then_some(kind));
+            }
+            self.trouble += 3 * SECOND;
+        } else if random.percent(15) {
+            self.spares_primary = true;
+            (self.latency, self.disk) = ((100_000, MS), (100_000, 2 * MS));
+            self.loss_percent = 0;
+            let kinds = [
+                Kind::Kill,
+                Kind::Isolate,
+                Kind::SlowDisk,
+                Kind::Pause,
+                Kind::CutWan,
+            ];
+            self.kinds = kinds.to_vec();
+        } else {
+            let weight = self.kinds.len().div_ceil(3);
+            self.kinds.extend([Kind::Switchover].repeat(weight));
+            self.kinds.push(Kind::CutWan);
+        }
     }
 }
 

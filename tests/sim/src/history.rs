@@ -63,6 +63,7 @@ pub struct Attempt {
     /// The highest acknowledged offset of the queue when the attempt began: its messages have to stand behind
     /// it.
     pub above: Option<u64>,
+    pub begun: crate::os::Nanos,
     pub outcome: Option<Outcome>,
 }
 

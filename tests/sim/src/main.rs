@@ -9,6 +9,8 @@
 //!   … --pop               consumers pop and acknowledge meanwhile
 //!   … --dedup             producers repeat sends to a topic that deduplicates them
 //!   … --link              the leader copies a queue of another cluster
+//!   … --regions           the group has a standby region, and switches between the two
+//!   … --takeover          a region is lost, and operators take over
 //!   … --messages-only     no message waits for its time, no trims, no lost or corrupt stores
 //! ```
 //!
@@ -37,6 +39,13 @@ use std::process::ExitCode;
 
 /// Members that form the group.
 pub const MEMBERS: usize = 3;
+/// With a standby region.
+pub const REGION_MEMBERS: usize = 2 * MEMBERS;
+
+/// Where a machine is, in a run with regions.
+pub fn region(machine: usize) -> &'static str {
+    if machine < MEMBERS { "east" } else { "west" }
+}
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

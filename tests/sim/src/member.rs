@@ -13,13 +13,16 @@ use raftmq_store::{Error, FlushMode, StateOptions, Store, StoreOptions};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::MEMBERS;
 use crate::lying::LyingDisk;
 use crate::net::address;
 use crate::os::{self, Nanos};
 use crate::pop::Job;
 use crate::random::Random;
 use crate::run::Flaw;
+use crate::{MEMBERS, region};
+
+/// `standbyLagMax`, where it is set.
+pub const LAG_MAX: Nanos = 2 * os::SECOND;
 
 /// A fault that waits for the disk to be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +53,8 @@ pub struct Member {
     pub restored: bool,
     /// A file is corrupt that the member cannot repair by itself.
     pub needs_operator: bool,
+    /// It was wiped, and starts with `raftJoin`.
+    pub rejoins: bool,
     /// When it next has something to do.
     pub wakes: Option<Nanos>,
     /// The next disk fault, and the number of disk operations until it happens.
@@ -67,6 +72,8 @@ pub struct Settings {
     pub appends_in_flight: usize,
     pub entry_bytes_max: usize,
     pub flaw: Option<Flaw>,
+    pub has_regions: bool,
+    pub limits_lag: bool,
 }
 
 /// A process.
@@ -90,6 +97,7 @@ pub struct MemberProcess {
     pub applied: Option<u64>,
     /// It was asked to stop in order.
     pub stopping: bool,
+    pub fenced: Arc<AtomicBool>,
 }
 
 struct Deaf;
@@ -115,6 +123,7 @@ impl Member {
             suspect: false,
             restored: false,
             needs_operator: false,
+            rejoins: false,
             wakes: None,
             disk_fault: Arc::default(),
             fault: Arc::default(),
@@ -163,20 +172,11 @@ impl Member {
             .enable_all()
             .build()
             .map_err(|error| error.to_string())?;
-        let join = self.id >= MEMBERS;
-        let peers = (0..MEMBERS).chain(join.then_some(self.id)).map(|id| Peer {
-            id: id as u64,
-            host: address(id).ip().to_string(),
-            port: address(id).port(),
-        });
-        let options = GroupOptions {
-            join,
-            scrub_rate: 0,
-            vote_despite_loss: settings.flaw == Some(Flaw::Forgetful),
-            appends_in_flight: settings.appends_in_flight,
-            entry_bytes_max: settings.entry_bytes_max,
-            ..GroupOptions::new("sim", self.id as u64, peers.collect(), address(self.id))
+        let options = match settings.has_regions && (self.id >= MEMBERS || self.rejoins) {
+            true => self.options(0..crate::REGION_MEMBERS.max(self.id + 1)),
+            false => self.options((0..MEMBERS).chain((self.id >= MEMBERS).then_some(self.id))),
         };
+        let fenced = options.fenced.clone();
         let started = Arc::new(Mutex::new(None));
         let tell = started.clone();
         let opened = store.clone();
@@ -199,9 +199,34 @@ impl Member {
             role: None,
             applied: None,
             stopping: false,
+            fenced,
         });
         self.wakes = Some(os::now());
         Ok(())
+    }
+
+    pub fn options(&self, peers: impl Iterator<Item = usize>) -> GroupOptions {
+        let peers = peers.map(|id| Peer {
+            id: id as u64,
+            host: address(id).ip().to_string(),
+            port: address(id).port(),
+        });
+        let settings = self.settings;
+        let mut options = GroupOptions {
+            join: self.id >= MEMBERS || self.rejoins,
+            scrub_rate: 0,
+            vote_despite_loss: settings.flaw == Some(Flaw::Forgetful),
+            appends_in_flight: settings.appends_in_flight,
+            entry_bytes_max: settings.entry_bytes_max,
+            standby_lag_max: settings
+                .limits_lag
+                .then_some(std::time::Duration::from_nanos(LAG_MAX)),
+            ..GroupOptions::new("sim", self.id as u64, peers.collect(), address(self.id))
+        };
+        if settings.has_regions {
+            region(self.id).clone_into(&mut options.region);
+        }
+        options
     }
 
     /// Notes writes to the log, and has the next disk fault happen when it is due.

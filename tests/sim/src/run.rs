@@ -11,12 +11,13 @@ use parking_lot::Mutex;
 use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --failover, --pop, --dedup, --link, --flaw \
+    --outages, --messages-only, --failover, --pop, --dedup, --link, --regions, --takeover, \
+    --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
-    dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient";
+    dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|no-generations";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
@@ -24,6 +25,8 @@ const FAILOVER: &str = "--failover";
 const POP: &str = "--pop";
 const LINK: &str = "--link";
 const DEDUP: &str = "--dedup";
+const REGIONS: &str = "--regions";
+const TAKEOVER: &str = "--takeover";
 /// Failures after which no more seeds are tried.
 const FAILURES_MAX: usize = 20;
 /// Lines shown of a failure.
@@ -88,6 +91,8 @@ pub enum Flaw {
     LinkHalved,
     /// Leaders pull again before the last step of a link has an outcome.
     LinkImpatient,
+    /// Members of different generations do not reject each other.
+    NoGenerations,
 }
 
 /// As on the command line.
@@ -114,6 +119,12 @@ impl fmt::Display for Variant {
         if self.link {
             write!(f, " {LINK}")?;
         }
+        if self.regions {
+            write!(f, " {REGIONS}")?;
+        }
+        if self.takeover {
+            write!(f, " {TAKEOVER}")?;
+        }
         match self.flaw {
             Some(flaw) => write!(f, " --flaw {}", flaw.word()),
             None => Ok(()),
@@ -122,7 +133,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 27] = [
+    const ALL: [Flaw; 28] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -150,6 +161,7 @@ impl Flaw {
         Flaw::DedupAnyTerm,
         Flaw::LinkHalved,
         Flaw::LinkImpatient,
+        Flaw::NoGenerations,
     ];
 
     fn word(self) -> &'static str {
@@ -181,6 +193,7 @@ impl Flaw {
             Flaw::DedupAnyTerm => "dedup-any-term",
             Flaw::LinkHalved => "link-halved",
             Flaw::LinkImpatient => "link-impatient",
+            Flaw::NoGenerations => "no-generations",
         }
     }
 
@@ -191,6 +204,7 @@ impl Flaw {
             // A witness would often make up for the missing check.
             Flaw::NoTailCheck => &[Safeguard::LostTail, Safeguard::Witnesses],
             Flaw::NoWitnesses => &[Safeguard::Witnesses],
+            Flaw::NoGenerations => &[Safeguard::Generations],
             _ => &[],
         }
     }
@@ -251,6 +265,10 @@ pub struct Variant {
     pub dedup: bool,
     /// The leader runs a topic link.
     pub link: bool,
+    /// The group has a standby region, and switches between the two.
+    pub regions: bool,
+    /// A region is lost, and operators take over.
+    pub takeover: bool,
 }
 
 pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
@@ -296,6 +314,14 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.link = true;
             continue;
         }
+        if *option == REGIONS {
+            command.variant.regions = true;
+            continue;
+        }
+        if *option == TAKEOVER {
+            command.variant.takeover = true;
+            continue;
+        }
         if *option == DEDUP {
             command.variant.dedup = true;
             continue;
@@ -317,6 +343,13 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             "--pop, --dedup and --link exclude --outages, which loses acks, and --messages-only, \
              which has no steps",
         );
+    }
+    let has_own_faults =
+        variant.members_change || variant.outages || variant.messages_only || variant.failover;
+    if (variant.regions || variant.takeover) && has_own_faults
+        || variant.takeover && (variant.regions || variant.pop || variant.dedup || variant.link)
+    {
+        return Err("--regions goes only with --pop, --dedup and --link; --takeover with none");
     }
     Ok(command)
 }

@@ -112,6 +112,7 @@ pub fn is_refusal(error: &ProposeError) -> bool {
         ProposeError::NotLeader { .. }
         | ProposeError::Busy { .. }
         | ProposeError::DiskFull { .. }
+        | ProposeError::StandbyBehind { .. }
         | ProposeError::TooLarge { .. }
         | ProposeError::Malformed { .. }
         | ProposeError::FeatureLevel { .. }

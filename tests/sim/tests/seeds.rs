@@ -49,6 +49,16 @@ fn a_link_copies_each_message_once() {
 }
 
 #[test]
+fn invariants_hold_through_switchovers() {
+    run(8, &["--regions"]);
+}
+
+#[test]
+fn takeovers_leave_one_log() {
+    run(8, &["--takeover"]);
+}
+
+#[test]
 fn a_lost_leader_is_replaced_in_time() {
     run(15, &["--failover"]);
 }
@@ -114,6 +124,13 @@ fn seeds_with_partial_faults_stay_fixed() {
         "9277", "17935",
     ];
     replay(&seeds, &[]);
+}
+
+/// A new leader queued sends beyond `standbyLagMax`.
+/// A member joined a takeover with two uncommitted memberships that the new log lacked.
+#[test]
+fn seeds_with_takeovers_stay_fixed() {
+    replay(&["14", "81"], &["--takeover"]);
 }
 
 fn replay(seeds: &[&str], options: &[&str]) {

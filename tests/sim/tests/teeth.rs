@@ -79,6 +79,11 @@ fn leaders_that_copy_wrongly() {
 }
 
 #[test]
+fn generations_that_accept_each_other() {
+    breaks("no-generations", &["one_log", "salvage"]);
+}
+
+#[test]
 fn leaders_that_store_duplicates() {
     for flaw in ["dedup-off", "dedup-unclaimed", "dedup-any-term"] {
         breaks(flaw, &["exactly_once"]);

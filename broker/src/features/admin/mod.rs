@@ -11,6 +11,7 @@ pub(crate) mod lag;
 mod members;
 mod messages;
 mod overview;
+mod regions;
 pub(crate) mod runtime;
 pub(crate) mod settings;
 mod size;

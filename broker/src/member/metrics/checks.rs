@@ -11,6 +11,7 @@ const ENTRIES_BEHIND_MAX: u64 = 1000;
 pub(super) fn run(check: Check, group: &Group) -> Result<(), String> {
     available(group)?;
     match check {
+        Check::Available if group.is_idle_standby() => Err("this member is a standby".to_owned()),
         Check::Available => Ok(()),
         Check::Ready => ready(group),
         Check::Leads if leads(group) => Ok(()),

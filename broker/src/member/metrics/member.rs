@@ -16,6 +16,7 @@ use super::checks;
 use super::dedup::write_dedup;
 use super::links::write_links;
 use super::pop::write_pop;
+use super::regions::write_regions;
 use super::security::write_security;
 use super::top::{NAMES_TOLD, OTHERS, Top};
 use crate::base::counters::Timed;
@@ -97,6 +98,7 @@ impl MemberFigures {
         write_pop(page, &dispatch.pops);
         write_dedup(page, &dispatch.sends.dedup, &dispatch.group.store().state);
         write_links(page, &dispatch.links);
+        write_regions(page, &dispatch.group);
         write_security(page, &dispatch);
         if dispatch.group.serves() {
             write_lag(page, &dispatch.group, &dispatch.pops);

@@ -8,11 +8,13 @@ mod dedup;
 mod links;
 mod member;
 mod pop;
+mod regions;
 mod rocketmq;
 mod security;
 mod top;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use raftmq_metrics::{Check, CheckError, Exporter, Page, Scope, Source};
@@ -26,6 +28,8 @@ use crate::config::{Config, MetricsConfig};
 #[derive(Default)]
 pub struct ProcessFigures {
     members: Mutex<Vec<(String, Option<MemberFigures>)>>,
+    /// By group. A fenced member never completes its start, so it has no figures.
+    fences: Vec<(String, Arc<AtomicBool>)>,
 }
 
 impl ProcessFigures {
@@ -34,7 +38,21 @@ impl ProcessFigures {
         let members = groups.into_iter().map(|group| (group, None)).collect();
         ProcessFigures {
             members: Mutex::new(members),
+            fences: Vec::new(),
         }
+    }
+
+    /// For the members with these configurations.
+    pub(crate) fn of<'a>(configs: impl Iterator<Item = &'a Config>) -> ProcessFigures {
+        let fences = configs.map(|it| (it.group.name.clone(), it.node.fenced.clone()));
+        let fences: Vec<_> = fences.collect();
+        let figures = ProcessFigures::new(fences.iter().map(|(group, _)| group.clone()));
+        ProcessFigures { fences, ..figures }
+    }
+
+    fn is_fenced(&self, group: &str) -> bool {
+        let mut fences = self.fences.iter();
+        fences.any(|(name, fenced)| name == group && fenced.load(Ordering::Relaxed))
     }
 
     /// Shows the figures of a member that has started, in place of those from before a restart.
@@ -61,6 +79,8 @@ impl Source for ProcessFigures {
             let is_up = figures.as_ref().is_some_and(|figures| figures.write(page));
             let help = "Whether the member runs: 0 while it starts or stops.";
             page.gauge("raftmq_member_up", help, &[], is_up);
+            let help = "1 while the member's log has entries that a takeover has left behind.";
+            page.gauge("raftmq_fenced", help, &[], self.is_fenced(&group));
             if let Some(figures) = figures {
                 figures.write_rocketmq(page);
             }
@@ -71,7 +91,10 @@ impl Source for ProcessFigures {
     fn check(&self, check: Check, scope: Scope<'_>) -> Result<(), CheckError> {
         let members = self.members();
         let run = |(group, figures): &(String, Option<MemberFigures>)| {
-            let starting = || Err("this member is starting".to_owned());
+            let starting = || match self.is_fenced(group) {
+                true => Err("this member is fenced; see storetool salvage".to_owned()),
+                false => Err("this member is starting".to_owned()),
+            };
             let outcome = figures.as_ref().map_or_else(starting, |it| it.check(check));
             outcome.map_err(|reason| CheckError::Failed(format!("group {group}: {reason}")))
         };

@@ -35,6 +35,7 @@ pub mod log_matching;
 pub mod needed_records;
 pub mod needless_recovery;
 pub mod no_acknowledged_loss;
+pub mod one_log;
 pub mod pop_promises;
 pub mod single_delivery;
 pub mod state_machine_order;

@@ -92,7 +92,10 @@ impl Simulation {
             };
             self.after(delay, due);
         }
-        self.look_at_group(id)
+        match self.plan.takeover {
+            true => self.look_at_fork(id),
+            false => self.look_at_group(id),
+        }
     }
 
     fn look_at_group(&mut self, id: usize) -> Check {
@@ -203,6 +206,9 @@ impl Simulation {
     /// The process, or with `power` the machine, of a member ends; it comes back later.
     pub(super) fn crash(&mut self, id: usize, power: bool) -> Check {
         self.network.crash(id, power);
+        if power {
+            self.forks.forget(id);
+        }
         let mut random = self.random.fork();
         self.members[id].crash(power, &mut random);
         let delay = if self.healed.is_some() {

@@ -7,7 +7,9 @@ mod life;
 mod membership;
 mod partial;
 mod process;
+mod regions;
 mod state_loss;
+mod takeover;
 mod traffic;
 mod trim;
 mod trouble;
@@ -30,9 +32,10 @@ pub use process::run;
 
 use crate::corruption::Snapshot;
 use crate::dedup::Named;
-use crate::faults::Plan;
+use crate::faults::{Plan, SETUP};
 use crate::history::{Check, EntryMark, History, QUEUES, Violation};
 use crate::invariants::failover_time::Outage;
+use crate::invariants::one_log::Forks;
 use crate::invariants::{
     delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments, linked_once,
     liveness, log_matching, no_acknowledged_loss, single_delivery, whole_steps,
@@ -78,6 +81,10 @@ enum Due {
     LoseLeader,
     ResumeDeposed(usize),
     Stage(Stage),
+    AddStandby,
+    LoseRegion,
+    Takeover(usize),
+    RepairRegions,
     Mend(Mend),
     Heal,
 }
@@ -129,6 +136,10 @@ struct Simulation {
     proof: Vec<u64>,
     /// Members whose clock has been wrong at any time.
     wrong_clocks: BTreeSet<usize>,
+    /// Terms and unknown outcomes before the first fault.
+    disturbances: Option<(usize, u64)>,
+    forks: Forks,
+    takeovers: takeover::Takeovers,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -152,6 +163,8 @@ impl Simulation {
             appends_in_flight: plan.appends_in_flight,
             entry_bytes_max: plan.entry_bytes_max,
             flaw: plan.flaw,
+            has_regions: plan.wan.is_some(),
+            limits_lag: plan.limits_lag,
         };
         let clients = (0..CLIENTS).map(|id| Client::new(id, &plan, random.fork()));
         Simulation {
@@ -177,6 +190,9 @@ impl Simulation {
             closing: false,
             proof: Vec::new(),
             wrong_clocks: BTreeSet::new(),
+            disturbances: None,
+            forks: Forks::default(),
+            takeovers: takeover::Takeovers::default(),
             counts: BTreeMap::new(),
         }
     }
@@ -225,11 +241,24 @@ impl Simulation {
         for producer in (0..PRODUCERS).filter(|_| deduplicates) {
             self.after(500 * MS, Due::SendKeyed(producer));
         }
-        self.after(500 * MS, Due::Offsets);
-        self.after(500 * MS, Due::Read);
-        match self.plan.failover {
-            true => self.after(2 * SECOND, Due::LoseLeader),
-            false => self.after(SECOND, Due::Fault),
+        if self.plan.takeover {
+            let delay = SETUP + self.random.range(SECOND, 2 * SECOND);
+            self.after(delay, Due::LoseRegion);
+        } else {
+            self.after(500 * MS, Due::Offsets);
+            self.after(500 * MS, Due::Read);
+        }
+        if let Some(latency) = self.plan.wan {
+            for (from, to) in self.wan() {
+                self.network
+                    .set_link(from, to, |link| link.latency = latency);
+            }
+            self.after(500 * MS, Due::AddStandby);
+            self.after(SECOND + SETUP, Due::Fault);
+        } else if self.plan.failover {
+            self.after(2 * SECOND, Due::LoseLeader);
+        } else {
+            self.after(SECOND, Due::Fault);
         }
         self.after(self.plan.trouble + SECOND, Due::Heal);
         if let Some(every) = self.plan.trim_every {
@@ -288,6 +317,9 @@ impl Simulation {
     /// Compares the members with each other and with the committed entries. `all`: from the first entry on, not only the
     /// newest ones.
     fn check_members(&self, all: bool) -> Check {
+        if self.plan.takeover {
+            return Ok(());
+        }
         for member in &self.members {
             if let Some(group) = member.group() {
                 let hides = self.plan.flaw == Some(Flaw::Torn);
@@ -361,6 +393,17 @@ impl Simulation {
                 }
                 Ok(())
             }
+            Due::AddStandby => {
+                self.add_standby();
+                Ok(())
+            }
+            Due::LoseRegion => self.lose_region(),
+            Due::Takeover(operator) => {
+                let allows_minority = self.random.percent(20);
+                self.take_over(operator, allows_minority);
+                Ok(())
+            }
+            Due::RepairRegions => self.repair_regions(),
             Due::Stage(stage) => self.stage(stage),
             Due::ResumeDeposed(member) => self.resume_deposed(member),
             Due::Heal => self.heal(),
@@ -372,6 +415,9 @@ impl Simulation {
         let Some(healed) = self.healed else {
             return Ok(false);
         };
+        if self.plan.takeover {
+            return self.is_reunited(healed);
+        }
         if os::now() > healed + liveness::WITHIN {
             if self.closing {
                 self.check_pops()?;
@@ -421,6 +467,8 @@ impl Simulation {
         let equal = marks.is_some_and(|marks| marks.windows(2).all(|two| two[0] == two[1]));
         let is_quiet = self.closing && equal && self.clients.iter().all(|it| it.open.is_empty());
         let is_quiet = is_quiet && self.producers.are_done();
+        let is_settled = |id: &usize| self.plan.wan.is_none() || self.are_regions_settled(*id);
+        let is_quiet = is_quiet && leader.is_some_and(is_settled);
         // Looked at last, as it is read from the database.
         let waits = |id: &usize| {
             let state = &self.members[*id].group()?.store().state;
@@ -432,6 +480,10 @@ impl Simulation {
 
     fn check_end(&mut self) -> Check {
         self.note(format_args!("all is quiet"));
+        if self.plan.takeover {
+            return self.check_reunited();
+        }
+        self.check_undisturbed()?;
         self.check_members(true)?;
         self.check_pops()?;
         let replay = &mut self.history.replay;

@@ -69,6 +69,9 @@ impl Simulation {
                 it.acknowledged += 1;
                 it.open.remove(&number);
                 self.history.stored += 1;
+                if self.plan.takeover {
+                    return Ok(());
+                }
                 return no_acknowledged_loss::acknowledged(&mut self.history, id, &stored);
             }
             Outcome::Refused(ProposeError::NotLeader {
@@ -150,6 +153,7 @@ impl Simulation {
             count,
             member: target,
             above: self.history.acknowledged[queue],
+            begun: os::now(),
             outcome: None,
         });
         os::enter(target, member.skew);
@@ -221,6 +225,9 @@ impl Simulation {
 
     /// A member that believes it leads is asked to confirm that (ReadIndex), and then to show what it has.
     pub(super) fn read(&mut self) -> Check {
+        if self.plan.takeover {
+            return Ok(());
+        }
         let floor = self.history.acknowledged;
         let leaders: Vec<usize> = self
             .members

@@ -15,6 +15,9 @@ const OPERATIONS_MAX: u64 = 60;
 
 impl Simulation {
     fn victim(&mut self) -> usize {
+        if self.plan.spares_primary {
+            return crate::MEMBERS + self.random.below(crate::MEMBERS as u64) as usize;
+        }
         let leader = self.members.iter().find(|member| member.leads());
         match leader.map(|member| member.id) {
             Some(leader) if self.random.percent(self.plan.at_leader_percent) => leader,
@@ -43,6 +46,7 @@ impl Simulation {
     }
 
     pub(super) fn fault(&mut self) -> Check {
+        self.disturbances = self.disturbances.or(Some(self.count_disturbances()));
         let kind = *self.random.pick(&self.plan.kinds);
         let id = self.victim();
         let other = other(&mut self.random, self.plan.machines, id);
@@ -148,6 +152,13 @@ impl Simulation {
             Kind::OlderCopy => self.take_snapshot(id)?,
             Kind::HungDisk => self.hang_disk(id),
             Kind::LargePackets => self.drop_large_packets(id, other),
+            Kind::CutWan => self.cut_wan(until),
+            Kind::Switchover => {
+                self.takeovers.is_unlimited = true;
+                self.switch_region();
+            }
+            Kind::LoseRegion => self.lose_region()?,
+            Kind::Wipe => self.wipe_once(id)?,
             _ => {}
         }
         self.check_members(false)
@@ -212,6 +223,9 @@ impl Simulation {
             }
         }
         self.healed = Some(os::now());
+        if self.plan.takeover {
+            self.after(0, Due::RepairRegions);
+        }
         let more = match self.plan.flaw {
             Some(Flaw::Stuck) => u64::MAX,
             _ => PROOF,

@@ -82,7 +82,14 @@ impl LeaderService for Preferred {
             };
             loop {
                 tokio::time::sleep(pause).await;
-                for to in &self.members {
+                if self.group.region_status().switchover.is_some() {
+                    continue;
+                }
+                for to in self
+                    .members
+                    .iter()
+                    .filter(|id| !self.group.is_standby(**id))
+                {
                     // Sends wait while leadership moves, so it must not be offered to a member that is gone.
                     let answers = |silent: Option<Duration>| {
                         silent.is_some_and(|silent| silent < PREFER_PERIOD)

@@ -266,8 +266,8 @@ pub(crate) fn refusal_of(error: &ProposeError) -> Refusal {
             Refusal::illegal(format!("{text}; nothing was stored"))
         }
         ProposeError::Malformed { .. } | ProposeError::Refused { .. } => Refusal::error(text),
-        ProposeError::DiskFull { .. } | ProposeError::Poisoned(_) => {
-            Refusal::new(response::SERVICE_NOT_AVAILABLE, text)
-        }
+        ProposeError::DiskFull { .. }
+        | ProposeError::StandbyBehind { .. }
+        | ProposeError::Poisoned(_) => Refusal::new(response::SERVICE_NOT_AVAILABLE, text),
     }
 }

@@ -115,6 +115,7 @@ pub(super) async fn prepare(
 ) {
     let mut raft_role = group.role();
     let mut removed = group.removed();
+    let mut listed = group.listed();
     let mut told: Option<RegisteredRole> = None;
     let mut other_name = None;
     let mut log_id = None;
@@ -122,7 +123,7 @@ pub(super) async fn prepare(
         let access = *changes.access.borrow_and_update();
         let advertised = changes.advertised.borrow_and_update().clone();
         (info.address, info.ha_address) = (advertised.address(), advertised.ha_address());
-        let gone = *removed.borrow_and_update();
+        let gone = *removed.borrow_and_update() | !*listed.borrow_and_update();
         let role = registered_role(&raft_role.borrow_and_update(), access, &info).filter(|_| !gone);
         if gone && told.take().is_some() {
             tell.send_replace(None);
@@ -176,6 +177,7 @@ pub(super) async fn prepare(
         tokio::select! {
             changed = raft_role.changed() => if changed.is_err() { return },
             changed = removed.changed() => if changed.is_err() { return },
+            changed = listed.changed() => if changed.is_err() { return },
             // Without an endpoint the channel has no sender, and this branch is disabled.
             Ok(()) = changes.access.changed() => {}
             Ok(()) = changes.advertised.changed() => {}

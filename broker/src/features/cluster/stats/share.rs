@@ -223,7 +223,7 @@ impl Stats {
             known = answering;
             if !is_whole {
                 shares.sort_unstable_by_key(|share| (share.is_whole, share.applied));
-                let all_are_new = shares.len() + 1 >= group.peers().len();
+                let all_are_new = shares.len() >= group.others_with_clients().len();
                 if let Some(best) = shares.pop().filter(|best| best.is_whole) {
                     if has_applied(&group, best.applied).await {
                         self.learn(group.self_id(), best, now_ms());

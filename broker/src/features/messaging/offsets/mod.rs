@@ -12,6 +12,7 @@ pub(crate) mod pending_offsets;
 mod pulled;
 mod reset;
 mod reset_state;
+mod takeover;
 mod usage;
 
 use std::collections::BTreeSet;

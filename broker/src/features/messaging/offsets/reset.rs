@@ -496,10 +496,13 @@ impl LeaderService for Offsets {
         Box::pin(async move {
             let _forgotten_at_the_end = Leading(Arc::clone(&self));
             self.forget_earlier_leadership().await;
-            loop {
-                self.take_resets().await;
-                tokio::time::sleep(SWEEP_PERIOD).await;
-            }
+            let sweep = async {
+                loop {
+                    self.take_resets().await;
+                    tokio::time::sleep(SWEEP_PERIOD).await;
+                }
+            };
+            tokio::join!(sweep, self.reset_after_takeover());
         })
     }
 }

@@ -35,7 +35,8 @@ impl PullProcessor {
         let progress = self.group.progress();
         let living = progress
             .iter()
-            .filter(|member| member.id != own && member.silent.is_some_and(|time| time < LIVING));
+            .filter(|member| member.id != own && member.silent.is_some_and(|time| time < LIVING))
+            .filter(|member| !self.group.is_standby(member.id));
         living_follower(wanted, living.map(|member| follower_id(member.id)))
     }
 

@@ -197,7 +197,8 @@ impl Retention {
         Ok(Look {
             leads,
             manual,
-            trim,
+            // A full standby falls behind: it must not make the primary delete messages.
+            trim: trim.filter(|_| !self.group.is_standby(self.group.self_id())),
             // Trimmed segments that still exist are about to free space.
             wants_room: retention::wants_room(&disks, &at_last_resort) && is_purged,
         })

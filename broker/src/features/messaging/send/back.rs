@@ -62,6 +62,9 @@ impl SendProcessor {
             return Err(Refusal::error(text));
         };
         check_consumed(&record, &header.group)?;
+        if raftmq_raft::generation_of(self.group.role().borrow().term) > 0 {
+            check_same(&record, header.origin_msg_id.as_deref())?;
+        }
         let max = checks::max_reconsume_times(
             header.max_reconsume_times,
             request.version,
@@ -173,6 +176,24 @@ fn check_consumed(record: &RecordRef<'_>, group: &str) -> Result<(), Refusal> {
         )));
     }
     Ok(())
+}
+
+/// After a takeover, the position of a lost message may hold another one. The consumer then resends
+/// its own copy, as after any rejection.
+fn check_same(record: &RecordRef<'_>, named: Option<&str>) -> Result<(), Refusal> {
+    let key = record.property(properties::UNIQ_KEY);
+    let (Some(named), Some(key)) = (named.filter(|it| !it.is_empty()), key) else {
+        return Ok(());
+    };
+    let by_offset = id::offset_message_id(record.store_host(), record.physical_offset());
+    let origin = record.property(properties::ORIGIN_MESSAGE_ID);
+    if named == key || named == by_offset || Some(named) == origin {
+        return Ok(());
+    }
+    Err(Refusal::error(format!(
+        "the message at offset {} is {key}; the one sent back was lost in a takeover",
+        record.physical_offset()
+    )))
 }
 
 /// Sets the properties that tell the topic and the id that a message had before its first retry.

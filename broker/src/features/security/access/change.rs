@@ -43,7 +43,7 @@ impl AccessRules {
         let confirmed = Peers(&self.group)
             .await_rules(version, ENFORCED_WITHIN)
             .await;
-        let others = self.group.peers().len().saturating_sub(1);
+        let others = self.group.others_with_clients().len();
         let mut response = RemotingCommand::success();
         if let late @ 1.. = others.saturating_sub(confirmed) {
             let text = format!("{late} of the other members will enforce it once they catch up");

@@ -1,0 +1,72 @@
+//! The broker group's regions (requests 41018 and 41019).
+
+use std::time::Duration;
+
+use raftmq_proto::body::to_json;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::region::{
+    GroupRegions, MemberRegion, REGION_FIELD, Switchover, WAIT_FIELD, WAIT_SECONDS_DEFAULT,
+    WAIT_SECONDS_MAX,
+};
+use raftmq_raft::{ProposeError, RegionMember, SwitchError};
+use tokio::time::timeout;
+
+use super::Admin;
+use crate::base::request::{Outcome, Refusal};
+use crate::features::cluster::metadata_writer::refusal_of;
+
+const ORDERED_WITHIN: Duration = Duration::from_millis(2500);
+
+impl Admin {
+    /// Handles `RAFT_REGION_STATUS` (41018).
+    pub(crate) fn region_status(&self) -> Outcome {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let member = |member: RegionMember| MemberRegion {
+            id: member.id,
+            region: member.region,
+            is_voter: member.is_voter,
+            is_standby: member.is_standby,
+            lag_ms: member.lag.map(ms),
+            lag_bytes: member.lag_bytes,
+        };
+        let status = self.group.region_status();
+        let switchover = |(region, progress)| Switchover { region, progress };
+        let body = GroupRegions {
+            broker_name: self.names.broker.clone(),
+            generation: status.generation,
+            members: status.members.into_iter().map(member).collect(),
+            switchover: status.switchover.map(switchover),
+            lag_max_ms: status.lag_max.map(ms),
+            is_lag_limited: status.is_lag_limited,
+            is_raft_secured: status.is_secured,
+        };
+        Ok(RemotingCommand::success().with_body(to_json(&body)))
+    }
+
+    /// Handles `RAFT_SWITCH_REGION` (41019). The leader carries the order out in the background.
+    pub(crate) async fn switch_region(&self, request: &RemotingCommand) -> Outcome {
+        let region = request.ext_fields.get(REGION_FIELD);
+        let region = region.ok_or_else(|| Refusal::invalid("the request names no region"))?;
+        let seconds = match request.ext_fields.get(WAIT_FIELD) {
+            None => WAIT_SECONDS_DEFAULT,
+            Some(text) => {
+                let seconds = text.parse().ok().filter(|it| *it <= WAIT_SECONDS_MAX);
+                seconds.ok_or_else(|| {
+                    Refusal::invalid(format!(
+                        "{WAIT_FIELD} = '{text:.32}' is not allowed: 0 to {WAIT_SECONDS_MAX}"
+                    ))
+                })?
+            }
+        };
+        self.settings.require_protected_configs().await?;
+        let ordered = self
+            .group
+            .switch_region(region, Duration::from_secs(seconds));
+        match timeout(ORDERED_WITHIN, ordered).await {
+            Ok(Ok(())) => self.region_status(),
+            Ok(Err(SwitchError::Propose(error))) => Err(refusal_of(&error)),
+            Ok(Err(error)) => Err(Refusal::invalid(error.to_string())),
+            Err(_elapsed) => Err(refusal_of(&ProposeError::Unknown)),
+        }
+    }
+}

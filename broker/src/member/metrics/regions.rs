@@ -1,0 +1,33 @@
+//! The metrics of a standby region.
+
+use raftmq_metrics::Page;
+use raftmq_raft::Group;
+
+pub(super) fn write_regions(page: &mut Page, group: &Group) {
+    let status = group.region_status();
+    let help = "0 until the first takeover, and higher after each.";
+    page.gauge("raftmq_generation", help, &[], status.generation);
+    if !status.members.is_empty() {
+        let help = "1 while a switchover is in progress.";
+        page.gauge("raftmq_switchover", help, &[], status.switchover.is_some());
+    }
+    // The leader reports all standby members, and each of them itself.
+    let is_reported = |id| group.role().borrow().serving || id == group.self_id();
+    for member in status.members.iter().filter(|it| is_reported(it.id)) {
+        let id = member.id.to_string();
+        let labels = [("member", &*id), ("region", &*member.region)];
+        if let Some(lag) = member.lag {
+            let help = "How much of the log a standby member may lack. It grows without contact.";
+            page.gauge(
+                "raftmq_standby_lag_seconds",
+                help,
+                &labels,
+                lag.as_secs_f64(),
+            );
+        }
+        if let Some(bytes) = member.lag_bytes {
+            let help = "Bytes of the log that a standby member lacks.";
+            page.gauge("raftmq_standby_lag_bytes", help, &labels, bytes);
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Whether a region may take over, and with whose log. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftmq_store::LogId;
+
+use super::rules::{FOUNDER_MAX, ROUND_MAX, contains, generation_of, round_of};
+use crate::encoding::from_membership;
+use crate::members::names;
+use crate::pb::GenerationReply;
+use crate::read_index::is_quorum;
+use crate::regions::Layout;
+
+pub(super) type Reports = BTreeMap<u64, GenerationReply>;
+
+/// Why a region does not take over.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TakeoverError {
+    /// The region has nothing to take over.
+    #[error("n{0} of this region already leads with a quorum")]
+    Leads(u64),
+    /// The primary works.
+    #[error(
+        "{0}, so the primary region is not lost. Use mqadmin switchRegion, or stop its members"
+    )]
+    PrimaryRuns(String),
+    /// Too few of the region's members respond.
+    #[error(
+        "a takeover needs a majority of {members}, and only {usable} can take part. Start the \
+         others. If they are lost, --minority continues without them, and may lose more messages"
+    )]
+    NoMajority {
+        /// The region's members.
+        members: String,
+        /// Those that respond and whose log fits.
+        usable: String,
+    },
+    /// No member of the region can found a generation.
+    #[error(
+        "no member of region '{0}' responds that has a log, is recorded in that region, and has an \
+         ID up to {FOUNDER_MAX}"
+    )]
+    NoMember(String),
+    /// A step failed. Repeating the takeover is safe.
+    #[error("{0}; run the command again")]
+    Interrupted(String),
+}
+
+/// What a takeover does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TakeoverPlan {
+    /// The member whose log continues.
+    pub founder: u64,
+    /// Its last entry.
+    pub last: LogId,
+    /// The store time of its last message in ms since 1970, if one is among its last entries.
+    pub last_store_ms: Option<i64>,
+    /// How long ago it last had everything that the primary had, if it knows.
+    pub lag_ms: Option<u64>,
+    /// The members that take part.
+    pub participants: BTreeSet<u64>,
+    /// The voters afterwards.
+    pub voters: BTreeSet<u64>,
+}
+
+fn entry(id: Option<crate::pb::LogId>) -> Option<LogId> {
+    id.map(LogId::from)
+}
+
+/// Fails if the group can continue without a takeover.
+pub(super) fn require_lost(reports: &Reports, region: &str) -> Result<(), TakeoverError> {
+    let newest = reports.values().map(|it| it.established).max().unwrap_or(0);
+    // Any other is about to be fenced.
+    let current = || reports.iter().filter(|(_, it)| it.generation >= newest);
+    if let Some((id, leader)) = current().find(|(_, it)| it.leads) {
+        return Err(match leader.region == region {
+            true => TakeoverError::Leads(*id),
+            false => TakeoverError::PrimaryRuns(format!("n{id} leads with a quorum")),
+        });
+    }
+    for (id, report) in current() {
+        if let Some(leader) = report.hears.filter(|it| !reports.contains_key(it)) {
+            let why = format!("n{id} still receives heartbeats from leader n{leader}");
+            return Err(TakeoverError::PrimaryRuns(why));
+        }
+    }
+    let running = current().filter(|(_, it)| it.is_running && it.region != region);
+    let running: BTreeSet<u64> = running.map(|(id, _)| *id).collect();
+    let known = current().max_by_key(|(_, it)| entry(it.membership_at));
+    let membership = known.and_then(|(_, it)| from_membership(it.membership.clone()?).ok());
+    match membership.is_some_and(|it| is_quorum(it.get_joint_config(), &running)) {
+        true => Err(TakeoverError::PrimaryRuns(format!(
+            "{} respond and can elect a leader",
+            names(running.into_iter())
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// A round above any that these members have seen. A majority remembers each round that has founded
+/// a generation, so a region's takeovers get ascending numbers.
+pub(super) fn next_round(reports: &Reports) -> Option<u32> {
+    let seen = |it: &GenerationReply| {
+        let generation = it.generation.max(it.fenced_by);
+        round_of(generation).max(it.promise.map_or(0, |promise| promise.round))
+    };
+    let highest = reports.values().map(seen).max().unwrap_or(0);
+    (highest < ROUND_MAX).then_some(highest + 1)
+}
+
+/// Chooses the most up-to-date log that has everything that a participant knows as committed.
+/// Members report the ends of their terms only once they are halted; until then this is a forecast.
+pub(super) fn plan(
+    reports: &Reports,
+    region: &str,
+    allows_minority: bool,
+) -> Result<TakeoverPlan, TakeoverError> {
+    let has_log = |it: &GenerationReply| it.region == region && it.last.is_some();
+    let local = || reports.iter().filter(|(_, it)| has_log(it));
+    let generation = |it: &GenerationReply| it.committed.map(|id| generation_of(id.term));
+    let newest = local().filter_map(|(_, it)| generation(it)).max();
+    let has_all_of = |founder: &GenerationReply, other: &GenerationReply| {
+        founder.ends.is_empty() || contains(&founder.ends, entry(other.committed))
+    };
+    let candidates = local().filter_map(|(id, report)| {
+        let membership = from_membership(report.membership.clone()?).ok()?;
+        let members = Layout::of(&membership).members_in(region);
+        let mut current = local().filter(|(_, other)| generation(other) == newest);
+        let is_fit = *id <= FOUNDER_MAX
+            && members.contains(id)
+            && current.all(|(_, other)| has_all_of(report, other));
+        is_fit.then_some((entry(report.last)?, *id, report, members))
+    });
+    let best = candidates.max_by_key(|(last, id, ..)| (*last, *id));
+    let (last, founder, report, members) =
+        best.ok_or_else(|| TakeoverError::NoMember(region.to_owned()))?;
+    let fitting = local().filter(|(id, other)| members.contains(id) && has_all_of(report, other));
+    let participants: BTreeSet<u64> = fitting.map(|(id, _)| *id).collect();
+    let voters = match participants.len() > members.len() / 2 {
+        true => members,
+        false if allows_minority => participants.clone(),
+        false => {
+            return Err(TakeoverError::NoMajority {
+                members: names(members.into_iter()),
+                usable: names(participants.into_iter()),
+            });
+        }
+    };
+    Ok(TakeoverPlan {
+        founder,
+        last,
+        last_store_ms: Some(report.last_store_ms).filter(|time| *time > 0),
+        lag_ms: report.lag_ms,
+        participants,
+        voters,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pb;
+
+    /// A halted member whose terms end at `ends`.
+    fn report(id: u64, ends: &[(u64, u64)], committed: (u64, u64)) -> (u64, GenerationReply) {
+        let entry = |(term, index)| pb::LogId { term, index };
+        let layout = Layout::east_and_west(&[0, 1, 2]);
+        let node = |(id, region): (&u64, &String)| pb::membership::Node {
+            id: *id,
+            address: format!("host:{id}"),
+            region: region.clone(),
+        };
+        let report = GenerationReply {
+            region: layout.region(id).to_owned(),
+            last: ends.last().copied().map(entry),
+            ends: ends.iter().copied().map(entry).collect(),
+            committed: Some(entry(committed)),
+            membership: Some(pb::Membership {
+                voters: vec![pb::membership::VoterSet { ids: vec![0, 1, 2] }],
+                nodes: layout.regions.iter().map(node).collect(),
+            }),
+            ..GenerationReply::default()
+        };
+        (id, report)
+    }
+
+    #[test]
+    fn the_latest_log_is_chosen_unless_it_lacks_a_committed_entry() {
+        let founder = |committed| {
+            let later_term = report(3, &[(5, 99), (6, 100)], (5, 99));
+            let reports = [later_term, report(4, &[(5, 100)], committed)];
+            plan(&reports.into(), "west", false).unwrap().founder
+        };
+        assert_eq!([founder((5, 99)), founder((5, 100))], [3, 4]);
+    }
+
+    #[test]
+    fn a_minority_needs_the_override_and_becomes_the_voters() {
+        let reports = [0, 4].map(|id| report(id, &[(1, 9)], (1, 9))).into();
+        let rejected = plan(&reports, "west", false);
+        assert!(matches!(rejected, Err(TakeoverError::NoMajority { .. })));
+        assert_eq!(plan(&reports, "west", true).unwrap().voters, [4].into());
+        assert!(plan(&reports, "north", true).is_err());
+    }
+
+    #[test]
+    fn a_primary_that_can_continue_is_not_taken_over() {
+        let verdict = |ids: &[u64], change: fn(u64, &mut GenerationReply)| {
+            let reports = ids.iter().map(|id| report(*id, &[(1, 9)], (1, 9)));
+            let mut reports: Reports = reports.collect();
+            reports.iter_mut().for_each(|(id, it)| change(*id, it));
+            require_lost(&reports, "west")
+        };
+        assert!(verdict(&[0, 3], |id, it| it.leads = id == 0).is_err());
+        assert!(verdict(&[3], |_, it| it.hears = Some(0)).is_err());
+        assert!(verdict(&[0, 1, 3], |_, it| it.is_running = true).is_err());
+        // A leader without a quorum still sends heartbeats.
+        let alone = |_, it: &mut GenerationReply| (it.is_running, it.hears) = (true, Some(0));
+        assert_eq!(verdict(&[0, 3], alone), Ok(()));
+        let done = verdict(&[3], |_, it| it.leads = true);
+        assert_eq!(done, Err(TakeoverError::Leads(3)));
+    }
+}
