@@ -55,6 +55,13 @@ pub(super) async fn links(brokers: &Brokers) -> Result<Value> {
     }
 }
 
+pub(super) async fn regions(brokers: &Brokers) -> Result<Value> {
+    match Line::new("regionStatus").output(brokers).await {
+        (None, Err(failure)) => Err(failure),
+        (groups, _) => Ok(json!({"groups": groups})),
+    }
+}
+
 pub(super) async fn transfer_leader(brokers: &Brokers, target: Target) -> Result<Value> {
     let line = Line::new("transferLeader").with("brokerName", target.broker);
     let member = target.member.map(|id| format!("n{id}"));

@@ -171,6 +171,7 @@ async fn read(account: &Account, route: &str, text: &str) -> Result<Value> {
         "clusters" => cluster::names(brokers).await,
         "cluster/doctor" => cluster::doctor(brokers).await,
         "cluster/links" => cluster::links(brokers).await,
+        "cluster/regions" => cluster::regions(brokers).await,
         "topics" => lists::topics(brokers, query(text)?).await,
         "topic" => topic::show(brokers, query(text)?).await,
         "topic/producers" => topic::producers(brokers, query(text)?).await,

@@ -17,6 +17,7 @@ import {
   whenLoaded,
 } from "../widgets.js";
 import { linksCard } from "./links.js";
+import { regionsCard } from "./regions.js";
 
 /**
  * @typedef {object} Member
@@ -76,6 +77,7 @@ export function clusterPage(view) {
   const history = view.watch(() => get("cluster/history", { seconds: seconds() }), 1000);
   const doctor = view.watch(() => get("cluster/doctor"), 30_000);
   const links = view.watch(() => get("cluster/links"), 2000);
+  const regions = view.watch(() => get("cluster/regions"), 2000);
   const onchange = (/** @type {Event} */ event) => view.update({ seconds: inputOf(event).value });
   const option = (/** @type {number} */ value) =>
     h("option", { value, selected: value === seconds() }, t("last", duration(value * 1000)));
@@ -92,6 +94,7 @@ export function clusterPage(view) {
         {},
         groups.map((it) => groupCard(view, it, history.data, seconds())),
       ),
+      regionsCard(regions.data?.groups),
       linksCard(links.data?.links),
       h(
         "div.columns",

@@ -95,7 +95,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         groups.push(join_all(members));
     }
     // All at once, so that silent servers cost one timeout together.
-    let (access, silent, survey, groups, unconsumed, windows, links) = tokio::join!(
+    let (access, silent, survey, groups, unconsumed, windows, links, regions) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
@@ -105,6 +105,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         Box::pin(tokio::time::timeout(
             STATUS_TIMEOUT,
             links::Survey::of(admin, &info, None, None)
+        )),
+        Box::pin(tokio::time::timeout(
+            STATUS_TIMEOUT,
+            crate::command::regions::findings(admin, &info)
         ))
     );
     let (servers, locked_out, without_account) = access;
@@ -113,6 +117,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .filter(|(address, _)| !locked_out.contains_key(*address));
     let mut findings: Vec<_> = silent.map(|(_, found)| found).collect();
     findings.extend(absent_groups::findings(&survey));
+    let (of_regions, region_advice) = regions.unwrap_or_default();
+    findings.extend(of_regions);
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
             "the nameserver knows no broker",
@@ -177,7 +183,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 without_endpoint.join(", ")
             )?;
         }
-        for found in spread.iter().chain(&link_advice).chain(&exposure.advice) {
+        let advice = spread.iter().chain(&link_advice).chain(&region_advice);
+        for found in advice.chain(&exposure.advice) {
             writeln!(
                 call.out,
                 " advice: {}\n     do: {}",

@@ -1,0 +1,340 @@
+//! `regionStatus` and `switchRegion`, and what `doctor` says about regions.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use futures::future::join_all;
+use raftmq_client::{Admin, Error};
+use raftmq_proto::body::{BrokerData, ClusterInfo, from_json};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::region::{
+    GroupRegions, MemberRegion, REGION_FIELD, WAIT_FIELD, WAIT_SECONDS_DEFAULT, WAIT_SECONDS_MAX,
+};
+use serde_json::json;
+
+use super::live::doctor::{Finding, finding};
+use super::message_text::visible;
+use super::{Call, Command, Running, clusters};
+use crate::options::{Given, Need, Opt};
+
+const RESPOND_WITHIN: Duration = Duration::from_secs(3);
+const POLL_PAUSE: Duration = Duration::from_millis(250);
+/// A standby member that is further behind is a finding.
+const LAG_MS_MAX: u64 = 30_000;
+
+const fn group(need: Need) -> Opt {
+    Opt::value("g", "brokerName", need, "this broker group")
+}
+
+const fn cluster(need: Need) -> Opt {
+    Opt::value(
+        "c",
+        "clusterName",
+        need,
+        "all broker groups of this cluster",
+    )
+}
+
+pub(super) const COMMANDS: [Command; 2] = [
+    Command {
+        name: "regionStatus",
+        class: "RegionStatusCommand",
+        description: "Show the regions of broker groups, and the lag of their standby members.",
+        own_options: &[group(Need::Optional), cluster(Need::Optional)],
+        run: |call| -> Running<'_> { Box::pin(status(call)) },
+    },
+    Command {
+        name: "switchRegion",
+        class: "SwitchRegionCommand",
+        description: "Move the voters and the leader of broker groups to their standby region.",
+        own_options: &[
+            group(Need::OneOf),
+            cluster(Need::OneOf),
+            Opt::value("r", "region", Need::Required, "the target's regionId"),
+            Opt::value(
+                "w",
+                "waitSeconds",
+                Need::Optional,
+                "time for clients to find the new members, and again to leave the old ones \
+                 (default: 65)",
+            ),
+            Opt::value(
+                "t",
+                "timeoutSeconds",
+                Need::Optional,
+                "how long to follow the switchover beyond these waits (default: 600)",
+            ),
+        ],
+        run: |call| -> Running<'_> { Box::pin(switch(call)) },
+    },
+];
+
+fn chosen<'a>(info: &'a ClusterInfo, given: &Given) -> anyhow::Result<Vec<&'a BrokerData>> {
+    match (given.value("g"), given.value("c")) {
+        (Some(name), _) => {
+            let group = info.broker_addr_table.get(name);
+            let unknown = || format!("the name server knows no broker group {name}");
+            Ok(vec![group.with_context(unknown)?])
+        }
+        (None, Some(cluster)) => clusters::groups(info, cluster),
+        (None, None) => Ok(info.broker_addr_table.values().collect()),
+    }
+}
+
+/// Sends a request to the first member that responds. An earlier version has no regions.
+async fn invoke<'a>(
+    admin: &Admin,
+    addresses: impl Iterator<Item = &'a String>,
+    request: &RemotingCommand,
+) -> anyhow::Result<GroupRegions> {
+    let mut failure = anyhow::anyhow!("it has no member");
+    for address in addresses {
+        match admin.invoke(address, request.clone(), RESPOND_WITHIN).await {
+            Ok(response) => return Ok(from_json(&response.body.to_bytes())?),
+            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+                return Ok(GroupRegions::default());
+            }
+            Err(error @ Error::Refused { .. }) => return Err(error.into()),
+            Err(error) => failure = error.into(),
+        }
+    }
+    Err(failure)
+}
+
+async fn ask(admin: &Admin, group: &BrokerData) -> anyhow::Result<GroupRegions> {
+    let (name, request) = (&group.broker_name, request::RAFT_REGION_STATUS);
+    let request = RemotingCommand::request(request);
+    let regions = invoke(admin, group.broker_addrs.values(), &request).await;
+    let regions = regions.with_context(|| format!("ask broker group {name} for its regions"))?;
+    Ok(GroupRegions {
+        broker_name: name.clone(),
+        ..regions
+    })
+}
+
+/// The broker groups that have regions, and the first failure.
+async fn survey(admin: &Admin, groups: &[&BrokerData]) -> (Vec<GroupRegions>, anyhow::Result<()>) {
+    let mut requests = Vec::new();
+    for group in groups {
+        requests.push(ask(admin, group));
+    }
+    let (mut found, mut outcome) = (Vec::new(), Ok(()));
+    for response in join_all(requests).await {
+        match response {
+            Ok(regions) => found.extend((!regions.members.is_empty()).then_some(regions)),
+            Err(error) => outcome = outcome.and(Err(error)),
+        }
+    }
+    (found, outcome)
+}
+
+async fn status(mut call: Call<'_>) -> anyhow::Result<()> {
+    let info = call.admin.cluster_info().await?;
+    let (groups, outcome) = survey(call.admin, &chosen(&info, call.given)?).await;
+    if !call.json(|| json!(groups))? {
+        write(call.out, &groups)?;
+    }
+    outcome
+}
+
+async fn switch(mut call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, region) = (call.admin, call.given.required("r").trim());
+    let wait = call.given.number("w", WAIT_SECONDS_DEFAULT)?;
+    ensure!(
+        wait <= WAIT_SECONDS_MAX,
+        "option -w {wait} is not allowed: 0 to {WAIT_SECONDS_MAX}"
+    );
+    let patience = call.given.number("t", 600_u64)?.saturating_add(2 * wait);
+    let info = admin.cluster_info().await?;
+    let groups = chosen(&info, call.given)?;
+    // Nothing changes unless every broker group can switch.
+    for group in &groups {
+        let regions = ask(admin, group).await?.members;
+        let regions = BTreeSet::from_iter(regions.iter().map(|it| it.region.as_str()));
+        let name = &group.broker_name;
+        ensure!(
+            !regions.is_empty(),
+            "broker group {name} has no standby: add a member with another regionId first"
+        );
+        ensure!(
+            regions.contains(region),
+            "broker group {name} has no member in region '{region}'; its regions are {}",
+            Vec::from_iter(regions).join(", ")
+        );
+    }
+    let order = RemotingCommand::request(request::RAFT_SWITCH_REGION)
+        .with_field(REGION_FIELD, region)
+        .with_field(WAIT_FIELD, wait.to_string());
+    for group in &groups {
+        let name = &group.broker_name;
+        let ordered = invoke(admin, group.broker_addrs.values(), &order).await;
+        ordered.with_context(|| format!("switch broker group {name}; repeat the command"))?;
+    }
+    let (began, mut done) = (Instant::now(), Vec::new());
+    for group in &groups {
+        let is_late = || began.elapsed().as_secs() >= patience;
+        done.push(follow(admin, &group.broker_name, region, is_late).await?);
+    }
+    if !call.json(|| json!(done))? {
+        write(call.out, &done)?;
+    }
+    Ok(())
+}
+
+/// Reports a switchover's progress on standard error until it has ended.
+async fn follow(
+    admin: &Admin,
+    name: &str,
+    region: &str,
+    is_late: impl Fn() -> bool,
+) -> anyhow::Result<GroupRegions> {
+    let mut progress = String::new();
+    loop {
+        // The members in the route change meanwhile, and a failover makes a request fail.
+        let info = admin.cluster_info().await.unwrap_or_default();
+        if let Some(group) = info.broker_addr_table.get(name)
+            && let Ok(regions) = ask(admin, group).await
+        {
+            let mut voters = regions.members.iter().filter(|it| it.is_voter);
+            match &regions.switchover {
+                None if voters.all(|it| it.region == region) => return Ok(regions),
+                Some(now) if now.region != region => {
+                    bail!("broker group {name} is now switching to {}", now.region)
+                }
+                Some(now) if !now.progress.is_empty() && now.progress != progress => {
+                    progress.clone_from(&now.progress);
+                    eprintln!("{name}: {}", visible(&progress));
+                }
+                None | Some(_) => {}
+            }
+        }
+        ensure!(
+            !is_late(),
+            "broker group {name} has not completed the switchover ({progress}). Its leader \
+             continues it; switchRegion to the old region cancels it"
+        );
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+}
+
+fn write(out: &mut dyn Write, groups: &[GroupRegions]) -> anyhow::Result<()> {
+    let mut line = |[group, id, region, role, seconds, bytes]: [&str; 6]| {
+        writeln!(
+            out,
+            "{group:<24} {id:<6} {region:<16} {role:<8} {seconds:>10} {bytes:>14}"
+        )
+    };
+    line([
+        "#Broker Name",
+        "#Id",
+        "#Region",
+        "#Role",
+        "#Lag(s)",
+        "#Lag(B)",
+    ])?;
+    for group in groups {
+        for member in &group.members {
+            let role = match (member.is_voter, member.is_standby) {
+                (true, _) => "voter",
+                (_, true) => "standby",
+                _ => "learner",
+            };
+            let seconds = member.lag_ms.map(|ms| format!("{:.1}", ms as f64 / 1000.0));
+            line([
+                &visible(&group.broker_name),
+                &format!("n{}", member.id),
+                &visible(&member.region),
+                role,
+                seconds.as_deref().unwrap_or("-"),
+                member
+                    .lag_bytes
+                    .map(|it| it.to_string())
+                    .as_deref()
+                    .unwrap_or("-"),
+            ])?;
+        }
+    }
+    for note in groups.iter().flat_map(notes) {
+        writeln!(out, "{}", note.what)?;
+    }
+    Ok(())
+}
+
+/// What is unusual, but no fault.
+fn notes(group: &GroupRegions) -> Vec<Finding> {
+    let (name, mut notes) = (visible(&group.broker_name), Vec::new());
+    if let Some(switchover) = &group.switchover {
+        let (region, progress) = (visible(&switchover.region), visible(&switchover.progress));
+        notes.push(finding(
+            format!("broker group {name} is switching to {region}: {progress}"),
+            "wait, or cancel it with switchRegion to the old region",
+        ));
+    } else if group.lag_max_ms.is_some() && !group.is_lag_limited {
+        notes.push(finding(
+            format!("standbyLagMax of broker group {name} is suspended"),
+            "it applies once a majority of the standby has caught up",
+        ));
+    }
+    notes
+}
+
+/// The problems and the advice for `doctor`. A silent broker group has its own finding.
+pub(super) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>, Vec<Finding>) {
+    let groups: Vec<_> = info.broker_addr_table.values().collect();
+    let (groups, _silent) = survey(admin, &groups).await;
+    let mut advice: Vec<_> = groups.iter().flat_map(notes).collect();
+    advice.extend(groups.iter().filter(|it| !it.is_raft_secured).map(|group| {
+        finding(
+            format!(
+                "broker group {} replicates between regions without raftTlsMode=enforcing",
+                visible(&group.broker_name)
+            ),
+            "whoever reaches its Raft port can read all messages and passwords, and take it over",
+        )
+    }));
+    (groups.iter().flat_map(problems).collect(), advice)
+}
+
+fn problems(group: &GroupRegions) -> Vec<Finding> {
+    let limit = group.lag_max_ms.map_or(LAG_MS_MAX, |it| it.min(LAG_MS_MAX));
+    let behind = |member: &MemberRegion| {
+        let seconds = member.lag_ms.filter(|lag| *lag > limit)? / 1000;
+        let (name, region) = (visible(&group.broker_name), visible(&member.region));
+        Some(finding(
+            format!(
+                "standby n{} of {name} in {region} is {seconds} s behind",
+                member.id
+            ),
+            "check the link between the regions, and that member's disk and log; after a takeover \
+             it may be fenced",
+        ))
+    };
+    group.members.iter().filter_map(behind).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_is_behind_beyond_its_limit_or_half_a_minute() {
+        let count = |lag_ms, lag_max_ms| {
+            let member = MemberRegion {
+                lag_ms,
+                ..MemberRegion::default()
+            };
+            let group = GroupRegions {
+                members: vec![member],
+                lag_max_ms,
+                ..GroupRegions::default()
+            };
+            problems(&group).len()
+        };
+        assert_eq!([count(None, None), count(Some(9000), None)], [0, 0]);
+        assert_eq!(count(Some(9000), Some(5000)), 1);
+        assert_eq!(count(Some(31_000), Some(90_000)), 1);
+    }
+}
