@@ -13,6 +13,8 @@ mod marks;
 mod output;
 mod progress;
 mod queues;
+mod salvage;
+mod takeover;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -80,6 +82,8 @@ fn run(matches: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
         Some(("restore", given)) => {
             backup::restore(&path(given, "from"), &path(given, "conf"), out).map(|()| true)
         }
+        Some(("takeover", given)) => takeover::run(given, out),
+        Some(("salvage", given)) => salvage::run(given, out).map(|()| true),
         _ => anyhow::bail!("no command given: see --help"),
     }
 }
@@ -267,6 +271,17 @@ fn command() -> Command {
         )
         .subcommand(import_command(json.clone()))
         .subcommands(backup::commands().map(|command| command.arg(json.clone())))
+        .subcommand(takeover::command().arg(json.clone()))
+        .subcommand(salvage::command().arg(json))
+}
+
+fn conf_arg() -> Arg {
+    Arg::new("conf")
+        .short('c')
+        .long("configFile")
+        .value_name("FILE")
+        .required(true)
+        .value_parser(value_parser!(PathBuf))
 }
 
 fn import_command(json: Arg) -> Command {
@@ -287,15 +302,7 @@ fn import_command(json: Arg) -> Command {
         .arg(folder("from-commitlog").help(
             "Folder of its log, when it is neither commitlog/ nor dledger-ID/data below that",
         ))
-        .arg(
-            Arg::new("conf")
-                .short('c')
-                .long("configFile")
-                .value_name("FILE")
-                .required(true)
-                .value_parser(value_parser!(PathBuf))
-                .help("Configuration of the member whose store is made"),
-        )
+        .arg(conf_arg().help("Configuration of the member whose store is made"))
         .arg(flag("dry-run").help("Say what would be imported, and write nothing"))
         .arg(flag("committed-only").help(
             "Leave out DLedger entries beyond the committed index of its checkpoint, which may lag",

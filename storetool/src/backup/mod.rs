@@ -50,7 +50,7 @@ pub(crate) fn commands() -> [Command; 3] {
         let arg = Arg::new(name).value_name(value).required(true);
         arg.value_parser(value_parser!(PathBuf))
     };
-    let conf = path("conf", "FILE").short('c').long("configFile");
+    let conf = crate::conf_arg();
     let number = |name: &'static str, value: &'static str| {
         let arg = Arg::new(name).long(name).value_name(value);
         arg.value_parser(value_parser!(u64))

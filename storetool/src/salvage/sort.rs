@@ -1,0 +1,237 @@
+//! Which records after a fork are messages that the new log lacks. Pure.
+//!
+//! The broker's own copies are not: the new side delivers a timer, checks a transaction and
+//! redelivers a failed message by itself. The outcome of a pending message is in later entries, so
+//! the suffix is read twice.
+
+use std::collections::{HashMap, HashSet};
+
+use raftmq_proto::command::{Op, Step, Write};
+use raftmq_proto::message::record::RecordRef;
+use raftmq_proto::message::{name, properties};
+use raftmq_proto::table;
+
+/// What becomes of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// A producer's message, possibly delayed, or its committed transaction.
+    Resend,
+    /// The half message of a transaction that has not ended. Only its producer knows the outcome.
+    Open,
+    Skip,
+}
+
+/// Topic, unique key and body CRC, which a copy shares with its original.
+type Identity = (String, String, u32);
+
+/// The pending messages that were sent after the fork.
+#[derive(Default)]
+pub(super) struct Outcomes {
+    /// Those that still wait: the position of the original, and of its latest relocation.
+    waiting: HashMap<Identity, (u64, u64)>,
+    by_position: HashMap<u64, Identity>,
+    /// The originals among them that are half messages.
+    halves: HashSet<u64>,
+    /// Originals that were recalled, rolled back, or replaced by their commit.
+    void: HashSet<u64>,
+    commits: HashSet<u64>,
+}
+
+/// The topic to which the producer has sent it.
+pub(super) fn real_topic<'a>(record: RecordRef<'a>) -> &'a str {
+    let real = record.property(properties::REAL_TOPIC);
+    real.filter(|_| is_pending(record))
+        .unwrap_or_else(|| record.topic())
+}
+
+fn is_pending(record: RecordRef<'_>) -> bool {
+    [
+        name::TIMER_TOPIC,
+        name::SCHEDULE_TOPIC,
+        name::TRANS_HALF_TOPIC,
+    ]
+    .contains(&record.topic())
+}
+
+fn is_half(record: RecordRef<'_>) -> bool {
+    record.topic() == name::TRANS_HALF_TOPIC
+}
+
+fn identity(record: RecordRef<'_>) -> Identity {
+    let key = record.property(properties::UNIQ_KEY).unwrap_or_default();
+    (
+        real_topic(record).to_owned(),
+        key.to_owned(),
+        record.body_crc(),
+    )
+}
+
+/// The position of the pending message whose row a write deletes.
+fn ended(write: &Write) -> Option<u64> {
+    let has_record = write.table >= table::RECORDS_FROM.into() || is_given_up(write);
+    table::record_of(&write.key).filter(|_| has_record && write.value.is_none())
+}
+
+fn is_given_up(write: &Write) -> bool {
+    write.table == u32::from(table::GIVEN_UP)
+}
+
+fn steps(ops: &[Op]) -> impl Iterator<Item = &Step> {
+    ops.iter().filter_map(|op| match op {
+        Op::Step(step) => Some(step),
+        _ => None,
+    })
+}
+
+/// For each of an entry's records, whether it is a copy of a pending message. Steps own the first.
+pub(super) fn are_copies(ops: &[Op]) -> impl Iterator<Item = bool> {
+    let of_step = |step: &Step| {
+        let is_copy = step.writes.iter().any(|write| ended(write).is_some());
+        std::iter::repeat_n(is_copy, step.records as usize)
+    };
+    steps(ops).flat_map(of_step).chain(std::iter::repeat(false))
+}
+
+impl Outcomes {
+    /// The first pass, entry by entry.
+    pub(super) fn read(&mut self, ops: &[Op], records: &[RecordRef<'_>]) {
+        for (record, is_copy) in records.iter().copied().zip(are_copies(ops)) {
+            let at = record.physical_offset();
+            let original = match is_copy {
+                true => self.take(&identity(record)),
+                false => Some((at, is_half(record))),
+            };
+            let Some((mut original, was_half)) = original else {
+                continue;
+            };
+            if was_half && !is_half(record) {
+                self.void.insert(original);
+                self.commits.insert(at);
+                original = at;
+            }
+            if is_pending(record) {
+                self.wait(record, original);
+            }
+        }
+        let is_cancel = |step: &&Step| {
+            let gives_up = |write: &Write| is_given_up(write) && write.value.is_some();
+            step.records == 0 && !step.writes.iter().any(gives_up)
+        };
+        let writes = steps(ops).filter(is_cancel).flat_map(|step| &step.writes);
+        for position in writes.filter_map(ended) {
+            let identity = self.by_position.get(&position).cloned();
+            let original = identity.and_then(|identity| self.take(&identity));
+            self.void.extend(original.map(|(original, _)| original));
+        }
+    }
+
+    fn wait(&mut self, record: RecordRef<'_>, original: u64) {
+        let at = record.physical_offset();
+        self.by_position.insert(at, identity(record));
+        self.waiting.insert(identity(record), (original, at));
+        if is_half(record) {
+            self.halves.insert(original);
+        }
+    }
+
+    /// The original's position, and whether it is a half message.
+    fn take(&mut self, identity: &Identity) -> Option<(u64, bool)> {
+        let (original, at) = self.waiting.remove(identity)?;
+        self.by_position.remove(&at);
+        Some((original, self.halves.remove(&original)))
+    }
+
+    /// The second pass.
+    pub(super) fn fate(&self, record: RecordRef<'_>, is_copy: bool) -> Fate {
+        let (at, topic) = (record.physical_offset(), real_topic(record));
+        let is_derived = name::is_retry_topic(topic)
+            || name::is_dlq_topic(topic)
+            || name::is_sending_forbidden(topic)
+            // The link's cursor is from before the fork too.
+            || record.property(properties::LINK_SOURCE).is_some();
+        match is_derived || self.void.contains(&at) || (is_copy && !self.commits.contains(&at)) {
+            true => Fate::Skip,
+            false if is_half(record) => Fate::Open,
+            false => Fate::Resend,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use raftmq_proto::message::record::{self, NewRecord};
+
+    use super::*;
+
+    /// An entry with one record at a position, or none; and the rows that it deletes.
+    type Entry<'a> = (Option<(u64, &'a str, &'a str)>, &'a [(u16, u64)]);
+
+    fn fates(entries: &[Entry<'_>]) -> Vec<Fate> {
+        let encode = |(at, topic, key): (u64, &str, &str)| {
+            let pairs = [(properties::UNIQ_KEY, key), (properties::REAL_TOPIC, "t")];
+            let (text, mut bytes) = (properties::encode(pairs), BytesMut::new());
+            let record = NewRecord {
+                properties: &text,
+                ..NewRecord::new(([127, 0, 0, 1], 1).into(), topic, b"x")
+            };
+            record.encode(&mut bytes).unwrap();
+            record::stamp_physical_offset(&mut bytes, at);
+            bytes
+        };
+        let entry = |(record, deletes): &Entry<'_>| {
+            let delete = |(table, at): &(u16, u64)| Write::delete(*table, at.to_be_bytes());
+            let step = Step {
+                records: record.is_some().into(),
+                writes: deletes.iter().map(delete).collect(),
+            };
+            ([Op::Step(step)], record.map(encode))
+        };
+        let (entries, mut outcomes) = (
+            Vec::from_iter(entries.iter().map(entry)),
+            Outcomes::default(),
+        );
+        for (ops, bytes) in &entries {
+            let record = bytes.as_ref().map(|it| RecordRef::parse(it).unwrap());
+            outcomes.read(ops, record.as_slice());
+        }
+        let fate = |(ops, bytes): &([Op; 1], Option<BytesMut>)| {
+            let record = RecordRef::parse(bytes.as_ref()?).unwrap();
+            Some(outcomes.fate(record, are_copies(ops).next()?))
+        };
+        entries.iter().filter_map(fate).collect()
+    }
+
+    #[test]
+    fn a_timer_is_sent_once_unless_it_is_older_or_recalled() {
+        let timers = fates(&[
+            (Some((100, "t", "older")), &[(table::TIMERS, 5)]),
+            (Some((200, name::TIMER_TOPIC, "due")), &[]),
+            (Some((300, "t", "due")), &[(table::TIMERS, 200)]),
+            (Some((400, name::TIMER_TOPIC, "recalled")), &[]),
+            (
+                Some((500, name::TIMER_TOPIC, "recalled")),
+                &[(table::TIMERS, 400)],
+            ),
+            (None, &[(table::TIMERS, 500)]),
+            (Some((600, "%DLQ%g", "dead")), &[]),
+        ]);
+        let (skip, resend) = (Fate::Skip, Fate::Resend);
+        assert_eq!(timers, [skip, resend, skip, skip, skip, skip]);
+    }
+
+    #[test]
+    fn only_a_committed_transaction_is_sent() {
+        let (half, rows) = (name::TRANS_HALF_TOPIC, table::TRANSACTIONS);
+        let transactions = fates(&[
+            (Some((100, "t", "older")), &[(rows, 5)]),
+            (Some((200, half, "committed")), &[]),
+            (Some((300, "t", "committed")), &[(rows, 200)]),
+            (Some((400, half, "rolled back")), &[]),
+            (None, &[(rows, 400)]),
+            (Some((500, half, "open")), &[]),
+        ]);
+        let skip = Fate::Skip;
+        assert_eq!(transactions, [skip, skip, Fate::Resend, skip, Fate::Open]);
+    }
+}

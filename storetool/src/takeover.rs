@@ -1,0 +1,96 @@
+//! `storetool takeover`: makes a standby region the primary while the old one is unreachable.
+
+use std::collections::BTreeSet;
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use raftmq_broker::options::group_options;
+use raftmq_raft::{Takeover, TakeoverError, TakeoverPlan, now_ms};
+use serde_json::{Value, json};
+
+use crate::output::Output;
+use crate::{conf_arg, path, read_conf_with};
+
+pub(crate) fn command() -> Command {
+    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    Command::new("takeover")
+        .about("Makes a standby region the primary after the loss of the old one")
+        .args([
+            conf_arg().help("Config file of any member in the region that takes over"),
+            flag("confirm").help("Take over. Without it, only show what would be lost"),
+            flag("minority").help("Continue without a majority of the region's members"),
+        ])
+}
+
+/// False if the takeover has only been shown.
+pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
+    let conf = read_conf_with(&path(given, "conf"), &[])?;
+    let options = group_options(&conf.group, &conf.node);
+    let (group, region) = (&options.group, &options.region);
+    let runtime = raftmq_admin::runtime()?;
+    let takeover = Takeover::new(&options, given.get_flag("minority"));
+    let forecast = match runtime.block_on(takeover.forecast()) {
+        Err(done @ TakeoverError::Leads(_)) => {
+            out.text(format!("nothing to do: {done}"))?;
+            out.value(&json!({"group": group, "region": region, "isPrimary": true}))?;
+            return out.flush().map(|()| true);
+        }
+        forecast => forecast?,
+    };
+    out.text(format!("broker group {group}, region {region}"))?;
+    describe(&forecast, out)?;
+    if !given.get_flag("confirm") {
+        out.text("nothing was changed; --confirm takes over")?;
+        let plan = summary(&forecast);
+        out.value(&json!({"group": group, "region": region, "isPrimary": false, "plan": plan}))?;
+        return out.flush().map(|()| false);
+    }
+    out.flush()?;
+    let (plan, generation) = runtime.block_on(takeover.run())?;
+    out.text(format!(
+        "{region} has taken over after entry {} of n{}, in generation {generation}",
+        plan.last, plan.founder
+    ))?;
+    out.value(&json!({
+        "group": group, "region": region, "isPrimary": true, "plan": summary(&plan),
+        "generation": generation,
+    }))?;
+    out.flush().map(|()| true)
+}
+
+fn age_ms(plan: &TakeoverPlan) -> Option<u64> {
+    let age = now_ms().saturating_sub(plan.last_store_ms?);
+    Some(age.max(0).unsigned_abs())
+}
+
+fn describe(plan: &TakeoverPlan, out: &mut Output) -> anyhow::Result<()> {
+    let ago = |ms: Option<u64>, unknown: &str| match ms {
+        Some(ms) => format!("{:.1} s ago", ms as f64 / 1000.0),
+        None => unknown.to_owned(),
+    };
+    let names = |ids: &BTreeSet<u64>| {
+        let names: Vec<_> = ids.iter().map(|id| format!("n{id}")).collect();
+        names.join(", ")
+    };
+    let stored = ago(age_ms(plan), "none in its last entries");
+    for (label, value) in [
+        ("participants", names(&plan.participants)),
+        ("voters afterwards", names(&plan.voters)),
+        (
+            "log",
+            format!("n{}, up to entry {}", plan.founder, plan.last),
+        ),
+        ("its last message", stored),
+        ("last seen complete", ago(plan.lag_ms, "unknown")),
+    ] {
+        out.text(format!("  {label:<20}{value}"))?;
+    }
+    out.text("What the primary has acknowledged since is missing until it is salvaged.")
+}
+
+fn summary(plan: &TakeoverPlan) -> Value {
+    json!({
+        "member": plan.founder, "term": plan.last.term, "index": plan.last.index,
+        "lastMessageAgeMs": age_ms(plan), "lagMs": plan.lag_ms,
+        "participants": plan.participants, "voters": plan.voters,
+    })
+}
