@@ -21,8 +21,10 @@ usage: fast-try.sh ACTION [OPTIONS]
   status            list the servers, and run mqadmin clusterList
   quickstart        send and consume 1,000 messages
   kill-leader       kill -9 the leader of RaftNode00, or of the group named after the action
-  kill MEMBER       kill -9 a server: n0, n1, n2, namesrv, or its listen port
+  kill MEMBER       kill -9 a server: n0, n1, ..., namesrv, or its listen port
   restart MEMBER    stop a server if it is running, and start it
+  cut-regions       cut the link between the regions; clients still reach both
+  restore-regions   restore that link
 
   --dir DIR         directory for stores, logs and process IDs (default /tmp/rmqstore)
 
@@ -38,6 +40,11 @@ Options of start:
                     Each further group adds 100
   --groups N        N broker groups (RaftNode00, RaftNode01, ...), each with a member in every
                     process; process i is the preferred leader of group i (default 1, at most 9)
+  --regions 2       n0 to n2 in region east, and a standby of n3 to n5 in region west. Its ports:
+                      PORT+44 to 46     Raft (40914 to 40916)
+                      PORT+54 to 56     metrics (30954 to 30956)
+                      PORT+61, 71, 81   brokers (30961, 30971, 30981)
+                      PORT+95, 97       leader endpoint and gRPC (30995, 8082)
   --no-leader-endpoint
                     advertise the leader's own address instead of one that follows the leader;
                     most clients then need up to 30 s to find a new leader
@@ -59,6 +66,7 @@ BASE=""
 NAMESRV=""
 SETTINGS=()
 GROUP_COUNT=""
+REGIONS=""
 ENDPOINT=""
 SECURE=""
 
@@ -67,7 +75,7 @@ parse() {
         case "$1" in
             --no-leader-endpoint) ENDPOINT=no ;;
             --secure) SECURE=yes ;;
-            --dir | --port-base | --namesrv | --set | --groups)
+            --dir | --port-base | --namesrv | --set | --groups | --regions)
                 [ $# -ge 2 ] || die "$1 needs a value"
                 case "$1" in
                     --dir) DIR="$2" ;;
@@ -81,6 +89,10 @@ parse() {
                     --groups)
                         [[ "$2" =~ ^[1-$GROUPS_MAX]$ ]] || die "--groups $2 is not a number from 1 to $GROUPS_MAX"
                         GROUP_COUNT="$2"
+                        ;;
+                    --regions)
+                        [[ "$2" =~ ^[12]$ ]] || die "--regions $2 is neither 1 nor 2"
+                        REGIONS="$2"
                         ;;
                     --set)
                         [[ "$2" == *=* ]] || die "--set $2 is not KEY=VALUE"
@@ -130,6 +142,8 @@ recall_one() {
 recall() {
     recall_one port-base BASE ""
     recall_one groups GROUP_COUNT 1
+    recall_one regions REGIONS 1
+    [ "$REGIONS" = 1 ] || MEMBERS+=(n3 n4 n5)
     recall_one leader-endpoint ENDPOINT yes
     recall_one secure SECURE no
     recall_one namesrv-addr NAMESRV ""
@@ -145,6 +159,7 @@ remember() {
     mkdir -p "$DIR/run" "$DIR/logs" "$DIR/conf" || die "cannot create folders in $DIR"
     echo "$BASE" >"$DIR/run/port-base"
     echo "$GROUP_COUNT" >"$DIR/run/groups"
+    echo "$REGIONS" >"$DIR/run/regions"
     echo "$ENDPOINT" >"$DIR/run/leader-endpoint"
     echo "$SECURE" >"$DIR/run/secure"
     echo "$NAMESRV" >"$DIR/run/namesrv-addr"
@@ -206,7 +221,7 @@ replace_keys() {
     printf '%s\n' "$@"
 }
 
-# The port on which a process exposes its metrics: 0 is the nameserver, 1 to 3 are the brokers.
+# The port on which a process exposes its metrics: 0 is the nameserver, the others are the brokers.
 metrics_port() {
     echo "$(($1 + (BASE ? BASE + 50 : 30950)))"
 }
@@ -217,7 +232,7 @@ write_confs() {
         "kvConfigPath=$DIR/namesrv/kvConfig.json" "configStorePath=$DIR/namesrv/namesrv.properties" \
         "logDir=$DIR/logs/namesrv" "metricsPromExporterPort=$(metrics_port 0)" >"$DIR/conf/namesrv.conf"
     for ((group = 0; group < GROUP_COUNT; group++)); do
-        for n in 0 1 2; do
+        for n in "${!MEMBERS[@]}"; do
             # A conf that exists is kept: a later start must not change the settings with which a member's store was made.
             [ -f "$(conf_of "n$n" "$group")" ] || write_conf "$n" "$group" >"$(conf_of "n$n" "$group")"
         done
@@ -227,13 +242,15 @@ write_confs() {
 write_conf() {
     local n="$1" group="$2" above=$((100 * $2)) name="RaftNode0$2" store="$DIR/node0$1" peers="" peer lines
     [ "$group" = 0 ] || store+="-g$group"
-    for peer in 0 1 2; do
+    local west=$((n / 3))
+    # The founders name only each other; the standby joins.
+    for ((peer = 0; peer < 3 + 3 * west; peer++)); do
         peers+="${peers:+;}n$peer-127.0.0.1:$((above + peer + (BASE ? BASE + 41 : 40911)))"
     done
     lines=(
         "brokerName=$name"
         "dLegerGroup=$name"
-        "listenPort=$((above + 10 * n + (BASE ? BASE + 11 : 30911)))"
+        "listenPort=$((above + 10 * n + 20 * west + (BASE ? BASE + 11 : 30911)))"
         "namesrvAddr=$NAMESRV_ADDR"
         "storePathRootDir=$store"
         "storePathCommitLog=$store/commitlog"
@@ -246,10 +263,14 @@ write_conf() {
     [ "$group" != 0 ] || lines+=("metricsPromExporterPort=$(metrics_port $((n + 1)))")
     # One gRPC address for the cluster, which survives the death of any member.
     lines+=("grpcServerPort=0")
-    [ "$group" != 0 ] || lines+=("leaderEndpointGrpcPort=$((BASE ? BASE + 7 : 8081))")
-    [ "$ENDPOINT" = no ] || lines+=("leaderEndpoint=127.0.0.1:$((above + (BASE ? BASE + 5 : 30905)))")
-    [ "$GROUP_COUNT" = 1 ] || lines+=("preferredLeaderId=n$((group % 3))")
-    replace_keys <(with_security "$CONF/dledger/broker-n$n.conf" broker) "${lines[@]}" ${SETTINGS[@]+"${SETTINGS[@]}"}
+    [ "$group" != 0 ] || lines+=("leaderEndpointGrpcPort=$((BASE ? BASE + 7 + 90 * west : 8081 + west))")
+    [ "$ENDPOINT" = no ] || lines+=("leaderEndpoint=127.0.0.1:$((above + 90 * west + (BASE ? BASE + 5 : 30905)))")
+    [ "$GROUP_COUNT" = 1 ] || lines+=("preferredLeaderId=n$((group % 3 + 3 * west))")
+    case "$REGIONS $west" in
+        "2 0") lines+=("regionId=east") ;;
+        "2 1") lines+=("regionId=west" "dLegerSelfId=n$n" "raftJoin=true") ;;
+    esac
+    replace_keys <(with_security "$CONF/dledger/broker-n$((n % 3)).conf" broker) "${lines[@]}" ${SETTINGS[@]+"${SETTINGS[@]}"}
 }
 
 # The port that a key of a conf names.
@@ -288,6 +309,7 @@ start_one() {
     # The output of earlier starts moves to a file of its own, as wait_booted looks for the lines of this start.
     [ ! -f "$out" ] || cat "$out" >>"$out.old"
     # setsid: Ctrl-C in the terminal that started the cluster must not end it.
+    [ "$REGIONS" = 1 ] || local -x RAFTMQ_TRY_CUT="$DIR/run/cut"
     setsid "$BIN_DIR/$binary" "${confs[@]}" </dev/null >"$out" 2>&1 &
     pid=$!
     disown "$pid"
@@ -295,11 +317,20 @@ start_one() {
     echo "starting $name on port $(port_of "$name") (pid $pid)"
 }
 
+is_fenced() (
+    exec 3<>"/dev/tcp/127.0.0.1/$(port_in "$(conf_of "$1")" metricsPromExporterPort)" || exit
+    printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3
+    grep -q '^raftmq_fenced.* 1$' <&3
+) 2>/dev/null
+
 wait_booted() {
     local name="$1" out="$DIR/logs/$1.out" deadline=$((SECONDS + BOOT_SECONDS)) members="$GROUP_COUNT"
     [ "$name" != namesrv ] || members=1
     # Each member of the process prints this line once.
     until [ "$(grep -c "boot success" "$out" 2>/dev/null)" = "$members" ]; do
+        if [ "$REGIONS" = 2 ] && is_fenced "$name"; then
+            echo "$name is fenced; see docs/regions.md" && return
+        fi
         # Two checks: between fork and exec the process does not have the command line yet that pid_of looks for.
         if ! pid_of "$name" >/dev/null && sleep 0.1 && ! pid_of "$name" >/dev/null; then
             tail -n 20 "$out" >&2
@@ -398,19 +429,41 @@ leader_name() {
     return 1
 }
 
-# Whether all members of a group and its leader are registered.
+# Whether a group's leader is registered, and all members of its region.
 is_registered() {
-    local group="$1" rows name
+    local group="$1" rows name leader
+    leader="$(leader_name "$group")" || return
     rows="$(cluster_list | awk -v group="RaftNode0$group" '$2 == group { print $3, $4 }')"
-    for name in "${MEMBERS[@]}"; do
+    for name in "${MEMBERS[@]:${leader#n} / 3 * 3:3}"; do
         grep -q ":$(port_of "$name" "$group")\$" <<<"$rows" || return
     done
     grep -q "^0 " <<<"$rows"
 }
 
+# Adds the members in the west to a group, unless it has them.
+add_standby() {
+    local group="$1" n output deadline=$((SECONDS + BOOT_SECONDS))
+    local target=(-n "$NAMESRV_ADDR" -b "127.0.0.1:$(port_of "$(leader_name "$group")" "$group")")
+    for n in 3 4 5; do
+        # A new group needs a moment to agree on its feature level.
+        until tool mqadmin memberStatus "${target[@]}" | grep "^n$n " >/dev/null ||
+            output="$(tool mqadmin addMember "${target[@]}" -i "n$n" \
+                -a "127.0.0.1:$((100 * group + n + (BASE ? BASE + 41 : 40911)))" 2>&1)"; do
+            [ $SECONDS -lt $deadline ] || die "cannot add n$n to RaftNode0$group: $output"
+            sleep 0.2
+        done
+    done
+}
+
+regions() {
+    [ "$REGIONS" = 2 ] || return 0
+    tool mqadmin regionStatus -n "$NAMESRV_ADDR"
+    [ ! -f "$DIR/run/cut" ] || echo "the link between the regions is cut"
+}
+
 wait_leader() {
     local group="$1" deadline=$((SECONDS + BOOT_SECONDS))
-    until is_registered "$group" && leader_name "$group" >/dev/null; do
+    until is_registered "$group"; do
         if [ $SECONDS -ge $deadline ]; then
             cluster_list >&2
             die "no leader and two followers of RaftNode0$group in nameserver $NAMESRV_ADDR within $BOOT_SECONDS s; logs are in $DIR/logs"
@@ -444,6 +497,7 @@ leaders() {
 grpc_endpoint() {
     local port
     port="$(port_in "$(conf_of n0)" leaderEndpointGrpcPort 2>/dev/null)"
+    [ "$REGIONS" = 1 ] || port+=";127.0.0.1:$(port_in "$(conf_of n3)" leaderEndpointGrpcPort)"
     [ -z "$port" ] || echo "gRPC endpoint for 5.x SDKs: 127.0.0.1:$port"
 }
 
@@ -489,14 +543,20 @@ start_all() {
     for name in "${MEMBERS[@]}"; do
         start_one "$name"
     done
-    for name in "${MEMBERS[@]}"; do
+    for name in "${MEMBERS[@]:0:3}"; do
         wait_booted "$name"
     done
     for ((group = 0; group < GROUP_COUNT; group++)); do
         wait_leader "$group"
+        [ "$REGIONS" = 1 ] || add_standby "$group"
+    done
+    # A member that joins boots only once it is added.
+    for name in "${MEMBERS[@]:3}"; do
+        wait_booted "$name"
     done
     [ "$GROUP_COUNT" = 1 ] || wait_preferred
     start_console
+    regions
     leaders
     grpc_endpoint
     console_url
@@ -518,6 +578,7 @@ status() {
     grpc_endpoint
     console_url
     security_usage
+    regions
     cluster_list || die "nameserver $NAMESRV_ADDR cannot be asked"
 }
 
@@ -552,6 +613,10 @@ main() {
             wait_stopped "$name"
             start_one "$name"
             wait_booted "$name"
+            ;;
+        cut-regions | restore-regions)
+            [ "$REGIONS" = 2 ] || die "$DIR was started without --regions 2"
+            if [ "$ACTION" = cut-regions ]; then : >"$DIR/run/cut"; else rm -f "$DIR/run/cut"; fi
             ;;
         "") usage >&2 && exit 1 ;;
         *) die "unknown action $ACTION; fast-try.sh help shows all" ;;

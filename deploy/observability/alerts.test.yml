@@ -138,3 +138,18 @@ tests:
           - {labels: '{alertname="RaftMQLinkBehind",link="failing"}', value: 1}
           - {labels: '{alertname="RaftMQLinkBehind",link="late"}', value: 1}
           - {labels: '{alertname="RaftMQLinkSkipped",link="trimmed"}', value: 1}
+
+  - name: regions
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_standby_lag_seconds{member="3"}', values: 1x10}
+      - {series: 'raftmq_standby_lag_seconds{member="4",instance="a"}', values: 0+60x10}
+      - {series: 'raftmq_standby_lag_seconds{member="4",instance="b"}', values: 0+60x10}
+      - {series: 'raftmq_fenced{member="0"}', values: 1x10}
+      - {series: 'raftmq_fenced{member="3"}', values: 0x10}
+    promql_expr_test:
+      - expr: sum by (alertname, member) (ALERTS{alertname=~"RaftMQStandby.*|.*Fenced",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftMQStandbyBehind",member="4"}', value: 1}
+          - {labels: '{alertname="RaftMQMemberFenced",member="0"}', value: 1}

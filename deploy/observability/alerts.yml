@@ -178,6 +178,24 @@ groups:
           summary: "{{ $labels.instance }} has been rejecting requests for 15 minutes, or would outside audit mode: {{ $labels.reason }}"
           action: "The server's log names the client's address and the cause. Correct its credentials or its policy, or block the address."
 
+      - alert: RaftMQStandbyBehind
+        # The leader and the member itself both report it.
+        expr: max by (cluster, namespace, job, release, group, region, member) (raftmq_standby_lag_seconds) > 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Standby n{{ $labels.member }} of {{ $labels.group }} in {{ $labels.region }} is more than 30 s behind"
+          action: "A takeover would lose that much. Check the link between the regions, and that member's disk and log."
+
+      - alert: RaftMQMemberFenced
+        expr: raftmq_fenced == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has entries of {{ $labels.group }} that a takeover has left behind"
+          action: "Stop it, and recover its messages with storetool salvage."
+
       - alert: RaftMQLinkBehind
         expr: (raftmq_link_lag_seconds > 60 or raftmq_link_failing == 1) unless raftmq_link_paused == 1
         for: 5m
