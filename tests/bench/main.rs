@@ -36,6 +36,7 @@ mod rocket_shared;
 mod secure;
 mod shared;
 mod side;
+mod standby;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,6 +159,12 @@ fn main() -> Result<()> {
             Err(error) => say(format!("  link failed: {error:#}")),
         }
     }
+    if let Some(ms) = matches.get_one::<u64>("standby") {
+        match standby::table(Duration::from_millis(*ms), Duration::from_secs(seconds)) {
+            Ok(table) => text += &table,
+            Err(error) => say(format!("  standby failed: {error:#}")),
+        }
+    }
     println!("{text}");
     if let Some(folder) = matches.get_one::<PathBuf>("out") {
         report.write(folder, &text)?;
@@ -243,6 +250,13 @@ fn command() -> Command {
                 .value_name("MS")
                 .value_parser(value_parser!(u64).range(..=1000))
                 .help("Last measures a topic link with this round trip to its source"),
+        )
+        .arg(
+            Arg::new("standby")
+                .long("standby")
+                .value_name("MS")
+                .value_parser(value_parser!(u64).range(..=1000))
+                .help("Last measures the lag of a standby region with this round trip"),
         )
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(

@@ -21,6 +21,7 @@ mod offsets;
 mod preloaded;
 mod reads;
 mod recalls;
+mod regions;
 mod registers;
 mod rewind;
 mod rocketmq_metrics;

@@ -53,6 +53,7 @@ pub mod secure;
 pub mod segments;
 pub mod serial;
 pub mod soak;
+pub mod standby;
 pub mod subject;
 pub mod suite;
 pub mod tail;
