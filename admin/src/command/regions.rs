@@ -301,15 +301,24 @@ pub(super) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>
 fn problems(group: &GroupRegions) -> Vec<Finding> {
     let limit = group.lag_max_ms.map_or(LAG_MS_MAX, |it| it.min(LAG_MS_MAX));
     let behind = |member: &MemberRegion| {
-        let seconds = member.lag_ms.filter(|lag| *lag > limit)? / 1000;
         let (name, region) = (visible(&group.broker_name), visible(&member.region));
+        if group.generation > 0 && member.lag_ms.is_some() && member.lag_bytes.is_none() {
+            return Some(finding(
+                format!(
+                    "n{} of {name} in {region} is absent after a takeover",
+                    member.id
+                ),
+                "do not wipe or replace it yet: if its log says that it is fenced, it has \
+                 acknowledged messages that storetool salvage recovers",
+            ));
+        }
+        let seconds = member.lag_ms.filter(|lag| *lag > limit)? / 1000;
         Some(finding(
             format!(
                 "standby n{} of {name} in {region} is {seconds} s behind",
                 member.id
             ),
-            "check the link between the regions, and that member's disk and log; after a takeover \
-             it may be fenced",
+            "check the link between the regions, and that member's disk and log",
         ))
     };
     group.members.iter().filter_map(behind).collect()

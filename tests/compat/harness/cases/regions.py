@@ -96,6 +96,8 @@ def lose_east(cluster: TwoRegions, producer: Client, consumer: Client) -> list[R
     check("nothing to do" in cluster.runbook(TAKE_OVER), "a second takeover")
     cluster.cut(False)
     wait_until(lambda: sum(map(cluster.is_fenced, EAST)) == 3, PATIENCE, "the east's fence")
+    said = run([*cluster.tool("mqadmin"), "doctor", "-n", cluster.namesrv]).stdout
+    check("storetool salvage" in said, f"doctor does not name the remedy:\n{said}")
     return lost
 
 
