@@ -16,6 +16,7 @@ mod full;
 mod pending;
 mod seeded;
 mod small;
+mod standby;
 mod traffic;
 mod trimmed;
 
@@ -69,6 +70,7 @@ const ALL: &[(&str, Case, bool)] = &[
     ("small::followers", small::followers, true),
     ("small::hung_follower", small::hung_follower, true),
     ("small::seeded", small::seeded, true),
+    ("standby::full", standby::full, true),
     (
         "small::full_to_the_last_byte",
         small::full_to_the_last_byte,
