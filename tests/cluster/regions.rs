@@ -118,6 +118,8 @@ fn a_takeover_keeps_timers_and_transactions_and_an_unforked_site_rejoins() -> Re
     cluster.wait_serving()?;
     half.commit()?;
     timer.wait_delivered()?;
+    // The proxies also slow the new voters' heartbeats, on which an idle leader's lease depends.
+    raftmq_tests::wait::pause(2 * SECOND);
 
     // A consumer sends back a lost message, whose position holds another one now.
     let broker = &mut Connection::open(&west)?;

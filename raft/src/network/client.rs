@@ -296,10 +296,8 @@ impl Peer {
             round_trip.add(sent.elapsed());
             Ok(reply)
         };
-        let reply = match self.links.is_distant(self.link.member()) {
-            true => self.distant.send(previous, call).await?,
-            false => call.await?,
-        };
+        let is_distant = self.links.is_distant(self.link.member());
+        let reply = self.distant.send(previous, is_distant, call).await?;
         self.result(reply)
     }
 

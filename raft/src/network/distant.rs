@@ -1,12 +1,13 @@
-//! Heartbeats to a member in another region.
+//! Heartbeats to a member in another region, or behind any other slow link.
 //!
 //! openraft gives up on a heartbeat when the next one is due, so beyond that round trip none would
-//! ever succeed, and an idle leader with a distant voter would lose its lease. Here they overlap,
-//! and each is credited with a response that has arrived since the one before.
+//! ever succeed, and an idle leader with a distant voter would lose its lease and reject all writes.
+//! Here they overlap, and each is credited with a response that has arrived since the one before.
 //!
 //! The lease can thus last a round trip too long. Invariant: no decision relies on it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,12 +19,16 @@ use crate::pb;
 
 /// Also bounds the heartbeats in flight.
 const RESPOND_WITHIN: Duration = Duration::from_secs(1);
+/// A member counts as distant once this many heartbeats in a row were given up.
+const MISSES_MAX: u32 = 5;
 
 type Response = Result<pb::AppendReply, Status>;
 
 #[derive(Default)]
 pub(super) struct DistantHeartbeats {
     late: Arc<Mutex<Option<Late>>>,
+    /// Heartbeats since the last one that got its own response.
+    misses: AtomicU32,
 }
 
 /// A response that nobody was waiting for.
@@ -38,8 +43,14 @@ impl DistantHeartbeats {
     pub(super) async fn send(
         &self,
         previous: Option<pb::LogId>,
+        is_distant: bool,
         call: impl Future<Output = Response> + Send + 'static,
     ) -> Response {
+        if self.misses.fetch_add(1, Relaxed) < MISSES_MAX && !is_distant {
+            let response = call.await;
+            self.misses.store(0, Relaxed);
+            return response;
+        }
         let ((tell, told), late, sent) = (oneshot::channel(), self.late.clone(), Instant::now());
         tokio::spawn(async move {
             let response = timeout(RESPOND_WITHIN, call).await;
@@ -55,9 +66,11 @@ impl DistantHeartbeats {
         let late = self.late.lock().take();
         match late.filter(|late| late.counts_for(previous)) {
             Some(late) => late.response,
-            None => told
-                .await
-                .unwrap_or_else(|_| Err(Status::cancelled("stopping"))),
+            None => {
+                let response = told.await;
+                self.misses.store(0, Relaxed);
+                response.unwrap_or_else(|_| Err(Status::cancelled("stopping")))
+            }
         }
     }
 }
