@@ -653,9 +653,9 @@ mod tests {
                     QUERY_ASSIGNMENT,
                     GET_ALL_MESSAGE_REQUEST_MODE,
                     RAFT_MEMBER_STATUS,
-                    RAFT_REGION_STATUS,
                     RAFT_TOPIC_SUMMARIES,
                     RAFT_GROUP_SUMMARIES,
+                    RAFT_REGION_STATUS,
                 ],
             ),
             (
