@@ -71,12 +71,12 @@ impl PendingRow {
     /// # Errors
     /// As [`State::record_at`].
     pub fn record(&self, state: &State) -> Result<Bytes> {
-        let stored = state.record_at(self.position())?;
+        let stored = state.copy_of_record(self.position())?;
         let original = u64_at(&self.value, QUEUE_OFFSET_AT).zip(u64_at(&self.value, STORE_TIME_AT));
         let Some((queue_offset, store_time)) = original else {
             return Ok(stored);
         };
-        let mut bytes = BytesMut::from(&*stored);
+        let mut bytes = BytesMut::from(stored);
         record::stamp_physical_offset(&mut bytes, self.origin());
         record::stamp_queue_offset(&mut bytes, queue_offset);
         record::stamp_store_timestamp(&mut bytes, store_time.cast_signed());

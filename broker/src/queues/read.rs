@@ -93,6 +93,11 @@ pub(crate) fn record_at(state: &State, physical_offset: u64) -> Result<Bytes> {
     waiting(|| state.record_at(physical_offset))
 }
 
+/// See [`State::copy_of_record`].
+pub(crate) fn copy_of_record(state: &State, physical_offset: u64) -> Result<Bytes> {
+    waiting(|| state.copy_of_record(physical_offset))
+}
+
 /// See [`PendingRow::record`].
 pub(crate) fn pending_record(state: &State, row: &PendingRow) -> Result<Bytes> {
     waiting(|| row.record(state))
@@ -101,7 +106,7 @@ pub(crate) fn pending_record(state: &State, row: &PendingRow) -> Result<Bytes> {
 /// The message at a physical offset, if the unit of its queue points there. Otherwise a client
 /// could write bytes into a message's body that look like a record at that place.
 pub(crate) fn message_at(state: &State, physical_offset: u64) -> Option<Bytes> {
-    let bytes = record_at(state, physical_offset).ok()?;
+    let bytes = copy_of_record(state, physical_offset).ok()?;
     let record = RecordRef::parse(&bytes).ok()?;
     let (topic, queue_id) = (record.topic(), record.queue_id());
     let units = units(state, topic, queue_id, record.queue_offset(), 1);

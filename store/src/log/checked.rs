@@ -283,6 +283,18 @@ mod tests {
     }
 
     #[test]
+    fn a_copy_stays_intact_when_its_file_turns_into_zeros() {
+        let disk = MemoryDisk::new();
+        let (log, position, (size, sum)) = filled(&disk, 20);
+        let read = || log.record_at(position, None, u64::MAX);
+        let (slice, copy) = (read().unwrap(), log.copied(read).unwrap());
+        let zeros = vec![0; size as usize];
+        disk.damage(&Path::new(DIR).join(file_name(0)), position, &zeros);
+        assert_eq!(slice, zeros);
+        assert_eq!(checksum(&copy), sum);
+    }
+
+    #[test]
     fn a_bad_block_is_an_error() {
         let disk = MemoryDisk::new();
         let (log, position, known) = filled(&disk, 200_000);

@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use bytes::Bytes;
+
 use crate::error::{Error, Result};
 
 use super::reader::Reader;
@@ -85,6 +87,18 @@ impl CommitLog {
     /// Whether a segment has been truncated or deleted since the log was opened.
     pub fn was_shortened(&self) -> bool {
         self.shared().distrusted_to.load(Ordering::Acquire) > 0
+    }
+
+    /// A private copy of a slice of the log. The slice itself turns into zeros if its file is
+    /// truncated, even after it was verified.
+    pub(crate) fn copied(&self, read: impl Fn() -> Result<Bytes>) -> Result<Bytes> {
+        loop {
+            let copy = read().map(|bytes| Bytes::copy_from_slice(&bytes));
+            // A file is marked before it is extended with zeros.
+            if !self.was_shortened() || read().ok().as_ref() == copy.as_ref().ok() {
+                return copy;
+            }
+        }
     }
 }
 

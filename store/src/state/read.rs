@@ -236,6 +236,15 @@ impl State {
         self.inner.record(physical_offset, None)
     }
 
+    /// As [`record_at`](Self::record_at), but a copy. For a record that is to be stored again, or
+    /// that decides whether its row is deleted.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn copy_of_record(&self, physical_offset: u64) -> Result<Bytes> {
+        self.inner.log.copied(|| self.record_at(physical_offset))
+    }
+
     /// When the message at a queue offset was stored, in ms; `None` when there is none.
     ///
     /// # Errors

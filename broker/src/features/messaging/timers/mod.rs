@@ -229,7 +229,7 @@ fn message(
     store_host: SocketAddr,
 ) -> raftmq_store::Result<Option<Messages>> {
     let place = table::record_of(key).unwrap_or_default();
-    let bytes = match queues::record_at(state, place) {
+    let bytes = match queues::copy_of_record(state, place) {
         Ok(bytes) => bytes,
         Err(error @ raftmq_store::Error::NoRecord { .. }) => {
             tracing::error!(%error, "a delayed message is gone");

@@ -96,7 +96,7 @@ impl Transactions {
             Refusal::error(format!("msgId = '{id}' is no offset message id: {error}"))
         })?;
         let state = &self.group.store().state;
-        let record = queues::record_at(state, offset).ok();
+        let record = queues::copy_of_record(state, offset).ok();
         let Some(Ok(record)) = record.as_deref().map(RecordRef::parse) else {
             let text = format!("can not find message by the offset, {offset}");
             return Err(Refusal::error(text));
