@@ -45,7 +45,8 @@ class TwoRegions(SecureCluster):
 
     def wait_for_standby(self, region: str) -> None:
         def follows(member: dict[str, Any]) -> bool:
-            return member["region"] != region or (member["isStandby"] and member["lagMs"] < 900)
+            is_close = member["isStandby"] and member["lagMs"] < 900
+            return bool(member["region"] != region or is_close)
 
         def is_current() -> bool:
             try:
