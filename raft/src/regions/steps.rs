@@ -26,7 +26,9 @@ pub(super) enum Step {
 /// `ready` are the members that respond and have caught up.
 pub(super) fn next(layout: &Layout, leader: u64, target: &str, ready: &BTreeSet<u64>) -> Step {
     let members = layout.members_in(target);
-    if members.is_empty() || layout.voters.is_subset(&members) {
+    // A leader that was elected during the last change leads on without a vote.
+    let has_moved = layout.voters.is_subset(&members) && members.contains(&leader);
+    if members.is_empty() || has_moved {
         return Step::Drain;
     }
     if members.contains(&leader) {

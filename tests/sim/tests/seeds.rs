@@ -133,6 +133,12 @@ fn seeds_with_takeovers_stay_fixed() {
     replay(&["14", "81"], &["--takeover"]);
 }
 
+/// The old region kept the leadership after a switchover, and so left the routes without a leader.
+#[test]
+fn seeds_with_switchovers_stay_fixed() {
+    replay(&["126"], &["--regions", "--pop", "--dedup"]);
+}
+
 fn replay(seeds: &[&str], options: &[&str]) {
     for words in seeds {
         let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
