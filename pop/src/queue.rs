@@ -142,7 +142,8 @@ impl Queue {
     }
 
     /// If this is the first message of its key, it has failed, and the deliveries of the later ones
-    /// were not their own attempts. If it is retried, they are too, and their acks are void.
+    /// were not their own attempts. If it is retried, they are too, and their acks and handles are
+    /// void: their consumer could otherwise keep them while another one has the key.
     pub(crate) fn excuse_later(&mut self, first: u64, is_retried: bool) {
         let key = self.key(first);
         let Some(order) = self.order.as_ref() else {
@@ -158,7 +159,9 @@ impl Queue {
                 excused: old.attempts,
                 ..old
             };
-            if is_retried && old.is_acked {
+            if is_retried && old.attempts > 0 {
+                new.issued_ms = old.issued_ms.saturating_add(1);
+                new.delivered_ms = new.issued_ms;
                 (new.is_acked, new.is_renewable) = (false, false);
                 (new.deadline, new.invisible_ms, new.attempt_id) = (i64::MIN, 0, 0);
             }

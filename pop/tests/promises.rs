@@ -383,6 +383,18 @@ fn a_key_does_not_advance_past_a_failing_message() {
 }
 
 #[test]
+fn a_consumer_loses_its_later_messages_with_the_first_of_their_key() {
+    let (mut world, mut dead) = (one_key(2), Vec::new());
+    let late = next_round(&mut world, 2, &mut dead)[1].0;
+    let first = next_round(&mut world, 1, &mut dead)[0].0;
+    world.restore();
+    assert!(world.core.change(late, 9000, false, world.now).is_err());
+    assert!(world.core.ack(late, world.now).is_err());
+    world.ack(first);
+    assert_eq!(next_round(&mut world, 2, &mut dead)[0].0.offset, 1);
+}
+
+#[test]
 fn only_a_message_that_fails_itself_is_exhausted_and_after_all_its_attempts() {
     for restarts in [false, true] {
         let (mut world, mut dead, mut failures) = (one_key(40), Vec::new(), [0; 2]);
