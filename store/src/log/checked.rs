@@ -287,7 +287,7 @@ mod tests {
         let disk = MemoryDisk::new();
         let (log, position, (size, sum)) = filled(&disk, 20);
         let read = || log.record_at(position, None, u64::MAX);
-        let (slice, copy) = (read().unwrap(), log.copied(read).unwrap());
+        let (slice, copy) = (read().unwrap(), log.copied(position, read).unwrap());
         let zeros = vec![0; size as usize];
         disk.damage(&Path::new(DIR).join(file_name(0)), position, &zeros);
         assert_eq!(slice, zeros);

@@ -89,11 +89,16 @@ impl CommitLog {
         self.shared().distrusted_to.load(Ordering::Acquire) > 0
     }
 
-    /// A private copy of a slice of the log. The slice itself turns into zeros if its file is
+    /// A private copy of the slice at a position. The slice itself turns into zeros if its file is
     /// truncated, even after it was verified.
-    pub(crate) fn copied(&self, read: impl Fn() -> Result<Bytes>) -> Result<Bytes> {
+    pub(crate) fn copied(&self, position: u64, read: impl Fn() -> Result<Bytes>) -> Result<Bytes> {
         loop {
             let copy = read().map(|bytes| Bytes::copy_from_slice(&bytes));
+            // Readers look at the size only now and then, and before they read.
+            let segment = self.shared().segment(position);
+            if segment.is_some_and(|segment| segment.loss().is_some()) {
+                self.shared().restore_files()?;
+            }
             // A file is marked before it is extended with zeros.
             if !self.was_shortened() || read().ok().as_ref() == copy.as_ref().ok() {
                 return copy;

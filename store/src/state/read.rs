@@ -242,7 +242,9 @@ impl State {
     /// # Errors
     /// The same.
     pub fn copy_of_record(&self, physical_offset: u64) -> Result<Bytes> {
-        self.inner.log.copied(|| self.record_at(physical_offset))
+        self.inner
+            .log
+            .copied(physical_offset, || self.record_at(physical_offset))
     }
 
     /// When the message at a queue offset was stored, in ms; `None` when there is none.

@@ -153,3 +153,16 @@ fn a_deleted_segment_can_be_purged() {
     fixture.shorten(0, None);
     assert_eq!(fixture.log.purge(12).unwrap(), 2 * SEGMENT);
 }
+
+#[test]
+fn a_truncation_between_a_read_and_its_copy_is_noticed() {
+    let fixture = Fixture::new();
+    let truncation = std::sync::Once::new();
+    let read = || {
+        let entry = fixture.log.read(0, 1, None)?.remove(0);
+        // The rest of the entry's last page reads as zeros, without a signal.
+        truncation.call_once(|| fixture.shorten(0, Some(4500)));
+        Ok(entry.records())
+    };
+    assert!(fixture.log.copied(0, read).is_err());
+}

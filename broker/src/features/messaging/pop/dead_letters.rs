@@ -18,7 +18,7 @@ use super::job::Reply;
 use super::owner::{Owner, failure};
 use crate::base::request::Refusal;
 use crate::features::cluster::metadata_writer::Change;
-use crate::queues::MessageCopy;
+use crate::queues::{self, MessageCopy};
 
 /// A step takes no further message after this many, or this many bytes.
 const STEP_MESSAGES_MAX: usize = 64;
@@ -115,7 +115,8 @@ impl Owner {
     }
 
     fn copy(&self, queue: i32, offset: u64, topic: &Arc<str>) -> Result<Messages, Refusal> {
-        let bytes = self.stored().read(queue, offset);
+        let position = self.stored().position(queue, offset);
+        let bytes = position.and_then(|at| queues::copy_of_record(self.pops.state(), at).ok());
         let record = bytes.as_deref().and_then(|it| RecordRef::parse(it).ok());
         let record = record.ok_or_else(|| Refusal::error("the message cannot be read"))?;
         let mut copy = MessageCopy::new(record, Arc::clone(topic), 0);
