@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either};
 use futures::stream::{self, BoxStream};
-use futures::{Future, Stream, StreamExt};
+use futures::{Future, FutureExt, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::async_runtime::WatchReceiver;
+use openraft::entry::RaftEntry;
 use openraft::errors::ReplicationClosed;
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::append::{Idle, Replies, without_unread};
+use super::bisection::Bisection;
 use super::distant::DistantHeartbeats;
 use super::election_window::ElectionWindow;
 use super::forward::cause;
@@ -29,9 +31,9 @@ use super::{Identity, Lane, Links, wire};
 use crate::pb;
 use crate::recovery::Witness;
 use crate::types::{
-    AppendEntriesRequest, Node, RPCError, Raft, Snapshot, StreamAppendError, StreamAppendResult,
-    StreamingError, TransferLeaderRequest, TransferLeaderResponse, Types, Unreachable, Vote,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, LogId, Node, RPCError, Raft, Snapshot, StreamAppendError,
+    StreamAppendResult, StreamingError, TransferLeaderRequest, TransferLeaderResponse, Types,
+    Unreachable, Vote, VoteRequest, VoteResponse, store_log_id,
 };
 use crate::vote_keeper::disown;
 
@@ -46,6 +48,9 @@ const RESEED_PAUSE: Duration = Duration::from_millis(200);
 const STANDBY_SEEDING_MAX: Duration = Duration::from_secs(3600);
 /// How long the leader may take to trim the log.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Bounds the wait for a member whose disk hangs: openraft cannot cancel a stream until it is open.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a member may take to tell about itself.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -195,6 +200,7 @@ impl Network {
             link: self.links.link(member, lane),
             control: self.links.link(member, Lane::Control),
             idle: Mutex::new(None),
+            bisection: Mutex::default(),
         }
     }
 }
@@ -225,6 +231,7 @@ pub(crate) struct Peer {
     link: Arc<Link>,
     control: Arc<Link>,
     idle: Mutex<Option<Idle>>,
+    bisection: Mutex<Bisection>,
 }
 
 /// Logs a refusal once and turns any failure of a request to `address` into openraft's "try again after a while".
@@ -301,6 +308,45 @@ impl Peer {
         self.result(reply)
     }
 
+    /// The last entry of a step of the [`Bisection`], if the member is known to have it.
+    async fn skip_step(&self, step: Option<&AppendEntriesRequest>) -> Option<LogId> {
+        let entry = step.and_then(|step| Some(step.entries.last()?.log_id()));
+        let is_first = matches!(*self.bisection.lock(), Bisection::Running(_));
+        if let Some((step, entry)) = step.zip(entry).filter(|_| is_first)
+            && let Some(applied) = self.confirm_applied(step.vote, entry).await
+        {
+            tracing::debug!(peer = self.link.member(), %applied, "member has all applied entries");
+            *self.bisection.lock() = Bisection::Confirmed(applied, Instant::now());
+        }
+        let is_known = self.bisection.lock().confirms(entry, Instant::now());
+        entry.filter(|_| is_known)
+    }
+
+    /// The last applied entry, if it is beyond `from` and the member has it. The next request
+    /// reports any failure.
+    async fn confirm_applied(&self, vote: Vote, from: LogId) -> Option<LogId> {
+        let applied = self.raft.get()?.metrics().borrow_watched().last_applied?;
+        // A deposed leader must not name its successor's entries.
+        if applied <= from || store_log_id(&applied).term > vote.leader_id.term {
+            return None;
+        }
+        let request = stream::iter([AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(applied),
+            entries: Vec::new(),
+            leader_commit: None,
+        }]);
+        let idle = self.idle.lock().take();
+        let exchange = async {
+            let replies = Replies::open(&self.link, idle, self.stream_hello(), 1, request);
+            let mut replies = replies.await.ok()?;
+            self.result(replies.next().await?.ok()?).ok()?.ok()?;
+            *self.idle.lock() = replies.into_idle();
+            Some(applied)
+        };
+        tokio::time::timeout(CONFIRM_TIMEOUT, exchange).await.ok()?
+    }
+
     /// Logs when a follower stops answering heartbeats, which show it first, and when it answers again.
     fn note(&self, failure: Option<&Status>) {
         let (member, address) = (self.link.member(), self.link.address());
@@ -369,13 +415,13 @@ impl NetStreamAppend<Types> for Peer {
     /// use. Dead connections are found by their silence instead.
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         _option: RPCOption,
     ) -> BoxFuture<'s, Result<Results<'s>, RPCError>>
     where
         S: Stream<Item = AppendEntriesRequest> + OptionalSend + Unpin + 'static,
     {
-        let peer = &*self;
+        let (peer, mut input) = (&*self, input.fuse());
         Box::pin(async move {
             if peer.lane == Lane::Heartbeat {
                 let Some(request) = input.next().await else {
@@ -389,10 +435,17 @@ impl NetStreamAppend<Types> for Peer {
                 return Ok(stream::once(std::future::ready(result)).boxed());
             }
             peer.link.due().await;
+            let (is_distant, mut first) = (peer.links.is_distant(peer.link.member()), None);
+            if peer.bisection.lock().is_slow(is_distant, Instant::now()) {
+                first = input.next().now_or_never().flatten();
+                if let Some(known) = peer.skip_step(first.as_ref()).await {
+                    return Ok(stream::iter([Ok(Ok(Some(known)))]).boxed());
+                }
+            }
             let hello = peer.stream_hello();
             let address = peer.link.address();
             let idle = peer.idle.lock().take();
-            let input = without_unread(input);
+            let input = without_unread(stream::iter(first).chain(input));
             let replies = Replies::open(&peer.link, idle, hello, peer.appends_in_flight, input)
                 .await
                 .map_err(|status| failed(&peer.identity, &peer.link, &address, &status))?;

@@ -15,6 +15,7 @@
 
 mod accept;
 mod append;
+mod bisection;
 mod client;
 mod distant;
 mod election_window;

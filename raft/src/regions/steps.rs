@@ -4,8 +4,11 @@
 //! new target turns a switchover around at any point.
 //!
 //! ```text
-//!   voters   n0* n1 n2  ─▶  n0* n1 n3  ─▶  n0 n1 n3*  ─▶  n3* n4 n5        (* leads)
+//!   voters   n0* n1 n2  ─▶  n0* n3 n4  ─▶  n0 n3* n4  ─▶  n3* n4 n5        (* leads)
 //! ```
+//!
+//! Sends wait only for the transfer. The majority moves before it, so that the election and the new
+//! leader's first commit need no round trip between the regions.
 
 use std::collections::BTreeSet;
 
@@ -43,6 +46,10 @@ pub(super) fn next(layout: &Layout, leader: u64, target: &str, ready: &BTreeSet<
     let Some(first) = first.filter(|_| available == members || !voting.is_empty()) else {
         return Step::Wait(&members - ready);
     };
+    if voting.is_empty() && members.len() > 1 {
+        let majority = members.iter().copied().take(members.len() / 2 * 2);
+        return Step::Enter(majority.chain([leader]).collect());
+    }
     let mut voters = &layout.voters - &voting;
     // With an odd number, the leader's region stays a quorum on its own.
     if voters.len() >= 3 && voters.len() % 2 == 1 {
@@ -69,18 +76,24 @@ mod tests {
     #[test]
     fn voters_and_leadership_move_in_three_steps() {
         let west = |voters: &[u64], leader| step(voters, leader, "west", &[]);
-        assert_eq!(west(&[0, 1, 2], 0), Step::Enter([0, 1, 3].into()));
-        assert_eq!(west(&[0, 1, 3], 0), Step::Transfer(3));
-        assert_eq!(west(&[0, 1, 3], 3), Step::Voters([3, 4, 5].into()));
+        assert_eq!(west(&[0, 1, 2], 0), Step::Enter([0, 3, 4].into()));
+        assert_eq!(west(&[0, 3, 4], 0), Step::Transfer(3));
+        assert_eq!(west(&[0, 3, 4], 3), Step::Voters([3, 4, 5].into()));
         assert_eq!(west(&[3, 4, 5], 3), Step::Drain);
-        assert_eq!(west(&[0], 0), Step::Enter([0, 3].into()));
+    }
+
+    #[test]
+    fn a_single_standby_replaces_the_follower_that_is_down() {
+        let mut layout = Layout::east_and_west(&[0, 1, 2]);
+        layout.regions.retain(|id, _| *id <= 3);
+        let step = next(&layout, 0, "west", &[0, 2, 3].into());
+        assert_eq!(step, Step::Enter([0, 2, 3].into()));
     }
 
     #[test]
     fn members_that_are_down_are_awaited_or_avoided() {
         assert_eq!(step(&[0, 1, 2], 0, "west", &[5]), Step::Wait([5].into()));
-        let enter = Step::Enter([0, 2, 3].into());
-        assert_eq!(step(&[0, 1, 2], 0, "west", &[1]), enter);
+        assert_eq!(step(&[0, 3, 4], 0, "west", &[3]), Step::Transfer(4));
         let replace = Step::Voters([0, 1, 4].into());
         assert_eq!(step(&[0, 1, 3], 0, "west", &[3]), replace);
     }
