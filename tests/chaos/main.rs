@@ -1,5 +1,5 @@
 //! Chaos in short, from fixed seeds: each total fault alone, some at a time, liveness on small
-//! disks, and the partial faults with TLS, access control, backups and deduplication.
+//! disks, the partial faults with TLS, access control, backups and deduplication, and switchovers.
 //! `cargo run --release --bin chaos` is the long form.
 //!
 //! This process moves into namespaces of its own before it starts any thread, so nothing outside is touched. Where that is not
@@ -30,7 +30,7 @@ const STORAGE: [Kind; 5] = [
 /// majority's, is a year ahead. `mixed`: a wipe during a long pause. `small_disks`: a wipe with one
 /// clock a year ahead, then a full disk and a restart with a majority a year behind.
 /// `partial`: every partial fault, and one changed store per round, so that none is skipped.
-fn cases() -> [(&'static str, RunOptions); 4] {
+fn cases() -> [(&'static str, RunOptions); 5] {
     let (partial, total): (Vec<_>, Vec<_>) = Kind::ALL.into_iter().partition(|it| it.is_partial());
     let options = |seed, kinds: &[Kind], mixed, rounds| RunOptions {
         original: false,
@@ -38,6 +38,7 @@ fn cases() -> [(&'static str, RunOptions); 4] {
         secure: false,
         backups: false,
         dedup: false,
+        regions: false,
         wishes: ScheduleOptions {
             seed,
             kinds: kinds.to_vec(),
@@ -56,11 +57,16 @@ fn cases() -> [(&'static str, RunOptions); 4] {
         dedup: true,
         ..options(89_813, &partial, true, 5)
     };
+    let regions = RunOptions {
+        regions: true,
+        ..options(1, &[Kind::Kill, Kind::Pause], true, 3)
+    };
     [
         ("alone", options(2_440, &total, false, total.len())),
         ("mixed", options(893, &total, true, 6)),
         ("small_disks", small_disks),
         ("partial", partial),
+        ("regions", regions),
     ]
 }
 

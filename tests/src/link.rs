@@ -42,6 +42,8 @@ pub enum Quality {
 #[derive(Debug, Clone, Copy)]
 struct State {
     quality: Quality,
+    /// The delay without any fault.
+    distance: Duration,
     /// How often all its connections have been reset.
     resets: u64,
 }
@@ -59,6 +61,7 @@ impl States {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let well = State {
             quality: Quality::Well,
+            distance: Duration::ZERO,
             resets: 0,
         };
         act(links
@@ -108,14 +111,24 @@ impl Links {
     pub fn distant(&self, to: SocketAddr, round_trip: Duration) -> Result<u16> {
         let listener = self.runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
         let port = listener.local_addr()?.port();
-        let quality = Quality::Slow(round_trip / 2);
-        let state = watch::Sender::new(State { quality, resets: 0 });
+        let state = watch::Sender::new(State {
+            quality: Quality::Well,
+            distance: round_trip / 2,
+            resets: 0,
+        });
         self.runtime.spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 tokio::spawn(relay(near, None, to, state.subscribe()));
             }
         });
         Ok(port)
+    }
+
+    /// Gives the connections from one member to another this round trip.
+    pub fn set_round_trip(&self, from: usize, to: usize, round_trip: Duration) {
+        self.states.with((from, to), |state| {
+            state.send_modify(|state| state.distance = round_trip / 2);
+        });
     }
 
     /// Changes the links between two members, in both directions.
@@ -262,10 +275,12 @@ async fn pump(
             let mut piece = vec![0; PIECE];
             let size = from.read(&mut piece).await?;
             piece.truncate(size);
-            let quality = seen.borrow().quality;
+            let State {
+                quality, distance, ..
+            } = *seen.borrow();
             let delay = match quality {
-                Quality::Well | Quality::Silent => Duration::ZERO,
-                Quality::Slow(delay) => delay,
+                Quality::Well | Quality::Silent => distance,
+                Quality::Slow(delay) => distance + delay,
             };
             // Sending fails when the writing side has ended.
             let taken = pieces.send((Instant::now() + delay, piece)).await;

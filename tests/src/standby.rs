@@ -14,13 +14,23 @@ const STEP: Duration = Duration::from_millis(100);
 
 /// Adds three members in `west`, which the others reach with this round trip.
 pub fn add(cluster: &mut Cluster, proxies: &Links, round_trip: Duration) -> Result<()> {
+    add_behind(cluster, |cluster, index| {
+        let port = proxies.distant(cluster.raft_address(index).parse()?, round_trip)?;
+        Ok(format!("127.0.0.1:{port}"))
+    })
+}
+
+/// Adds three members in `west`. `place` runs before each starts, and returns its Raft address.
+pub fn add_behind(
+    cluster: &mut Cluster,
+    place: impl Fn(&mut Cluster, usize) -> Result<String>,
+) -> Result<()> {
     for _ in 0..3 {
         let index = cluster.prepare_joining()?;
         let (conf, name) = (&cluster.members[index].conf, cluster.members[index].name());
         std::fs::write(conf, std::fs::read_to_string(conf)? + "regionId=west\n")?;
+        let address = place(cluster, index)?;
         cluster.start_member(index)?;
-        let port = proxies.distant(cluster.raft_address(index).parse()?, round_trip)?;
-        let address = format!("127.0.0.1:{port}");
         let add = ["addMember", "-g", GROUP, "-i", &name, "-a", &address];
         wait_ok("a standby member", WITHIN, STEP, || cluster.admin(&add))?;
     }

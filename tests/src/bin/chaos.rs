@@ -7,6 +7,7 @@
 //! chaos --minutes 10 --small-disks       with retention at work, and liveness checks
 //! chaos --minutes 30 --secure --backups  with TLS and access control, and backups during the faults
 //! chaos --minutes 10 --dedup             with a topic that stores each message exactly once
+//! chaos --minutes 10 --regions           with a standby region, and a switchover in every round
 //! chaos --seed 7 --faults kill,pause     the faults that follow from seed 7
 //! ```
 
@@ -46,6 +47,7 @@ fn main() -> Result<ExitCode> {
         secure: matches.get_flag("secure"),
         backups: matches.get_flag("backups"),
         dedup: matches.get_flag("dedup"),
+        regions: matches.get_flag("regions"),
         wishes: ScheduleOptions {
             seed: seed.unwrap_or_else(|| Nanos::now().0 % 1_000_000),
             kinds,
@@ -139,6 +141,13 @@ fn command() -> Command {
             flag(
                 "dedup",
                 "Checks that a topic with dedup.window stores each message once",
+            )
+            .conflicts_with_all(["original", "small-disks"]),
+        )
+        .arg(
+            flag(
+                "regions",
+                "A standby region, and a switchover in every round",
             )
             .conflicts_with_all(["original", "small-disks"]),
         )

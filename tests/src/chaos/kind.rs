@@ -50,6 +50,8 @@ pub enum Kind {
     StaleLeader,
     /// The wall clocks of two members, or of all, jump together, and later back.
     MajorityClock,
+    /// The link between two [regions](super::regions) is cut.
+    CutRegions,
     // The partial faults begin here.
     /// A member is killed, and a bit flips in a file of its store.
     BitFlip,
@@ -75,7 +77,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// All that need no second region.
     pub const ALL: [Kind; 30] = [
         Kind::Kill,
         Kind::KillTwo,
@@ -132,6 +134,7 @@ impl Kind {
             Kind::LongPause => "long-pause",
             Kind::StaleLeader => "stale-leader",
             Kind::MajorityClock => "majority-clock",
+            Kind::CutRegions => "cut-regions",
             Kind::BitFlip => "bit-flip",
             Kind::Truncate => "truncate",
             Kind::TruncateLive => "truncate-live",

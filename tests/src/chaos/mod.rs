@@ -27,6 +27,7 @@ pub mod once;
 pub mod ordered;
 pub mod pop;
 mod random;
+pub mod regions;
 pub mod report;
 pub mod run;
 pub mod schedule;

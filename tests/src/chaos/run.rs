@@ -20,6 +20,7 @@ use super::liveness::{self, Liveness};
 use super::once::Once;
 use super::ordered::Ordered;
 use super::pop::Pop;
+use super::regions;
 use super::report::Report;
 use super::schedule::{Planned, Round, Schedule, ScheduleOptions};
 use super::topics::Topics;
@@ -116,6 +117,8 @@ pub struct RunOptions {
     pub backups: bool,
     /// Checks that a topic with `dedup.window` stores each message [once](super::once).
     pub dedup: bool,
+    /// Adds a standby, and switches between the [`regions`] in every round.
+    pub regions: bool,
     /// What the schedule is made from.
     pub wishes: ScheduleOptions,
     /// For how long.
@@ -138,6 +141,7 @@ impl fmt::Display for RunOptions {
             (self.secure, "--secure "),
             (self.backups, "--backups "),
             (self.dedup, "--dedup "),
+            (self.regions, "--regions "),
         ] {
             if is_set {
                 f.write_str(flag)?;
@@ -156,6 +160,9 @@ pub fn run(wanted: &RunOptions) -> Result<Report> {
     if wanted.dedup {
         // Windows count in group time, which this fault moves by a year.
         wishes.kinds.retain(|kind| *kind != Kind::MajorityClock);
+    }
+    if wanted.regions {
+        regions::adapt(&mut wishes);
     }
     ensure!(!wishes.kinds.is_empty(), "no fault is wanted");
     let mut run = Run::begin(wanted)?;
@@ -199,8 +206,9 @@ struct Run {
     pop: Option<Pop>,
     /// `None` unless the disks are small.
     liveness: Option<Liveness>,
-    /// `None` with RocketMQ.
+    /// `None` with RocketMQ, and with a standby, which forwards sends while it is unavailable.
     health: Option<Health>,
+    has_regions: bool,
     backups: Option<Backups>,
     once: Option<Once>,
     /// `None` without access control.
@@ -214,7 +222,11 @@ struct Run {
 
 impl Run {
     fn begin(wanted: &RunOptions) -> Result<Run> {
-        let network = Network::new(MEMBERS)?;
+        let network = Network::new(if wanted.regions {
+            regions::MEMBERS
+        } else {
+            MEMBERS
+        })?;
         let kinds = &wanted.wishes.kinds;
         let minutes = wanted.length.time().as_secs() / 60 + 1;
         let disk_bytes = (512 << 20) + minutes * (256 << 20);
@@ -244,15 +256,18 @@ impl Run {
         // not asked.
         let own_reads = (!wanted.original).to_string();
         let options = later::options(options.with("slaveReadEnable", &own_reads));
-        let mut subject = start(wanted.original, health::options(options))?;
+        let needs_links = wanted.regions || kinds.iter().any(|kind| kind.needs_links());
+        let links = needs_links.then(Links::new).transpose()?;
+        let mut subject: Box<dyn Subject> = match &links {
+            Some(links) if wanted.regions => Box::new(regions::start(options, links)?),
+            _ => start(wanted.original, health::options(options))?,
+        };
         say(subject.name());
         subject.create_topic(TOPIC, QUEUES)?;
         subject.create_topic(ORDERED, ORDERED_QUEUES)?;
         let liveness = trims
             .then(|| Liveness::start(subject.as_mut()))
             .transpose()?;
-        let needs_links = kinds.iter().any(|kind| kind.needs_links());
-        let links = needs_links.then(Links::new).transpose()?;
         let mut ground = FaultInjector::new(subject, network, links, disk_bytes)?;
 
         let (addresses, history) = (ground.subject.addresses(), History::default());
@@ -292,7 +307,8 @@ impl Run {
         let pop = (!wanted.original)
             .then(|| Pop::start(ground.subject.as_mut(), wanted.length.pop_pace()))
             .transpose()?;
-        let health = (!wanted.original).then(|| Health::start(ground.subject.as_mut()));
+        let health =
+            (!wanted.original && !wanted.regions).then(|| Health::start(ground.subject.as_mut()));
         let intruder = wanted
             .secure
             .then(|| Intruder::start(ground.subject.as_mut()));
@@ -311,6 +327,7 @@ impl Run {
             tails,
             liveness,
             health: health.transpose()?,
+            has_regions: wanted.regions,
             backups: wanted.backups.then(|| Backups::new(&history, trims)),
             once: once.transpose()?,
             intruder: intruder.transpose()?,
@@ -331,6 +348,9 @@ impl Run {
         self.report.rounds += 1;
         let number = self.report.rounds;
         pause(round.quiet);
+        if self.has_regions {
+            regions::order(self.ground.subject.as_ref(), number)?;
+        }
         let (started, sends) = (Nanos::now(), self.history.len());
         self.inflict(&round.faults, |planned| {
             say(format!(
@@ -365,6 +385,9 @@ impl Run {
         }
         // The repair may have made the member recover, or exit.
         self.wait_members(number)?;
+        if self.has_regions {
+            regions::wait_switched(self.ground.subject.as_ref(), number)?;
+        }
         self.ground.recovered();
         let waited = self
             .workload

@@ -55,6 +55,8 @@ pub enum Fault {
     Pause(Who),
     /// See [`Kind::Partition`].
     Partition(Who),
+    /// See [`Kind::CutRegions`].
+    CutRegions,
     /// See [`Kind::OneWay`].
     OneWay {
         /// Whose network fails.
@@ -152,6 +154,7 @@ impl Fault {
             Fault::KillAll => Kind::KillAll,
             Fault::Pause(_) => Kind::Pause,
             Fault::Partition(_) => Kind::Partition,
+            Fault::CutRegions => Kind::CutRegions,
             Fault::OneWay { .. } => Kind::OneWay,
             Fault::Ring(_) => Kind::Ring,
             Fault::Slow { .. } => Kind::Slow,
@@ -295,6 +298,7 @@ impl Schedule {
             Kind::KillAll => (Fault::KillAll, random.ms(0, 1_000)),
             Kind::Pause => (Fault::Pause(who), random.ms(100, 4_000)),
             Kind::Partition => (Fault::Partition(who), random.ms(500, 4_000)),
+            Kind::CutRegions => (Fault::CutRegions, random.ms(500, 4_000)),
             Kind::OneWay => {
                 let deaf = random.below(2) == 0;
                 (Fault::OneWay { who, deaf }, random.ms(500, 4_000))

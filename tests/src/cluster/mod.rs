@@ -201,10 +201,8 @@ impl Cluster {
         if let Some(host) = &cluster.options.leader_endpoint {
             cluster.endpoint = Some(format!("{host}:{}", free_port()?));
         }
-        if let Some(bytes) = cluster.options.disk_bytes {
-            for member in &cluster.members {
-                cluster.disks.push(Disk::mount(&member.store, bytes)?);
-            }
+        for index in 0..cluster.members.len() {
+            cluster.mount_disk(index)?;
         }
         cluster.write_confs()?;
         Ok(cluster)
@@ -267,7 +265,7 @@ impl Cluster {
         self.numbered += 1;
         let member = Member {
             number,
-            site: Site::default(),
+            site: self.options.sites.get(number).cloned().unwrap_or_default(),
             port: free_port()?,
             raft_port: free_port()?,
             store: self.root.join(format!("node{number}")),
@@ -282,6 +280,15 @@ impl Cluster {
         let text = format!("{}raftJoin=true\n", self.conf_of(member, GROUP));
         std::fs::write(&member.conf, text).context("write a member's conf")?;
         Ok(self.members.len() - 1)
+    }
+
+    /// Gives a member a file system of its own, with [`Options::disk_bytes`].
+    pub fn mount_disk(&mut self, index: usize) -> Result<()> {
+        if let Some(bytes) = self.options.disk_bytes {
+            self.disks
+                .push(Disk::mount(&self.members[index].store, bytes)?);
+        }
+        Ok(())
     }
 
     /// Puts another member with a new number and an empty store in the place of one, whose process is killed if it still runs,

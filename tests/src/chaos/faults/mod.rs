@@ -175,6 +175,7 @@ impl FaultInjector {
                 let both = |other| [(member, other), (other, member)];
                 self.cut(self.others(member).flat_map(both).collect())
             }
+            Fault::CutRegions => self.cut(super::regions::wan().collect()),
             Fault::OneWay { who, deaf } => {
                 let member = self.resolve(who);
                 let way = |other| {
