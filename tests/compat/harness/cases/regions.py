@@ -31,15 +31,16 @@ class TwoRegions(SecureCluster):
     def cut(self, is_cut: bool) -> None:
         self._fast_try("cut-regions" if is_cut else "restore-regions")
 
-    def runbook(self, step: int, region: str = "", east: str = "n0") -> str:
+    def runbook(self, step: int, region: str = "", east: str = "n0", wait: str = "2") -> str:
+        """An empty `wait` is that of the manual."""
         text = (PROJECT / "docs/regions.md").read_text(encoding="utf-8")
         block = re.findall(r"```sh\n(.*?)```", text.split("\n## Runbook\n")[1], re.S)[step]
         env = {"PATH": f"{binaries()}:{os.environ['PATH']}", "NAMESRV_ADDR": self.namesrv}
-        env |= {"CLUSTER": CLUSTER, "REGION": region, "WAIT": "2"}
+        env |= {"CLUSTER": CLUSTER, "REGION": region, "WAIT": wait}
         env |= {"WEST_CONF": f"{self.folder}/conf/n3.conf"}
         env |= {"EAST_CONF": f"{self.folder}/conf/{east}.conf"}
         script = f". '{self.security}/admin/env.sh'\n{block}"
-        done = run(["bash", "-eo", "pipefail", "-c", script], seconds=120, env=env)
+        done = run(["bash", "-eo", "pipefail", "-c", script], seconds=300, env=env)
         check(done.returncode == 0, f"{block} failed:\n{done.stdout}")
         return str(done.stdout)
 
