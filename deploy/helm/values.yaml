@@ -16,6 +16,8 @@ groups:
     # Config keys of this group, and of single members.
     # config: {fileReservedTime: 24}
     # memberConfig: {n1: {seedRateMax: 52428800}}
+    # With region.peer: forms this group, which is new. Remove it once the group runs.
+    # bootstrap: true
 
 broker:
   # Keys of the config file, for all groups.
@@ -78,6 +80,23 @@ external:
   domain: ""
   sourceRanges: []
   annotations: {}
+
+# One release per region: see "Standby region" in docs/kubernetes.md.
+region:
+  # The members' regionId.
+  name: ""
+  # false: this release founded the groups, and has n0 to n2. true: it has n3 to n5. It does not say
+  # which region is the primary, and never changes.
+  join: false
+  # With multi-cluster DNS: both regions reach this release's Services as SERVICE.DOMAIN. Empty: the
+  # peer uses the load balancers of `external`, which then include the Raft port.
+  domain: ""
+  # The other region. It needs security.raftTls in mode enforcing.
+  peer:
+    # Its region.domain, or else its external.domain.
+    domain: ""
+    # Empty: the same name as this release.
+    release: ""
 
 # Each part is turned on by naming an existing Secret. For a running release, see "Securing a running
 # release" in docs/kubernetes.md.

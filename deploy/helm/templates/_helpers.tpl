@@ -24,6 +24,9 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{- range $i := until 3 -}}
 {{ if $i }};{{ end }}{{ $.Release.Name }}-namesrv-{{ $i }}.{{ $.Release.Namespace }}.svc:9876
 {{- end -}}
+{{- with $peer := (include "raftmq.region" . | fromYaml).peer -}}
+{{ range until 3 }};{{ $peer.release }}-namesrv-{{ . }}.{{ $peer.domain }}:9876{{ end }}
+{{- end -}}
 {{- end }}
 
 {{/* external.host as it is written before a port. */}}

@@ -40,6 +40,11 @@ metadata:
     {{- with .security.config.raftTlsMode }}
     raftmq/raft-tls-mode: {{ . }}
     {{- end }}
+    {{- $region := include "raftmq.region" $root | fromYaml }}
+    {{- if $region.peer }}
+    raftmq/region: {{ toJson $region.name }}
+    raftmq/first-member: n{{ $region.first }}
+    {{- end }}
 spec:
   replicas: 3
   serviceName: {{ .name }}

@@ -1,8 +1,9 @@
 {{- define "raftmq.broker.container" -}}
+{{ $hold := empty .peer | ternary "" "bash, /etc/raftmq/hold.sh, " -}}
 {{ if .credentials -}}
-args: [bash, /etc/raftmq/start.sh]
+args: [{{ $hold }}bash, /etc/raftmq/start.sh]
 {{- else -}}
-args: [mqbroker, -c, /etc/raftmq/$(POD_NAME).conf]
+args: [{{ $hold }}mqbroker, -c, /etc/raftmq/$(POD_NAME).conf]
 {{- end }}
 ports:
   - {name: remoting, containerPort: 10911}
@@ -20,16 +21,22 @@ startupProbe:
 # The Services are load balancers. With /readyz, a fault of the whole group would empty them, and cut
 # consumers off from reads. A pod has one group, so the check need not name it.
 readinessProbe:
+  {{- if .peer }}
+  # Only a standby passes /readyz without /availz. Either region may be the standby.
+  exec: {command: [sh, -c, "healthy.sh 5557 /availz || healthy.sh 5557 /readyz"]}
+  {{- else }}
   httpGet: {path: /availz, port: metrics}
+  {{- end }}
   periodSeconds: 1
-  timeoutSeconds: 1
+  timeoutSeconds: {{ empty .peer | ternary 1 3 }}
   failureThreshold: 2
 {{- end }}
 
 {{- $security := include "raftmq.security" (dict "root" $ "component" "broker") | fromYaml }}
 {{- $external := .Values.external }}
 {{- $byNode := eq $external.type "NodePort" }}
-{{- $domain := printf "%s.svc" .Release.Namespace }}
+{{- $region := include "raftmq.region" $ | fromYaml }}
+{{- $domain := default (printf "%s.svc" .Release.Namespace) $region.domain }}
 {{- if eq $external.type "LoadBalancer" }}
 {{- $domain = $external.domain }}
 {{- end }}
@@ -65,16 +72,36 @@ readinessProbe:
 
 {{- $peers := list }}
 {{- range $i := until 3 }}
-{{- $peers = append $peers (printf "n%d-%s-%d.%s.svc:40911" $i $name $i $.Release.Namespace) }}
+{{- $id := add $region.first $i }}
+{{- $peers = append $peers (printf "n%d-%s-%d.%s.svc:40911" $id $name $i $.Release.Namespace) }}
+{{- end }}
+{{- $regional := dict }}
+{{- with $region.name }}
+{{- $_ := set $regional "regionId" . }}
+{{- end }}
+{{- /* The founding region joins too: with empty volumes, it must not form a second group. */}}
+{{- with $peer := and (not $group.bootstrap) $region.peer }}
+{{- $_ := set $regional "raftJoin" true }}
+{{- range $i := until 3 }}
+{{- $host := printf "%s-%s-%d.%s" $peer.release $group.name $i $peer.domain }}
+{{- $peers = append $peers (printf "n%d-%s:40911" (add $peer.first $i) $host) }}
+{{- end }}
 {{- end }}
 
 {{- $files := dict "caught-up.sh" ($.Files.Get "files/caught-up.sh") }}
+{{- if $region.peer }}
+{{- /* A standby is a learner. A change to the file itself would restart every release's pods. */}}
+{{- $_ := get $files "caught-up.sh" | replace "leader|voter" "leader|voter|learner"
+  | replace "${POD_NAME##*-}" (printf "$((${POD_NAME##*-} + %v))" $region.first)
+  | set $files "caught-up.sh" }}
+{{- $_ := set $files "hold.sh" ($.Files.Get "files/hold.sh") }}
+{{- end }}
 {{- if $security.credentials }}
 {{- $_ := set $files "start.sh" ($.Files.Get "files/start.sh") }}
 {{- end }}
 {{- range $i := until 3 }}
 {{- $pod := printf "%s-%d" $name $i }}
-{{- $id := printf "n%d" $i }}
+{{- $id := printf "n%d" (add $region.first $i) }}
 {{- $own := dict
   "brokerClusterName" $.Values.clusterName
   "brokerName" $group.name
@@ -99,13 +126,16 @@ readinessProbe:
 {{- end }}
 {{- if ne $external.type "None" }}
 {{- $_ := set $one "ports" (dict "remoting" $port "fast" (sub $port 2)) }}
+{{- if $region.exposed }}
+{{- $_ := set $one.ports "raft" 40911 }}
+{{- end }}
 {{- include "raftmq.service" (set $one "internal" false) }}
 {{- end }}
 
 {{- /* Not `merge`, which would let a more general value replace false or 0. */}}
 {{- $config := dict }}
 {{- range list $.Values.broker.config $group.config (dig "memberConfig" $id dict $group) $own
-  $security.config }}
+  $regional $security.config }}
 {{- range $key, $value := . }}
 {{- $_ := set $config $key $value }}
 {{- end }}
@@ -115,6 +145,7 @@ readinessProbe:
 
 {{- $set := dict "root" $ "name" $name "component" "broker" "files" $files "metricsPort" 5557 }}
 {{- $_ := set $set "security" $security }}
-{{- $_ := set $set "container" (include "raftmq.broker.container" $security) }}
+{{- $container := dict "credentials" $security.credentials "peer" $region.peer }}
+{{- $_ := set $set "container" (include "raftmq.broker.container" $container) }}
 {{- include "raftmq.statefulSet" $set }}
 {{- end }}

@@ -19,6 +19,9 @@
 {{- if regexMatch (printf "(?i)^(%s)$" (join "|" $reserved)) $key }}
 {{- fail (printf "%s.%s is not allowed: the chart manages identity, ports and paths" $.path $key) }}
 {{- end }}
+{{- if and (eq (lower $key) "regionid") (include "raftmq.region" $.root | fromYaml).name }}
+{{- fail (printf "%s.%s is not allowed: region.name sets it" $.path $key) }}
+{{- end }}
 {{- if and (eq (lower $key) "metricsexportertype") (ne (toString $value | upper) "PROM") }}
 {{- fail (printf "%s.%s=%v is not allowed: the probes need the metrics port, so it can only be PROM" $.path $key $value) }}
 {{- end }}
@@ -56,6 +59,27 @@
 {{- fail "external.sourceRanges has no effect on a NodePort: use a firewall or a LoadBalancer" }}
 {{- end }}
 
+{{- $region := include "raftmq.region" $ | fromYaml }}
+{{- with $region.peer }}
+{{- if not $region.name }}
+{{- fail "region.peer needs region.name, which must differ from the peer's" }}
+{{- end }}
+{{- if ne $raftTlsMode "enforcing" }}
+{{- fail "region.peer needs security.raftTls in mode enforcing: whoever reaches the Raft port could read the log and take over" }}
+{{- end }}
+{{- if and $region.exposed (ne $external.type "LoadBalancer") }}
+{{- fail "region.peer needs region.domain or external.type=LoadBalancer, by which the peer reaches this release" }}
+{{- end }}
+{{- $own := list (default $external.domain $region.domain) (print $.Release.Namespace ".svc") }}
+{{- if and (eq .release $.Release.Name) (has (trimSuffix ".cluster.local" .domain) $own) }}
+{{- fail "region.peer names this release: its release or its domain must differ" }}
+{{- end }}
+{{- else }}
+{{- if or $region.first (dig "peer" "release" "" (default dict .Values.region)) }}
+{{- fail "region.join and region.peer.release need region.peer.domain, where the other region is reached" }}
+{{- end }}
+{{- end }}
+
 {{- $sets := list (printf "%s-namesrv" .Release.Name) }}
 {{- $nodePorts := list (int $external.namesrvNodePort) (include "raftmq.grpcNodePort" $ | int) }}
 {{- if and (eq $external.type "NodePort") (eq (first $nodePorts) (last $nodePorts)) }}
@@ -66,8 +90,14 @@
 {{- $path := printf "groups[%d]" $i }}
 {{- $check := dict "path" (print $path ".config") "config" $group.config }}
 {{- include "raftmq.checkConfig" (merge $check $broker) }}
+{{- if and $group.bootstrap $region.first }}
+{{- fail (print $path ".bootstrap is not allowed with region.join: the other release forms the groups") }}
+{{- end }}
 {{- range $id, $config := $group.memberConfig }}
 {{- $path := printf "%s.memberConfig.%s" $path $id }}
+{{- if ne (has $id (list "n0" "n1" "n2")) (empty $region.first) }}
+{{- fail (printf "%s is not in this release, which has n%v to n%d" $path $region.first (add $region.first 2)) }}
+{{- end }}
 {{- include "raftmq.checkConfig" (merge (dict "path" $path "config" $config "member" true) $broker) }}
 {{- end }}
 {{- if eq $external.type "NodePort" }}
@@ -115,13 +145,23 @@
   (has (sub (get $steps $raftTlsMode) (get $steps $running) | int) (list -1 0 1))) }}
 {{- fail (printf "%s cannot change its Raft TLS mode from %s to %s while it runs. Upgrade one step at a time: disabled, permissive, preferred, enforcing" $name $running $raftTlsMode) }}
 {{- end }}
+{{- /* Services change at once, and pods one at a time. */}}
+{{- if and $region.peer (ne $running "enforcing") }}
+{{- fail (printf "%s runs with Raft TLS mode %s. Complete an upgrade to enforcing before you set region.peer" $name $running) }}
+{{- end }}
+{{- if ne (default "n0" (get $labels "raftmq/first-member")) (printf "n%v" $region.first) }}
+{{- fail (printf "region.join cannot change, not even after a switchover: it determines the member IDs of %s" $name) }}
+{{- end }}
+{{- if not (has (get $labels "raftmq/region") (list "" $region.name)) }}
+{{- fail (printf "region.name must stay %s: the membership of %s records it" (get $labels "raftmq/region") $name) }}
+{{- end }}
 {{- /* An update replaces pod 2 first, whatever the state of the other two. */}}
 {{- $first := lookup "v1" "Pod" $.Release.Namespace (print $name "-2") }}
 {{- $ready := int (dig "status" "readyReplicas" 0 .) }}
 {{- range dig "status" "conditions" list $first }}
 {{- if and (eq .type "Ready") (eq .status "True")
   (lt $ready 3) (not $.Values.allowDegradedUpgrade) }}
-{{- fail (printf "%s has %d of 3 members ready, and restarting another one stops the group. Wait for the member, or set allowDegradedUpgrade=true" $name $ready) }}
+{{- fail (printf "%s has %d of 3 members ready, and restarting another one stops the group%s. Wait for the member, or set allowDegradedUpgrade=true" $name $ready (empty $region.peer | ternary "" ", or leaves the standby without a majority")) }}
 {{- end }}
 {{- end }}
 {{- end }}

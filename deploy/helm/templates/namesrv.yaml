@@ -36,4 +36,7 @@ readinessProbe:
 {{- $one := dict "root" $ "name" $pod "ports" $ports "internal" true "unready" true }}
 {{- $_ := set $one "selector" (dict "statefulset.kubernetes.io/pod-name" $pod) }}
 {{- include "raftmq.service" $one }}
+{{- if (include "raftmq.region" $ | fromYaml).exposed }}
+{{- include "raftmq.service" (set $one "internal" false) }}
+{{- end }}
 {{- end }}

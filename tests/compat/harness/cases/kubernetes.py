@@ -50,5 +50,5 @@ def register(name: str, needs: tuple[str, ...], is_long: bool = False) -> None:
 register("chart", ("pip3",))
 register("install", NODE)
 register("catch_up", (*NODE, "tc"), is_long=True)
-for long in ("upgrade", "faults", "second_group", "external", "secure"):
+for long in ("upgrade", "faults", "second_group", "external", "secure", "regions"):
     register(long, (*NODE, *JAVA), is_long=True)

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from ..process import Failure
-from . import chart, scenarios, secure
+from . import chart, regions, scenarios, secure
 from .release import Release
 
 
@@ -18,6 +18,8 @@ def main(name: str, work: Path) -> int:
             chart.check_chart(work)
         elif name == "secure":
             secure.secure(Release(work))
+        elif name == "regions":
+            regions.regions(Release(work))
         else:
             getattr(scenarios, name)(Release(work))
     except Failure as failure:

@@ -47,10 +47,19 @@ SECURITY: Json = {
     "access": {"credentialsSecret": "123", "aclSecret": "no", "namesrvAclSecret": "123"},
 }
 CONSOLE = {"enabled": True, "readOnly": True, "hosts": ["mq.test"]}
+EAST: Json = {"name": "east", "domain": "east.test", "peer": {"domain": "mq.test", "release": "w"}}
+FOUNDING: Json = {"security": SECURITY, "region": EAST}
+JOINING: Json = {
+    "security": {"raftTls": {"secret": "raft"}},
+    "external": LOAD_BALANCER,
+    "region": {"name": "123", "join": True, "peer": {"domain": "east.test"}},
+    "groups": [{"name": "a", "memberConfig": {"n4": {"seedRateMax": 1e7}}}],
+}
 # Together they use every template but the PodMonitor, whose CRD a plain API server lacks.
 VARIANTS = [
     {**NODE_PORT, "security": SECURITY, "console": CONSOLE},
     {**CONFIGURED, "external": LOAD_BALANCER, "console": {"enabled": True}},
+    JOINING,
 ]
 
 REJECTED: list[tuple[str, Json]] = [
@@ -78,6 +87,18 @@ REJECTED: list[tuple[str, Json]] = [
     ("needs external.domain", {"external": {"type": "LoadBalancer"}}),
     ("needs groups[0].nodePort", {**NODE_PORT, "groups": [{"name": "a"}]}),
     ("30876 is in use", {**NODE_PORT, "groups": [{"name": "a", "nodePort": 30870}]}),
+    ("region/name", {"region": {"name": "a\nraftJoin=true"}}),
+    ("region/peer/domain", {"region": {"peer": {"domain": "mq.test:9876"}}}),
+    ("need region.peer.domain", {"region": {"name": "west", "join": True}}),
+    ("needs region.name", {**FOUNDING, "region": {**EAST, "name": ""}}),
+    ("region.name sets it", {**FOUNDING, "broker": {"config": {"RegionId": "a"}}}),
+    ("mode enforcing", {"region": EAST}),
+    ("mode enforcing", {**JOINING, "security": {"raftTls": {"secret": "a", "mode": "preferred"}}}),
+    ("needs region.domain or", {**JOINING, **NODE_PORT}),
+    ("names this release", {**FOUNDING, "region": {**EAST, "peer": {"domain": "east.test"}}}),
+    ("bootstrap is not allowed", {**JOINING, "groups": [{"name": "a", "bootstrap": True}]}),
+    ("has n0 to n2", {"groups": JOINING["groups"]}),
+    ("has n3 to n5", {**JOINING, "groups": CONFIGURED["groups"]}),
 ]
 
 
@@ -103,6 +124,45 @@ def check_external(tools: Tools) -> None:
             check(metadata["annotations"].get(f"{prefix}/hostname") == host, f"{metadata}")
 
 
+def render(tools: Tools, values: Json) -> dict[tuple[str, str], Json]:
+    """The objects by kind and name."""
+    rendered = yaml.safe_load_all(must(*tools.helm, "template", "r", *tools.chart(values)))
+    return {(item["kind"], item["metadata"]["name"]): item for item in rendered if item}
+
+
+def check_regions(tools: Tools) -> None:
+    """Who a member is, whom it knows, whether it may form a group, and what is exposed."""
+
+    def peers(first: int, host: str) -> str:
+        return ";".join(f"n{first + n}-{host.format(n)}:40911" for n in range(3))
+
+    def require(data: Json, pod: str, **expected: str | None) -> None:
+        config = dict(line.split("=", 1) for line in data[f"{pod}.conf"].splitlines())
+        check({key: config.get(key) for key in expected} == expected, f"{pod}: {config}")
+
+    check(render(tools, {"region": None}) == render(tools, {}), "the region block is required")
+    groups = [{"name": "a"}, {"name": "b", "bootstrap": True}]
+    east, west = render(tools, {**FOUNDING, "groups": groups}), render(tools, JOINING)
+    data = east["ConfigMap", "r-a"]["data"]
+    require(data, "r-a-1", dLegerSelfId="n1", regionId="east", raftJoin="true")
+    require(data, "r-a-1", brokerIP1="r-a-1.east.test", leaderEndpoint="r-a.east.test:10900")
+    require(data, "r-a-1", dLegerPeers=f"{peers(0, 'r-a-{}.mq.svc')};{peers(3, 'w-a-{}.mq.test')}")
+    data = east["ConfigMap", "r-b"]["data"]
+    require(data, "r-b-1", dLegerPeers=peers(0, "r-b-{}.mq.svc"), raftJoin=None)
+    data = west["ConfigMap", "r-a"]["data"]
+    require(data, "r-a-1", dLegerSelfId="n4", raftJoin="true", seedRateMax="10000000")
+    probe = data["caught-up.sh"]
+    check("|learner" in probe and " + 3))" in probe, f"no standby passes this probe:\n{probe}")
+    pods = str(east["StatefulSet", "r-a"])
+    check("r-namesrv-2.mq.svc:9876;w-namesrv-0.mq.test:9876" in pods, f"one region only: {pods}")
+
+    by_dns = render(tools, {**FOUNDING, "groups": groups, "external": LOAD_BALANCER})
+    for objects, is_exposed in ((west, True), (by_dns, False)):
+        ports = [port["name"] for port in objects["Service", "r-a-0-external"]["spec"]["ports"]]
+        found = ["raft" in ports, ("Service", "r-namesrv-0-external") in objects]
+        check(found == [is_exposed] * 2, f"Raft and single nameservers are exposed: {found}")
+
+
 def check_chart(work: Path) -> None:
     tools = Tools(work, "mq")
     must(*tools.helm, "lint", "--strict", *tools.chart({}))
@@ -111,9 +171,8 @@ def check_chart(work: Path) -> None:
 
     check_console(tools)
     check_external(tools)
-    values = {**CONFIGURED, "metrics": {"podMonitor": True}}
-    rendered = yaml.safe_load_all(must(*tools.helm, "template", "r", *tools.chart(values)))
-    objects = {(item["kind"], item["metadata"]["name"]): item for item in rendered if item}
+    check_regions(tools)
+    objects = render(tools, {**CONFIGURED, "metrics": {"podMonitor": True}})
     monitor = objects["PodMonitor", "r"]["spec"]
     for name in ("r-namesrv", "r-no"):
         pod = objects["StatefulSet", name]["spec"]["template"]

@@ -73,8 +73,8 @@ class Host:
         must("umount", self._file)
 
 
-def serve_dns(resolve: Callable[[str], str | None]) -> None:
-    """Answers queries for IPv4 addresses in the background."""
+def serve_dns(resolve: Callable[[str, str], str | None]) -> None:
+    """Answers queries for IPv4 addresses in the background. `resolve` gets name and client."""
     server = socket.socket(type=socket.SOCK_DGRAM)
     server.bind((NODE, 53))
 
@@ -85,7 +85,7 @@ def serve_dns(resolve: Callable[[str], str | None]) -> None:
             while length := query[at]:
                 labels.append(query[at + 1 : at + 1 + length].decode())
                 at += 1 + length
-            address, answer = resolve(".".join(labels).lower()), b""
+            address, answer = resolve(".".join(labels).lower(), client[0]), b""
             if address and query[at + 1 : at + 3] == b"\0\1":
                 answer = struct.pack(">HHHIH", 0xC00C, 1, 1, 30, 4) + socket.inet_aton(address)
             flags = 0x8580 if address else 0x8583

@@ -25,9 +25,9 @@ PATIENCE = 300
 T = TypeVar("T")
 
 
-def members(group: str) -> list[str]:
+def members(group: str, release: str = NAME) -> list[str]:
     """The pods of a broker group, or of the nameservers."""
-    return [f"{NAME}-{group}-{number}" for number in range(3)]
+    return [f"{release}-{group}-{number}" for number in range(3)]
 
 
 def is_ready(pod: Json) -> bool:
@@ -45,6 +45,7 @@ class Release:
     """Starts the cluster. `apply` installs or upgrades the release with `values`."""
 
     def __init__(self, work: Path):
+        self.name = NAME
         self.work = work
         self.tools = Tools(work, NAMESPACE)
         network.set_up_node(work)
@@ -60,10 +61,14 @@ class Release:
         self.producers: list[Child] = []
         self._clients = 0
 
-    def _resolve(self, name: str) -> str | None:
+    def _resolve(self, name: str, client: str) -> str | None:
         service = name.removesuffix(f".{NAMESPACE}.svc.cluster.local")
         if "." in service or service == name:
             return self.public_names.get(name)
+        # Each release resolves only its own Services, as if it had a cluster to itself.
+        for pod in list(self.kubelet.pods.values()):
+            if pod.host.address == client and pod.name.split("-")[0] != service.split("-")[0]:
+                return None
         if service not in self._cluster_names:
             services = self.api.items("services").items()
             self._cluster_names = {key: item["spec"]["clusterIP"] for key, item in services}
@@ -71,7 +76,7 @@ class Release:
 
     def upgrade_command(self, **changes: object) -> list[object]:
         chart = self.tools.chart({**self.values, **changes})
-        return [*self.tools.helm, "upgrade", "--install", NAME, *chart]
+        return [*self.tools.helm, "upgrade", "--install", self.name, *chart]
 
     def apply(self, wait: bool = True) -> None:
         must(*self.upgrade_command())
@@ -79,7 +84,7 @@ class Release:
             self.wait_ready()
 
     def uninstall(self) -> None:
-        must(*self.tools.helm, "uninstall", NAME)
+        must(*self.tools.helm, "uninstall", self.name)
         self.wait(lambda: not self.api.items("pods"), "all pods to be deleted")
         self._cluster_names = {}
 
@@ -117,7 +122,8 @@ class Release:
         # kube-proxy follows up to a second later.
         ports = {group["name"]: 10900 for group in self.values["groups"]} | {"namesrv": 9876}
         for name, port in ports.items():
-            self.wait(partial(accepts, f"{NAME}-{name}.{NAMESPACE}.svc", port), f"Service {name}")
+            host = f"{self.name}-{name}.{NAMESPACE}.svc"
+            self.wait(partial(accepts, host, port), f"Service {name}")
 
     def container(self, pod: str) -> Container:
         container = self.kubelet.pods[pod].container
@@ -126,7 +132,7 @@ class Release:
 
     def admin(self, *words: str) -> str:
         """Runs mqadmin in a nameserver's pod."""
-        done = self.container(members("namesrv")[0]).execute("mqadmin", *words)
+        done = self.container(members("namesrv", self.name)[0]).execute("mqadmin", *words)
         check(done.returncode == 0, f"mqadmin {' '.join(words)}:\n{done.stdout}")
         return done.stdout
 

@@ -76,6 +76,12 @@ def install(release: Release) -> None:
     must(*helm, "test", NAME, seconds=330)
     probe_grpc(release, NAMESRV.replace("namesrv", "grpc").replace("9876", "8081"))
     rejected("missing from groups", *release.upgrade_command(groups=[{"name": "b"}]))
+    evict_member(release)
+
+
+def evict_member(release: Release) -> None:
+    """Evicts and holds pod 0. The disruption budget and the upgrade check protect the others."""
+    group, pods = f"{release.name}-a", members("a", release.name)
 
     def evicts(name: str) -> bool:
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
@@ -85,10 +91,10 @@ def install(release: Release) -> None:
             check("disruption budget" in str(error), str(error))
             return False
 
-    release.kubelet.held.add(GROUP[0])
-    release.wait(lambda: evicts(GROUP[0]), "the first eviction")
-    check(not evicts(GROUP[1]), "two members of a group were evicted")
-    release.wait(lambda: "2/3" in release.kubectl("get", "statefulset", f"{NAME}-a"), "the status")
+    release.kubelet.held.add(pods[0])
+    release.wait(lambda: evicts(pods[0]), "the first eviction")
+    check(not evicts(pods[1]), "two members of a group were evicted")
+    release.wait(lambda: "2/3" in release.kubectl("get", "statefulset", group), "the status")
     rejected("allowDegradedUpgrade", *release.upgrade_command())
     must(*release.upgrade_command(allowDegradedUpgrade=True), "--dry-run=server")
 
