@@ -48,6 +48,8 @@ pub struct MemberRegion {
     pub lag_ms: Option<u64>,
     /// The same in bytes.
     pub lag_bytes: Option<u64>,
+    /// How far a standby member's clock is ahead of group time, if it is wrong.
+    pub wrong_clock_ms: Option<i64>,
 }
 
 /// A switchover in progress.

@@ -462,9 +462,19 @@ impl Group {
         links.layout().is_standby(member)
     }
 
-    /// Whether this member is a standby, and no switchover is moving to its region.
+    /// Whether this member is a standby, and no switchover is in progress.
     pub fn is_idle_standby(&self) -> bool {
         self.inner.regions.is_idle_standby()
+    }
+
+    /// Whether a switchover is in progress.
+    pub fn switching(&self) -> watch::Receiver<bool> {
+        self.inner.regions.is_switching.subscribe()
+    }
+
+    /// Whether a member is in another region than this one.
+    pub fn is_distant(&self, member: u64) -> bool {
+        self.inner.transfer.network.links.is_distant(member)
     }
 
     /// Whether this member belongs in the routes. A standby member does only during a switchover.

@@ -126,6 +126,16 @@ impl Transfer {
             }
             .into());
         }
+        // Its followers are being fenced too, and waiting for them would keep it in the routes.
+        if self
+            .network
+            .identity
+            .lineage
+            .is_ending
+            .load(Ordering::Relaxed)
+        {
+            return Err(TransferError::NoSuccessor);
+        }
         let to = match to {
             Some(to) if to == self.options.self_id => return Ok(to),
             Some(to) => self.check(to).await?,

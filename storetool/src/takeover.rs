@@ -58,7 +58,10 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> 
 }
 
 fn age_ms(plan: &TakeoverPlan) -> Option<u64> {
-    let age = now_ms().saturating_sub(plan.last_store_ms?);
+    let age = plan
+        .group_ms
+        .unwrap_or_else(now_ms)
+        .saturating_sub(plan.last_store_ms?);
     Some(age.max(0).unsigned_abs())
 }
 
@@ -84,13 +87,21 @@ fn describe(plan: &TakeoverPlan, out: &mut Output) -> anyhow::Result<()> {
     ] {
         out.text(format!("  {label:<20}{value}"))?;
     }
+    if let Some(skew_ms) = plan.wrong_clock_ms {
+        out.text(format!(
+            "warning: the clock of n{} differs from the primary's by {} s. Timers and retention \
+             follow this region's clocks afterwards, so correct them first.",
+            plan.founder,
+            skew_ms / 1000
+        ))?;
+    }
     out.text("What the primary has acknowledged since is missing until it is salvaged.")
 }
 
 fn summary(plan: &TakeoverPlan) -> Value {
     json!({
         "member": plan.founder, "term": plan.last.term, "index": plan.last.index,
-        "lastMessageAgeMs": age_ms(plan), "lagMs": plan.lag_ms,
+        "lastMessageAgeMs": age_ms(plan), "lagMs": plan.lag_ms, "wrongClockMs": plan.wrong_clock_ms,
         "participants": plan.participants, "voters": plan.voters,
     })
 }

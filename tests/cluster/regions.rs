@@ -1,18 +1,20 @@
 //! A standby region at a distance. `tests/compat` runs the runbook.
 
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::figures::say;
 use raftmq_tests::link::Links;
 use raftmq_tests::pending::Pending;
+use raftmq_tests::ports::free_port;
 use raftmq_tests::segments::require_identical;
 use raftmq_tests::standby::{self, wait_lag};
 use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, Trial};
-use raftmq_tests::wait::wait_ok;
-use raftmq_tests::wire::Connection;
+use raftmq_tests::wait::{wait_for, wait_ok};
+use raftmq_tests::wire::{Connection, Request};
 use raftmq_tests::{calls, later};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -20,6 +22,13 @@ const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 fn east() -> Options {
     Options::default().steady().with("regionId", "east")
+}
+
+fn takeover(cluster: &Cluster) -> Result<Command> {
+    let west = &cluster.members[5];
+    let mut tool = Command::new(west.programs.program("storetool")?);
+    tool.args(["takeover", "--confirm", "-c"]).arg(&west.conf);
+    Ok(tool)
 }
 
 /// The full run has published clients too, and gives them the default time to follow the routes.
@@ -100,9 +109,7 @@ fn a_takeover_keeps_timers_and_transactions_and_an_unforked_site_rejoins() -> Re
     cluster.create_topic(TOPIC, 1)?;
     standby::add(&mut cluster, &proxies, ROUND_TRIP)?;
     let west = cluster.members[5].address();
-    let mut tool = std::process::Command::new(cluster.members[5].programs.program("storetool")?);
-    tool.args(["takeover", "--confirm", "-c"])
-        .arg(&cluster.members[5].conf);
+    let mut tool = takeover(&cluster)?;
     let early = String::from_utf8(tool.output()?.stderr)?;
     ensure!(early.contains("is not lost"), "{early}");
 
@@ -138,5 +145,87 @@ fn a_takeover_keeps_timers_and_transactions_and_an_unforked_site_rejoins() -> Re
     cluster.wait_serving()?;
     wait_lag(&cluster, |lag| lag < SECOND)?;
     require_identical(&mut cluster)?;
+    cluster.passed()
+}
+
+/// Orders a switchover to the west, and does not wait for it.
+fn order(cluster: &Cluster, wait_seconds: u32) -> Result<()> {
+    let order = Request::new(41_019)
+        .with("region", "west")
+        .with("waitSeconds", wait_seconds);
+    calls::call(
+        &mut Connection::open(&cluster.members[0].address())?,
+        &order,
+    )
+    .map(drop)
+}
+
+#[test]
+fn the_old_leader_endpoint_serves_until_its_clients_have_had_time_to_leave() -> Result<()> {
+    let leader_endpoint = Some("127.0.0.1".to_owned());
+    let mut cluster = Cluster::start(Options {
+        leader_endpoint,
+        ..east()
+    })?;
+    let new = format!("127.0.0.1:{}", free_port()?);
+    let old = cluster
+        .endpoint
+        .replace(new.clone())
+        .context("no endpoint")?;
+    standby::add_behind(&mut cluster, |it, index| Ok(it.raft_address(index)))?;
+    let request = calls::send_request(GROUP, 0, "", b"m");
+    let send = |address: &str| calls::send(&mut Connection::open(address)?, &request);
+    let mut connected = Connection::open(&old)?;
+    order(&cluster, 4)?;
+    wait_ok("the new endpoint", 30 * SECOND, ROUND_TRIP, || send(&new))?;
+    wait_ok("the transfer", 30 * SECOND, ROUND_TRIP, || {
+        ensure!(cluster.leader()? >= 3);
+        Ok(())
+    })?;
+    // This prolongs the last step.
+    order(&cluster, 600)?;
+    raftmq_tests::wait::pause(2 * SECOND);
+    send(&old)?;
+    calls::send(&mut connected, &request)?;
+    order(&cluster, 0)?;
+    wait_for("the old endpoint to close", 30 * SECOND, ROUND_TRIP, || {
+        Connection::open(&old).err()
+    })?;
+    cluster.passed()
+}
+
+#[test]
+fn wrong_clocks_prevent_a_switchover_and_a_takeover_cancels_one() -> Result<()> {
+    let mut cluster = Cluster::start(Options {
+        faulty: true,
+        ..east()
+    })?;
+    standby::add_behind(&mut cluster, |it, index| Ok(it.raft_address(index)))?;
+    let set_clocks = |ms| (3..6).try_for_each(|member| cluster.library()?.set_clock(member, ms));
+    set_clocks(3_600_000)?;
+    wait_ok("doctor's findings", 30 * SECOND, ROUND_TRIP, || {
+        let said = String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?;
+        ensure!(said.matches("the clock of standby").count() == 3, "{said}");
+        Ok(())
+    })?;
+    let rejected = format!("{:?}", order(&cluster, 600));
+    ensure!(rejected.contains("correct the clocks"), "{rejected}");
+    set_clocks(0)?;
+    wait_ok("the order", 30 * SECOND, ROUND_TRIP, || {
+        order(&cluster, 600)
+    })?;
+
+    require_identical(&mut cluster)?;
+    (0..3).try_for_each(|member| cluster.kill(member).map(drop))?;
+    let mut tool = takeover(&cluster)?;
+    wait_ok("the takeover", 60 * SECOND, ROUND_TRIP, || {
+        ensure!(tool.output()?.status.success());
+        let status = cluster.admin(&["regionStatus"])?;
+        ensure!(
+            status.contains("voter") && !status.contains("switching"),
+            "{status}"
+        );
+        Ok(())
+    })?;
     cluster.passed()
 }

@@ -22,6 +22,8 @@ use crate::options::{Given, Need, Opt};
 
 const RESPOND_WITHIN: Duration = Duration::from_secs(3);
 const POLL_PAUSE: Duration = Duration::from_millis(250);
+const WITHOUT_QUORUM: &str = "Repeat the command. If a region was lost during a switchover and took \
+                              the quorum with it, run storetool takeover in the other region";
 /// A standby member that is further behind is a finding.
 const LAG_MS_MAX: u64 = 30_000;
 
@@ -171,7 +173,18 @@ async fn switch(mut call: Call<'_>) -> anyhow::Result<()> {
     for group in &groups {
         let name = &group.broker_name;
         let ordered = invoke(admin, group.broker_addrs.values(), &order).await;
-        ordered.with_context(|| format!("switch broker group {name}; repeat the command"))?;
+        if let Err(error) = ordered {
+            let code = error.downcast_ref().and_then(Error::code);
+            let is_final = matches!(
+                code,
+                Some(response::INVALID_PARAMETER | response::NO_PERMISSION)
+            );
+            ensure!(
+                is_final,
+                "broker group {name} is not switching: {error:#}. {WITHOUT_QUORUM}"
+            );
+            return Err(error.context(format!("switch broker group {name}")));
+        }
     }
     let (began, mut done) = (Instant::now(), Vec::new());
     for group in &groups {
@@ -321,7 +334,18 @@ fn problems(group: &GroupRegions) -> Vec<Finding> {
             "check the link between the regions, and that member's disk and log",
         ))
     };
-    group.members.iter().filter_map(behind).collect()
+    let clock = |member: &MemberRegion| {
+        let (name, seconds) = (visible(&group.broker_name), member.wrong_clock_ms? / 1000);
+        Some(finding(
+            format!(
+                "the clock of standby n{} of {name} is off by {seconds} s",
+                member.id
+            ),
+            "check NTP: after a takeover, timers and retention follow that region's clocks",
+        ))
+    };
+    let found = group.members.iter().flat_map(|it| [behind(it), clock(it)]);
+    found.flatten().collect()
 }
 
 #[cfg(test)]

@@ -22,6 +22,11 @@ pub(crate) use sync::ClockSync;
 const TOLERANCE_MS: u64 = 500;
 /// Timestamps further ahead of group time than this come from a wrong clock.
 const FUTURE_MS: i64 = 5_000;
+
+/// Whether a clock with this skew is reported.
+pub(crate) fn is_wrong(skew_ms: i64) -> bool {
+    skew_ms.saturating_abs() > FUTURE_MS
+}
 /// How many of the log's last entries are searched for the last store time.
 const TIME_ENTRIES_MAX: u64 = 64;
 /// The offset before the first synchronization.

@@ -9,7 +9,7 @@ use raftmq_store::CommitLog;
 use tokio::sync::watch;
 
 use super::median::{Reading, adopt, ceiling, estimate, reading};
-use super::{FUTURE_MS, GroupClock, last_store_time, now_ms};
+use super::{GroupClock, is_wrong, last_store_time, now_ms};
 use crate::network::Network;
 use crate::read_index::configs;
 use crate::types::Raft;
@@ -37,7 +37,7 @@ impl ClockSync {
         loop {
             is_confirmed |= self.round(stored_ms, is_confirmed).await;
             let skew_ms = self.clock.skew_ms();
-            let is_wrong = skew_ms.saturating_abs() > FUTURE_MS;
+            let is_wrong = is_wrong(skew_ms);
             match (was_wrong, is_wrong) {
                 (false, true) => tracing::warn!(
                     skew_ms,

@@ -1,6 +1,7 @@
 //! The generation in which a process speaks to other members.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::RwLock;
 use raftmq_store::State;
@@ -14,13 +15,15 @@ pub(crate) struct Lineage {
     /// `None` for a tool, and for a member that has neither a vote nor a log yet.
     own: RwLock<Option<pb::Generation>>,
     state: Option<Arc<State>>,
+    /// This member is about to restart for a takeover.
+    pub(crate) is_ending: AtomicBool,
 }
 
 impl Lineage {
     pub(crate) fn new(state: Arc<State>) -> Lineage {
         Lineage {
-            own: RwLock::default(),
             state: Some(state),
+            ..Lineage::default()
         }
     }
 

@@ -200,6 +200,8 @@ impl Generations {
             membership_at: survey.newest_membership_at,
             last_store_ms,
             lag_ms,
+            group_ms: None,
+            skew_ms: 0,
         };
         if let Some(tail) = &state.tail {
             reply.is_halted = state.standing.halts;

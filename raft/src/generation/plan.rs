@@ -55,6 +55,10 @@ pub struct TakeoverPlan {
     pub last: LogId,
     /// The store time of its last message in ms since 1970, if one is among its last entries.
     pub last_store_ms: Option<i64>,
+    /// The primary's time, unless the member has restarted since it had contact.
+    pub group_ms: Option<i64>,
+    /// How far its clock is ahead of that, if it is wrong.
+    pub wrong_clock_ms: Option<i64>,
     /// How long ago it last had everything that the primary had, if it knows.
     pub lag_ms: Option<u64>,
     /// The members that take part.
@@ -150,6 +154,8 @@ pub(super) fn plan(
         founder,
         last,
         last_store_ms: Some(report.last_store_ms).filter(|time| *time > 0),
+        group_ms: report.group_ms,
+        wrong_clock_ms: Some(report.skew_ms).filter(|skew| crate::clock::is_wrong(*skew)),
         lag_ms: report.lag_ms,
         participants,
         voters,

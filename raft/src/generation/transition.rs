@@ -262,7 +262,10 @@ impl Generations {
     fn wake(&self, state: &State, why: &str) {
         match state.is_starting {
             true => self.changed.notify_one(),
-            false => self.repair_source.ask_restart(why),
+            false => {
+                self.lineage().is_ending.store(true, Ordering::Relaxed);
+                self.repair_source.ask_restart(why);
+            }
         }
     }
 }

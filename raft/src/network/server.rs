@@ -543,7 +543,12 @@ impl pb::raft_server::Raft for Service {
         let (generations, hears) = (self.parts.generations.clone(), self.hears(LEADER_GONE));
         // On a task of its own: a caller that gives up must not interrupt a change of the files.
         let responded = tokio::spawn(async move { generations.respond(request, hears).await });
-        responded.await.map_err(stopped)?.map(Response::new)
+        let (reply, clock) = (responded.await.map_err(stopped)??, &self.parts.clock);
+        Ok(Response::new(pb::GenerationReply {
+            group_ms: clock.agreed_ms(),
+            skew_ms: clock.skew_ms(),
+            ..reply
+        }))
     }
 
     async fn fetch_entries(

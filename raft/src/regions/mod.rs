@@ -13,6 +13,7 @@ mod order;
 mod steps;
 mod switchover;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::clock::is_wrong;
 use crate::members::Members;
 use crate::proposer::{ProposeError, ProposerHandle};
 use crate::quorum_state::QuorumState;
@@ -61,6 +63,8 @@ pub struct RegionMember {
     pub lag: Option<Duration>,
     /// The same in bytes, if it has responded.
     pub lag_bytes: Option<u64>,
+    /// How far a standby member's clock is ahead of group time, if it is wrong.
+    pub wrong_clock_ms: Option<i64>,
 }
 
 /// What `standbyLagMax` allows.
@@ -85,6 +89,9 @@ pub(crate) struct Regions {
     ordering: tokio::sync::Mutex<()>,
     /// Whether clients are to be routed to this member.
     pub(crate) is_listed: watch::Sender<bool>,
+    pub(crate) is_switching: watch::Sender<bool>,
+    /// How far each learner's clock was ahead of group time at its last response, in ms.
+    skews: Mutex<BTreeMap<u64, i64>>,
 }
 
 impl Regions {
@@ -102,6 +109,8 @@ impl Regions {
             progress: Mutex::default(),
             ordering: tokio::sync::Mutex::default(),
             is_listed: watch::Sender::new(false),
+            is_switching: watch::Sender::new(false),
+            skews: Mutex::default(),
         };
         regions.publish(&regions.layout());
         regions
@@ -154,8 +163,13 @@ impl Regions {
         // A new member learns whether it is a standby from the entry that adds it.
         let is_known = layout.regions.contains_key(&own) || !self.members.options.join;
         let is_listed = is_known && self.serves_clients(layout, own);
-        let replace = |known: &mut bool| std::mem::replace(known, is_listed) != is_listed;
-        self.is_listed.send_if_modified(replace);
+        let is_switching = layout.has_regions() && self.order().is_some();
+        for (sender, value) in [
+            (&self.is_listed, is_listed),
+            (&self.is_switching, is_switching),
+        ] {
+            sender.send_if_modified(|known| std::mem::replace(known, value) != value);
+        }
     }
 
     fn serves_clients(&self, layout: &Layout, id: u64) -> bool {
@@ -169,11 +183,15 @@ impl Regions {
         others
     }
 
-    /// Whether this member is in a standby region that no switchover is moving to.
+    /// Whether this member is a standby outside a switchover, during which both regions have clients.
     pub(crate) fn is_idle_standby(&self) -> bool {
-        let (layout, own) = (self.layout(), self.self_id());
-        let is_target = |order: Order| order.target == layout.region(own);
-        layout.is_standby(own) && !self.order().is_some_and(is_target)
+        !self.serves_clients(&self.layout(), self.self_id())
+    }
+
+    /// A learner's skew, if it is enough to matter once that member votes.
+    fn wrong_clock_ms(&self, id: u64) -> Option<i64> {
+        let skew = self.skews.lock().get(&id).copied();
+        skew.filter(|skew| is_wrong(*skew))
     }
 
     /// Fails while the standby is further behind than `limit`.
@@ -215,6 +233,7 @@ impl Regions {
                 is_standby,
                 lag: is_known.then(|| lags.lag(*id, now)),
                 lag_bytes: lags.lag_bytes(*id).filter(|_| is_known),
+                wrong_clock_ms: self.wrong_clock_ms(*id).filter(|_| is_known),
             }
         };
         let members = layout.regions.iter().filter(|_| layout.has_regions());

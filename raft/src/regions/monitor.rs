@@ -15,9 +15,9 @@ use crate::pb;
 use crate::quorum_state::QuorumState;
 
 const SAMPLE_PERIOD: Duration = Duration::from_millis(50);
-/// The pause between surveys of one member, by the leader and by the standby itself.
+/// The pause between surveys by the leader, and of the leader.
 const SURVEY_PAUSE: Duration = Duration::from_millis(100);
-/// The same by a follower.
+/// The pause between a follower's surveys of a standby member.
 const FOLLOWER_PAUSE: Duration = Duration::from_millis(500);
 
 impl Regions {
@@ -33,7 +33,7 @@ impl Regions {
             tokio::select! {
                 biased;
                 Some((id, sent, reply)) = surveys.next() => {
-                    due.insert(id, Some(Instant::now() + self.survey_pause()));
+                    due.insert(id, Some(Instant::now() + self.survey_pause(id)));
                     if let Some(reply) = reply {
                         self.observe(id, sent, &reply);
                     }
@@ -54,8 +54,8 @@ impl Regions {
         }
     }
 
-    fn survey_pause(&self) -> Duration {
-        match self.leadership().is_some() || self.layout().is_standby(self.self_id()) {
+    fn survey_pause(&self, id: u64) -> Duration {
+        match self.leadership().is_some() || self.layout().voters.contains(&id) {
             true => SURVEY_PAUSE,
             false => FOLLOWER_PAUSE,
         }
@@ -65,26 +65,28 @@ impl Regions {
     fn sample(&self, layout: &Layout, now: Instant) -> Vec<u64> {
         let (store, own, mut lags) = (&self.members.store, self.self_id(), self.lags.lock());
         lags.retain(|id| layout.regions.contains_key(&id));
+        self.skews.lock().retain(|id, _| layout.is_standby(*id));
+        let leader = self.members.transfer.role.borrow().leader;
         if layout.is_standby(own) {
             let has = Extent {
                 index: store.state.applied().map_or(0, |id| id.index),
                 position: store.log.flushed_position(),
             };
             lags.observe(own, has);
-            return Vec::from_iter(self.members.transfer.role.borrow().leader);
+            return Vec::from_iter(leader);
         }
-        // A partitioned follower does not know how long the log is.
-        if *self.quorum_state.borrow() == QuorumState::Led {
+        // A follower asks the leader: its own log may be as far behind as that of the standby.
+        if leader == Some(own) && *self.quorum_state.borrow() == QuorumState::Led {
             let end = Extent {
                 index: store.log.last().map_or(0, |id| id.index),
                 position: store.log.end_position(),
             };
             lags.sample(now, end);
-            layout.voters.iter().for_each(|id| lags.observe_voter(*id));
         }
+        layout.voters.iter().for_each(|id| lags.observe_voter(*id));
         let learners = layout.regions.keys().copied();
         let learners = learners.filter(|id| !layout.voters.contains(id));
-        learners.filter(|id| *id != own).collect()
+        learners.chain(leader).filter(|id| *id != own).collect()
     }
 
     fn observe(&self, id: u64, sent: Instant, reply: &pb::SurveyReply) {
@@ -93,10 +95,15 @@ impl Regions {
             position,
         };
         let mut lags = self.lags.lock();
-        if !self.layout().is_standby(self.self_id()) {
-            lags.observe(id, extent(reply.applied, reply.flushed));
-        } else if reply.leads {
+        if reply.leads {
             lags.sample(sent, extent(reply.last, reply.log_end));
+        } else if !self.layout().is_standby(self.self_id()) {
+            lags.observe(id, extent(reply.applied, reply.flushed));
+            let skew = reply
+                .wall_ms
+                .zip(reply.group_ms)
+                .map(|(own, agreed)| own.saturating_sub(agreed));
+            self.skews.lock().extend(skew.map(|skew| (id, skew)));
         }
     }
 

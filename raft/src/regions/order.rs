@@ -9,6 +9,8 @@ use raftmq_store::State;
 const NAMESPACE: &str = "raftmq.regions";
 /// Value: the wait in ms as a big-endian `u64`, then the target region.
 const SWITCHOVER: &str = "switchover";
+/// Value: the generation of the switchover, as a big-endian `u32`. Earlier versions wrote none.
+const ORDERED_IN: &str = "orderedIn";
 /// Value: the generation in which the standby has caught up, as a big-endian `u32`.
 const CAUGHT_UP: &str = "caughtUp";
 
@@ -30,12 +32,23 @@ impl Order {
         })
     }
 
-    pub(super) fn write(order: Option<&Order>) -> Op {
+    pub(super) fn write(order: Option<&Order>, generation: u32) -> Vec<Op> {
         let encode = |Order { target, wait }: &Order| {
             let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
             [&wait_ms.to_be_bytes(), target.as_bytes()].concat()
         };
-        write(SWITCHOVER, order.map(encode))
+        let generation = order.map(|_| generation.to_be_bytes().to_vec());
+        vec![
+            write(SWITCHOVER, order.map(encode)),
+            write(ORDERED_IN, generation),
+        ]
+    }
+
+    /// Whether the order is from before a takeover, by which an operator has chosen a region since.
+    pub(super) fn is_overruled(state: &State, generation: u32) -> bool {
+        state
+            .kv(NAMESPACE, ORDERED_IN)
+            .is_some_and(|it| *it != generation.to_be_bytes())
     }
 }
 

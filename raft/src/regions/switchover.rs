@@ -38,6 +38,17 @@ pub enum SwitchError {
         /// The group's regions.
         known: String,
     },
+    /// Group time would jump.
+    #[error(
+        "the clocks of {members} differ from group time by about {seconds} s, so a switchover would \
+         deliver timers and expire messages at the wrong time; correct the clocks first"
+    )]
+    Clocks {
+        /// At least half of the target region.
+        members: String,
+        /// The skew of one of them.
+        seconds: i64,
+    },
     /// The order was not replicated.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -67,13 +78,23 @@ impl Regions {
         if layout.voters.is_subset(&members) && self.order().is_none() {
             return Ok(());
         }
+        let wrong = members
+            .iter()
+            .filter_map(|id| Some((*id, self.wrong_clock_ms(*id)?)));
+        let wrong = Vec::from_iter(wrong);
+        if let Some((_, skew_ms)) = wrong.get((members.len() - 1) / 2) {
+            return Err(SwitchError::Clocks {
+                members: names(wrong.iter().map(|(id, _)| *id)),
+                seconds: skew_ms / 1000,
+            });
+        }
         let target = target.to_owned();
-        let order = Order::write(Some(&Order { target, wait }));
+        let order = Order::write(Some(&Order { target, wait }), self.generation());
         Ok(self.propose(term, order).await?)
     }
 
-    async fn propose(&self, term: u64, op: Op) -> Result<(), ProposeError> {
-        let submission = Submission::OpsInTerm(term, vec![op]);
+    async fn propose(&self, term: u64, ops: Vec<Op>) -> Result<(), ProposeError> {
+        let submission = Submission::OpsInTerm(term, ops);
         self.proposer.propose(submission).await.map(drop)
     }
 
@@ -94,6 +115,13 @@ impl Regions {
     }
 
     async fn step(&self, term: u64, order: Order, timer: &mut Timer) -> Result<(), String> {
+        if self
+            .cancel_overruled(term)
+            .await
+            .map_err(|it| it.to_string())?
+        {
+            return Ok(());
+        }
         let layout = self.layout();
         let obstacles = self.obstacles(&layout, &order.target).await;
         let ready = layout.regions.keys().copied();
@@ -138,10 +166,22 @@ impl Regions {
     async fn finish(&self, term: u64, order: &Order) -> Result<(), ProposeError> {
         let _one_at_a_time = self.ordering.lock().await;
         if self.order().as_ref() == Some(order) {
-            self.propose(term, Order::write(None)).await?;
+            self.propose(term, Order::write(None, self.generation()))
+                .await?;
             tracing::info!(region = order.target, "the switchover is complete");
         }
         Ok(())
+    }
+
+    async fn cancel_overruled(&self, term: u64) -> Result<bool, ProposeError> {
+        let _one_at_a_time = self.ordering.lock().await;
+        let is_overruled = Order::is_overruled(&self.members.store.state, self.generation());
+        if is_overruled {
+            self.propose(term, Order::write(None, self.generation()))
+                .await?;
+            tracing::info!("a takeover has cancelled the switchover");
+        }
+        Ok(is_overruled)
     }
 
     fn report(&self, text: String) {
@@ -166,8 +206,8 @@ impl Regions {
                 let (ms, limit_ms) = (began.elapsed().as_millis(), limit.as_millis());
                 (ms > limit_ms).then(|| {
                     format!(
-                        "its round trip exceeds {limit_ms} ms; raise raftElectionTimeoutMinMs and \
-                         raftElectionTimeoutMaxMs on all members"
+                        "its round trip exceeds {limit_ms} ms; if that lasts, raise \
+                         raftElectionTimeoutMinMs and raftElectionTimeoutMaxMs on all members"
                     )
                 })
             });
@@ -204,7 +244,7 @@ impl Regions {
         };
         match wanted == recorded {
             true => Ok(()),
-            false => self.propose(term, write_caught_up(wanted)).await,
+            false => self.propose(term, vec![write_caught_up(wanted)]).await,
         }
     }
 

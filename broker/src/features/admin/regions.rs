@@ -28,6 +28,7 @@ impl Admin {
             is_standby: member.is_standby,
             lag_ms: member.lag.map(ms),
             lag_bytes: member.lag_bytes,
+            wrong_clock_ms: member.wrong_clock_ms,
         };
         let status = self.group.region_status();
         let switchover = |(region, progress)| Switchover { region, progress };

@@ -3,14 +3,17 @@
 //! The leader listens at this address too, on the port and on the one two below, and is registered as broker 0 with it. A client
 //! that loses its leader connects to the same address again and reaches the next leader, without a new route.
 //!
-//! Only one member at a time accepts connections there. Members on one machine share the listening sockets ([`sockets`]), so that
-//! a client that connects during an election waits for the next leader instead of being refused. Members on several machines
-//! cannot: a deposed leader closes its sockets, and the next one binds its own. The sockets are bound without SO_REUSEPORT: with
-//! it, connections could reach a member that does not lead any more. A leader that can neither bind the sockets nor get them from
-//! another member advertises its own address until it can.
+//! Outside a [`switchover`], only one member at a time accepts connections there. Members on one
+//! machine share the listening sockets ([`sockets`]), so that a client that connects during an
+//! election waits for the next leader instead of being refused. Members on several machines cannot:
+//! a deposed leader closes its sockets, and the next one binds its own. The sockets are bound
+//! without SO_REUSEPORT: with it, connections could reach a member that does not lead any more. A
+//! leader that can neither bind the sockets nor get them from another member advertises its own
+//! address until it can.
 
 mod ports;
 mod sockets;
+mod switchover;
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -133,7 +136,7 @@ struct Keeper {
     ports: Ports,
     peers: Vec<u64>,
     tell: watch::Sender<Access>,
-    /// The servers that accept connections; `None` unless this member leads.
+    /// The servers that accept connections; `None` unless this member leads or stands in.
     servers: Mutex<Option<Serving>>,
     /// Servers that accept no connections any more, until their clients have left.
     leaving: Mutex<Vec<Vec<Server>>>,
@@ -156,22 +159,14 @@ impl Keeper {
     }
 
     async fn run(&self) {
-        let mut role = self.group.role();
-        loop {
-            let Ok(term) = role
-                .wait_for(|role| role.serving)
-                .await
-                .map(|role| role.term)
-            else {
-                return;
-            };
+        while let Some(term) = self.stand_in_until_leading().await {
             let mut over = self.group.role();
             let over = over.wait_for(|role| !leads_in(role, term));
             tokio::select! {
                 _ = over => {}
                 () = self.keep_open(term) => {}
             }
-            if self.stop_serving(self.notice()) {
+            if !self.stands_in() && self.stop_serving(self.notice()) {
                 tracing::info!(
                     term,
                     port = self.port(),
@@ -217,8 +212,10 @@ impl Keeper {
     /// Keeps the endpoint open for the leader of `term` whenever it is in touch with a quorum.
     async fn keep_open(&self, term: u64) {
         loop {
-            let servers = self.open(term).await;
-            *self.servers.lock() = Some(servers);
+            if self.servers.lock().is_none() {
+                let servers = self.open(term).await;
+                *self.servers.lock() = Some(servers);
+            }
             self.tell.send_replace(Access::Open(term));
             tracing::info!(term, port = self.port(), "the leader endpoint is open here");
             self.out_of_touch().await;

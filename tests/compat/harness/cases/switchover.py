@@ -51,7 +51,8 @@ class Flow:
         end, outcome = ENDS[0 if commits or self.type != "TRANSACTION" else number % len(ENDS)]
         options: dict[str, dict[str, object]] = {
             "NORMAL": {},
-            "FIFO": {"group": f"g{number % QUEUES}"},
+            # Clients hash differently, so two of them would put one group into two queues.
+            "FIFO": {"group": f"{'h' if producer else 'g'}{number % QUEUES}"},
             "DELAY": {"due": began + TIMER_MS},
             "TRANSACTION": {"transaction": end},
         }
