@@ -57,7 +57,7 @@ pub(crate) fn record(topic: &str, queue_id: i32, offset: u64, body: &[u8]) -> By
     out
 }
 
-fn open(root: &Path) -> Store {
+pub(crate) fn open(root: &Path) -> Store {
     let mut options = StoreOptions::new(root, "g", 0);
     options.segment_bytes = 4096;
     options.prepare_ahead = 0;
@@ -66,7 +66,7 @@ fn open(root: &Path) -> Store {
 }
 
 /// A store of one topic and 30 messages in two queues, four to a segment or so.
-fn make(root: &Path) {
+pub(crate) fn make(root: &Path) {
     let store = open(root);
     let fresh = |id, kind, command_len, body| NewEntry::Fresh {
         id,
@@ -116,7 +116,7 @@ fn make(root: &Path) {
     store.close().unwrap();
 }
 
-fn damage(path: &Path, offset: u64, bytes: &[u8]) {
+pub(crate) fn damage(path: &Path, offset: u64, bytes: &[u8]) {
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(bytes, offset).unwrap();
 }

@@ -2,26 +2,25 @@
 
 mod resend;
 mod sort;
+mod tail;
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use raftmq_broker::options::store_options;
 use raftmq_proto::command::{self, Op};
 use raftmq_proto::message::properties::UNIQ_KEY;
-use raftmq_proto::message::record::{self, RecordRef};
+use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::table;
 use raftmq_raft::Fence;
-use raftmq_store::{CommitLog, EntryKind, Store};
+use raftmq_store::Store;
 use serde_json::json;
 
 use crate::output::Output;
 use crate::{conf_arg, path, read_conf};
 use resend::Sender;
 use sort::{Fate, Outcomes, are_copies, real_topic};
-
-const READ_BYTES: u64 = 4 * 1024 * 1024;
 
 pub(crate) fn command() -> Command {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
@@ -52,7 +51,12 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         )
     })?;
     let store = Store::open(options)?;
-    let (log, first) = (&store.log, fork(&store.log, &fence)?);
+    let (log, has) = (&store.log, |id| fence.has(id));
+    if let Some(purged) = log.purged().filter(|purged| !has(*purged)) {
+        crate::warn([format!(
+            "this log was trimmed up to entry {purged}, after the fork; earlier messages are lost"
+        )]);
+    }
     let sender = given.get_flag("send").then(|| {
         let nameservers = given.get_one::<String>("namesrv").cloned();
         let nameservers = nameservers.unwrap_or_else(|| conf.node.nameservers.addresses.join(";"));
@@ -61,13 +65,19 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     let sender = sender.transpose()?;
     let from = given.get_one::<u64>("from").copied().unwrap_or(0);
     let (mut outcomes, mut changes) = (Outcomes::default(), BTreeSet::new());
-    read(log, first, |ops, records| {
+    let damaged = tail::read(log, has, |ops, records| {
         outcomes.read(ops, records);
         changes.extend(ops.iter().flat_map(lost_changes));
         Ok(())
     })?;
+    if damaged > 0 {
+        crate::warn([format!(
+            "{damaged} damaged entries are skipped. After a power loss, these are usually writes \
+             that this member never acknowledged. Compare with the other members of this region"
+        )]);
+    }
     let (mut messages, mut open) = (0_u64, 0_u64);
-    read(log, first, |ops, records| {
+    tail::read(log, has, |ops, records| {
         for (record, is_copy) in records.iter().copied().zip(are_copies(ops)) {
             let (at, fate) = (record.physical_offset(), outcomes.fate(record, is_copy));
             match (fate, &sender) {
@@ -103,45 +113,9 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     out.value(&json!({
         "messages": messages, "sent": sender.is_some(), "openTransactions": open,
         "lostChanges": changes, "term": last.term, "index": last.index, "rejoins": rejoins,
+        "damagedEntries": damaged,
     }))?;
     out.flush()
-}
-
-/// The index of the first entry that the new log lacks.
-fn fork(log: &CommitLog, fence: &Fence) -> anyhow::Result<u64> {
-    if let Some(purged) = log.purged().filter(|purged| !fence.has(*purged)) {
-        crate::warn([format!(
-            "this log was trimmed up to entry {purged}, after the fork; earlier messages are lost"
-        )]);
-    }
-    let (mut low, mut high) = (log.first_index(), log.next_index());
-    while low < high {
-        let middle = low.midpoint(high);
-        match log.read(middle, middle + 1, None)?.first() {
-            Some(entry) if fence.has(entry.id) => low = middle + 1,
-            _ => high = middle,
-        }
-    }
-    Ok(low)
-}
-
-fn read(
-    log: &CommitLog,
-    mut next: u64,
-    mut visit: impl FnMut(&[Op], &[RecordRef<'_>]) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    while next < log.next_index() {
-        let entries = log.read(next, log.next_index(), Some(READ_BYTES));
-        let entries = entries.context("salvage another member of this region instead")?;
-        ensure!(!entries.is_empty(), "entry {next} cannot be read");
-        next += entries.len() as u64;
-        for entry in entries.iter().filter(|it| it.kind == EntryKind::Data) {
-            let ops = command::Command::decode(entry.command())?.ops;
-            let records = record::records(entry.records_slice());
-            visit(&ops, &records.collect::<Result<Vec<_>, _>>()?)?;
-        }
-    }
-    Ok(())
 }
 
 /// Changes by operators. A lost revocation would go unnoticed.

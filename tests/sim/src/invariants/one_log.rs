@@ -88,7 +88,7 @@ impl Forks {
             }
         }
         let span = begun.last().zip(begun.first()).map(|(a, b)| a.0 - b.0);
-        // A follower that becomes the leader may have been behind when it measured the lag.
+        // A send begins before it reaches the leader, which is when the limit applies.
         if span
             .zip(limit)
             .is_some_and(|(span, limit)| span > limit + SECOND)
@@ -100,8 +100,9 @@ impl Forks {
 }
 
 fn attempts(log: &CommitLog, is_wanted: impl Fn(LogId) -> bool) -> BTreeSet<u64> {
-    let entries = log.read(log.first_index(), log.next_index(), None);
-    let entries = entries.expect("a log without corruption");
+    // A power loss can leave a hole among unflushed entries, and nobody repairs a fenced log.
+    let entries = (log.first_index()..log.next_index()).flat_map(|at| log.read(at, at + 1, None));
+    let entries: Vec<_> = entries.flatten().collect();
     let entries = entries.iter().filter(|entry| is_wanted(entry.id));
     let records = entries.flat_map(|entry| record::records(entry.records_slice()).flatten());
     let messages = records.filter_map(|record| message(record.body()));
