@@ -80,7 +80,8 @@ impl Simulation {
             self.consumers.all[id].actions.push_back(pop);
         }
         let request = self.begin_try(id);
-        self.consume_after(id, PATIENCE);
+        // Retries add work. On a slow network, every response could then come too late.
+        self.consume_after(id, PATIENCE * self.healed.map_or(1, |_| 4));
         let member = &mut self.members[*self.random.pick(&leaders)];
         let Some(life) = &member.life else { return };
         let (alive, said, turn) = (life.alive.clone(), self.said.clone(), turn + 1);
