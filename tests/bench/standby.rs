@@ -1,14 +1,15 @@
-//! The lag of a distant standby region under a steady load.
+//! The lag of a distant standby region under a steady load, and what it costs the leader.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::link::Links;
 use raftmq_tests::wait::pause;
 use raftmq_tests::wire::Connection;
 use raftmq_tests::{calls, standby};
 
+use crate::cost::Cost;
 use crate::rocket::TOPIC;
 use crate::side::SEGMENT_BYTES;
 use crate::work::BATCH;
@@ -28,8 +29,32 @@ pub(crate) fn table(round_trip: Duration, time: Duration) -> Result<String> {
         Links::new()?,
     );
     cluster.create_topic(TOPIC, SENDERS)?;
+    let (_, alone, _) = run(&mut cluster, time, |_| Ok(Duration::ZERO))?;
     standby::add(&mut cluster, &proxies, round_trip)?;
+    let (rate, cost, lags) = run(&mut cluster, time, standby::lag)?;
+    cluster.passed()?;
+    Ok(format!(
+        "\n| standby of three, 1 KiB: round trip | messages/s | median lag | highest lag | \
+         leader's CPU per message | the same without a standby |\n|---|---|---|---|---|---|\n\
+         | {round_trip:?} | {rate:.0} | {:?} | {:?} | {cost:.1?} | {alone:.1?} |\n",
+        lags[lags.len() / 2],
+        lags[lags.len() - 1]
+    ))
+}
+
+/// Messages per second, the leader's CPU time for each, and the lags in ascending order.
+fn run(
+    cluster: &mut Cluster,
+    time: Duration,
+    lag: fn(&Cluster) -> Result<Duration>,
+) -> Result<(f64, Duration, Vec<Duration>)> {
     let leader = cluster.wait_leader()?;
+    let process = [cluster.members[leader]
+        .process
+        .as_ref()
+        .context("no leader")?
+        .pid()];
+    let before = Cost::now(&process, None)?;
     let (address, started) = (&cluster.members[leader].address(), Instant::now());
     let (mut lags, mut messages) = (Vec::new(), 0);
     std::thread::scope(|scope| {
@@ -37,7 +62,7 @@ pub(crate) fn table(round_trip: Duration, time: Duration) -> Result<String> {
         let senders: Vec<_> = (0..SENDERS).map(sender).collect();
         while started.elapsed() < time {
             pause(LOOK_EVERY);
-            lags.push(standby::lag(&cluster)?);
+            lags.push(lag(cluster)?);
         }
         for sender in senders {
             messages += sender
@@ -47,14 +72,9 @@ pub(crate) fn table(round_trip: Duration, time: Duration) -> Result<String> {
         anyhow::Ok(())
     })?;
     let rate = messages as f64 / started.elapsed().as_secs_f64();
+    let cost = Cost::now(&process, None)?.since(&before).servers;
     lags.sort_unstable();
-    cluster.passed()?;
-    Ok(format!(
-        "\n| standby of three, 1 KiB: round trip | messages/s | median lag | highest lag |\n\
-         |---|---|---|---|\n| {round_trip:?} | {rate:.0} | {:?} | {:?} |\n",
-        lags[lags.len() / 2],
-        lags[lags.len() - 1]
-    ))
+    Ok((rate, cost / u32::try_from(messages.max(1))?, lags))
 }
 
 fn send(address: &str, queue: i32, time: Duration) -> Result<usize> {
