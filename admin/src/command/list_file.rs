@@ -3,9 +3,11 @@
 use std::fs;
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-/// Reads a list. A byte-order mark, which some editors write, is ignored.
-pub(super) fn read<T: DeserializeOwned>(path: &str) -> anyhow::Result<Vec<T>> {
+/// Reads a list, or the table of this name in a file of `exportMetadata`. A byte-order mark, which
+/// some editors write, is ignored.
+pub(super) fn read<T: DeserializeOwned>(path: &str, table: &str) -> anyhow::Result<Vec<T>> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -14,7 +16,14 @@ pub(super) fn read<T: DeserializeOwned>(path: &str) -> anyhow::Result<Vec<T>> {
         Err(error) => anyhow::bail!("cannot read {path}: {error}"),
     };
     let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
-    match serde_json::from_slice::<Vec<T>>(text) {
+    let list: serde_json::Result<Vec<T>> = match serde_json::from_slice(text) {
+        Ok(Value::Object(mut export)) => match export.remove(table) {
+            Some(Value::Object(table)) => table.into_values().map(serde_json::from_value).collect(),
+            _ => anyhow::bail!("{path} is no JSON list of settings, and has no {table}"),
+        },
+        _ => serde_json::from_slice(text),
+    };
+    match list {
         Ok(list) if list.is_empty() => anyhow::bail!("{path} is an empty list"),
         Ok(list) => Ok(list),
         Err(error) => anyhow::bail!("{path} is no JSON list of settings: {error}"),

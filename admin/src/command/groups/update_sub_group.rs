@@ -201,7 +201,8 @@ async fn fit_retry_topic(
 }
 
 async fn several(mut call: Call<'_>) -> anyhow::Result<()> {
-    let configs: Vec<SubscriptionGroupConfig> = list_file::read(call.given.required("f"))?;
+    let configs: Vec<SubscriptionGroupConfig> =
+        list_file::read(call.given.required("f"), "subscriptionGroupTable")?;
     let leaders = clusters::chosen(call.admin, call.given).await?;
     let (admin, group_config_list) = (call.admin, configs.clone());
     let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST);

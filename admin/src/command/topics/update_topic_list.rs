@@ -28,7 +28,7 @@ pub(super) const COMMAND: Command = Command {
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
-    let configs: Vec<TopicConfig> = list_file::read(call.given.required("f"))?;
+    let configs: Vec<TopicConfig> = list_file::read(call.given.required("f"), "topicConfigTable")?;
     let leaders = clusters::chosen(call.admin, call.given).await?;
     let (admin, topic_config_list) = (call.admin, configs.clone());
     let change = RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC_LIST);
