@@ -37,6 +37,10 @@ const SAID: &[(&str, &str)] = &[
         "-c RaftCluster -a true -k fileReservedTime -v 72",
     ),
     (
+        "updateQuota",
+        "-c RaftCluster -s Topic:TopicTest --sendMessages 1000",
+    ),
+    (
         "updateLink",
         "-c RaftCluster -l east -f 192.168.1.1:9876 -t TopicTest",
     ),

@@ -32,6 +32,7 @@ const FILES: &[(&str, &str)] = &files![
     "pages/message.js",
     "pages/message-table.js",
     "pages/messages.js",
+    "pages/quotas.js",
     "pages/regions.js",
     "pages/reset.js",
     "pages/topic.js",

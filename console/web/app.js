@@ -10,6 +10,7 @@ import { consumersPage, deadLetterGroupsPage, topicsPage } from "./pages/lists.j
 import { loginForm } from "./pages/login.js";
 import { messagePage } from "./pages/message.js";
 import { messagesPage } from "./pages/messages.js";
+import { quotasPage } from "./pages/quotas.js";
 import { topicPage } from "./pages/topic.js";
 import { href } from "./route.js";
 import { language, setLanguage, t } from "./texts.js";
@@ -49,6 +50,12 @@ const SECTIONS = [
     title: "deadLetters",
     icon: "M3 4h14v4H3zM4 8v8h12V8M8 11h4",
     pages: [deadLetterGroupsPage, deadLettersPage],
+  },
+  {
+    path: "quotas",
+    title: "quotas",
+    icon: "M4 16a7.5 7.5 0 1 1 12 0zM10 12l3-4",
+    pages: [quotasPage],
   },
   {
     path: "access",

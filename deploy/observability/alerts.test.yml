@@ -153,3 +153,14 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaftMQStandbyBehind",member="4"}', value: 1}
           - {labels: '{alertname="RaftMQMemberFenced",member="0"}', value: 1}
+
+  - name: quotas
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_quota_rejected_sends_total{subject="User:calm"}', values: 7x10}
+      - {series: 'raftmq_quota_rejected_sends_total{subject="User:flood"}', values: 0+60x10}
+    promql_expr_test:
+      - expr: sum by (subject) (ALERTS{alertname="RaftMQQuotaRejects",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{subject="User:flood"}', value: 1}

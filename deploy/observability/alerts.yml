@@ -215,3 +215,12 @@ groups:
         annotations:
           summary: "Link {{ $labels.link }} of {{ $labels.group }} has skipped messages within the last hour"
           action: "mqadmin linkStatus -l names the offsets. Keep messages in the source for longer."
+
+      - alert: RaftMQQuotaRejects
+        expr: rate(raftmq_quota_rejected_sends_total[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The quota for {{ $labels.subject }} in {{ $labels.group }} keeps rejecting sends"
+          action: "Raise it with mqadmin updateQuota, or have its producers keep fewer sends in flight."

@@ -237,6 +237,14 @@ codes! {
         RAFT_REGION_STATUS = 41_018,
         /// RaftMQ's own request: moves a broker group's voters and leader to a region.
         RAFT_SWITCH_REGION = 41_019,
+        /// RaftMQ only: removes a topic's messages, and keeps the topic.
+        RAFT_PURGE_TOPIC = 41_020,
+        /// RaftMQ only: sets or removes rates of a quota.
+        RAFT_UPDATE_QUOTA = 41_021,
+        /// RaftMQ only: the quotas, and how often each has applied.
+        RAFT_LIST_QUOTAS = 41_022,
+        DELETE_TOPIC_IN_BROKER_LIST = 5002,
+        DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
     }
 }
 

@@ -50,6 +50,9 @@ pub enum Op {
     /// Applies messages and rows together or not at all. Allowed from feature level 2 on.
     #[prost(message, tag = "10")]
     Step(Step),
+    /// Raises the minimum offsets of a topic's queues. Allowed from feature level 10 on.
+    #[prost(message, tag = "11")]
+    Expire(Expire),
 }
 
 /// Creates or replaces a topic.
@@ -164,6 +167,17 @@ pub struct StartQueue {
     pub offset: u64,
 }
 
+/// Removes the oldest messages from a topic's queues. Their records stay until the log is trimmed.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Expire {
+    /// Topic.
+    #[prost(string, tag = "1")]
+    pub topic: String,
+    /// The new minimum of each queue, by its ID. One outside the queue's bounds changes nothing.
+    #[prost(btree_map = "int32, uint64", tag = "2")]
+    pub minimums: std::collections::BTreeMap<i32, u64>,
+}
+
 /// Messages and rows that are applied together or not at all. Every member refuses a step if one of its messages does not have the next
 /// offset of its queue.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -255,7 +269,7 @@ struct WireCommand {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireOp {
-    #[prost(oneof = "Op", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Op", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     op: Option<Op>,
 }
 

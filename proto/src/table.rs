@@ -57,6 +57,8 @@ tables! {
     LINKS = 11 "links";
     /// How far each link has copied each source queue; see [`crate::link`].
     LINK_CURSORS = 12 "linkCursors";
+    /// Quotas, by subject. The value is [`crate::quota::Rates`] as JSON.
+    QUOTAS = 13 "quotas";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -93,7 +95,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 7 | writes to [`DEDUP`]; an older leader would store duplicates |
 /// | 8 | [`LINKS`]; an older leader would not run them |
 /// | 9 | packed writes to [`DEDUP`], and regions in the membership; an older member would drop both |
-pub const FEATURE_LEVEL_NEWEST: u32 = 9;
+/// | 10 | operation 11, and [`QUOTAS`]; an older leader would not enforce them |
+pub const FEATURE_LEVEL_NEWEST: u32 = 10;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -112,6 +115,10 @@ pub const FEATURE_LEVEL_LINKS: u32 = 8;
 pub const FEATURE_LEVEL_PACKED_KEYS: u32 = 9;
 /// The level from which the membership may record regions.
 pub const FEATURE_LEVEL_REGIONS: u32 = 9;
+/// The level from which the messages of one topic may expire.
+pub const FEATURE_LEVEL_EXPIRY: u32 = 10;
+/// The level from which quotas may be stored.
+pub const FEATURE_LEVEL_QUOTAS: u32 = 10;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

@@ -223,6 +223,13 @@ fn operation(op: &Op) -> Fields {
             ],
         ),
         Op::TrimLog(trim) => ("TrimLog", vec![("position", json!(trim.position))]),
+        Op::Expire(expire) => (
+            "Expire",
+            vec![
+                ("topic", json!(expire.topic)),
+                ("minimums", json!(expire.minimums)),
+            ],
+        ),
         Op::StartQueue(start) => (
             "StartQueue",
             vec![

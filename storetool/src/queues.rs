@@ -51,7 +51,7 @@ impl Queues {
                 let queues = self.next.entry(start.topic.clone()).or_default();
                 queues.entry(start.queue_id).or_insert(start.offset);
             }
-            Op::PutGroup(_)
+            Op::PutGroup(_) | Op::Expire(_)
             | Op::DeleteGroup(_)
             | Op::SaveOffsets(_)
             | Op::PutKv(_)

@@ -22,6 +22,7 @@ mod query_msg_by_id;
 mod query_msg_by_key;
 mod query_msg_by_offset;
 mod query_msg_by_unique_key;
+mod quotas;
 mod regions;
 pub mod rollout;
 mod servers;
@@ -123,6 +124,7 @@ pub fn all() -> Vec<Command> {
     all.extend(members::COMMANDS);
     all.extend(links::COMMANDS);
     all.extend(regions::COMMANDS);
+    all.extend(quotas::COMMANDS);
     all
 }
 

@@ -21,3 +21,16 @@ pub(crate) fn is_of_type(topic: &TopicConfig, kind: &str) -> bool {
         .get("message.type")
         .is_some_and(|it| it == kind)
 }
+
+/// The first few of these names for a warning; `None` if there is none.
+pub(crate) fn listed<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+    const SHOWN_MAX: usize = 10;
+    let mut names = Vec::from_iter(names);
+    names.sort_unstable();
+    match names.split_at_checked(SHOWN_MAX) {
+        Some((shown, more @ [_, ..])) => {
+            Some(format!("{} and {} more", shown.join(", "), more.len()))
+        }
+        _ => (!names.is_empty()).then(|| names.join(", ")),
+    }
+}

@@ -13,8 +13,8 @@ use raftmq_proto::frame::RemotingCommand;
 
 use super::records::{self, FindRecord};
 use super::resources::{
-    acks, assignment, both, cluster, group, group_config, group_list, heartbeat, locks, none,
-    received, request_mode, topic, topic_list,
+    acks, assignment, both, cluster, deleted_groups, deleted_topics, group, group_config,
+    group_list, heartbeat, locks, none, received, request_mode, topic, topic_list,
 };
 use super::{reply, unsupported};
 use crate::base::access::Action::{
@@ -275,6 +275,10 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.admin.update_topics(r)))),
         DELETE_TOPIC_IN_BROKER              => row(Delete, topic, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.admin.delete_topic(r)))),
+        DELETE_TOPIC_IN_BROKER_LIST         => row(Delete, deleted_topics, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.delete_topic_list(r)))),
+        RAFT_PURGE_TOPIC                    => row(Delete, topic, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.purge_topic(r)))),
         GET_ALL_TOPIC_CONFIG                => row(List, cluster, Here,
             Now(|d, _| d.admin.all_topics())),
         GET_TOPIC_CONFIG                    => row(Get, topic, Here,
@@ -293,6 +297,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.admin.update_groups(r)))),
         DELETE_SUBSCRIPTIONGROUP            => row(Delete, group, Leader(Never),
             Later(|d, r| Box::pin(d.admin.delete_group(r)))),
+        DELETE_SUBSCRIPTION_GROUP_LIST      => row(Delete, deleted_groups, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.admin.delete_group_list(r)))),
         GET_ALL_SUBSCRIPTIONGROUP_CONFIG    => row(List, cluster, Here,
             Now(|d, _| d.admin.all_groups())),
         GET_SUBSCRIPTIONGROUP_CONFIG        => row(Get, group, Here,
@@ -341,6 +347,12 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, _| d.admin.region_status())),
         RAFT_SWITCH_REGION                  => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.switch_region(r)))),
+
+        // Quotas. They belong to the cluster, or a topic's owner could lift its own.
+        RAFT_UPDATE_QUOTA                   => row(Update, cluster, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.subscriptions.quotas.update(r)))),
+        RAFT_LIST_QUOTAS                    => row(List, cluster, LeaderElseHere,
+            Now(|d, _| d.subscriptions.quotas.list())),
 
         // Topic links. They write to any topic and hold passwords, so only super users change them.
         RAFT_UPDATE_LINK                    => row(Grant, cluster, ConfirmedLeader(Idempotent),
@@ -632,8 +644,12 @@ mod tests {
                     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST,
                     CLONE_GROUP_OFFSET,
                     UPDATE_AND_GET_GROUP_FORBIDDEN,
+                    DELETE_TOPIC_IN_BROKER_LIST,
+                    DELETE_SUBSCRIPTION_GROUP_LIST,
                     RAFT_RESET_LINK,
                     RAFT_DELETE_LINK,
+                    RAFT_PURGE_TOPIC,
+                    RAFT_UPDATE_QUOTA,
                 ],
             ),
             (
@@ -656,6 +672,7 @@ mod tests {
                     RAFT_TOPIC_SUMMARIES,
                     RAFT_GROUP_SUMMARIES,
                     RAFT_REGION_STATUS,
+                    RAFT_LIST_QUOTAS,
                 ],
             ),
             (

@@ -8,6 +8,7 @@ use raftmq_proto::body::{
 };
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::SendMessageRequestHeader;
+use raftmq_proto::retention::{DeletedGroups, DeletedTopics};
 use serde::de::DeserializeOwned;
 
 use crate::base::access::Resource;
@@ -71,6 +72,26 @@ pub(super) fn topic_list(request: &RemotingCommand) -> Vec<Resource<'_>> {
     body(request, |list: CreateTopicListRequestBody| {
         let topics = list.topic_config_list.into_iter();
         Vec::from_iter(topics.map(|it| Resource::Topic(it.topic_name.into())))
+    })
+}
+
+pub(super) fn deleted_topics(request: &RemotingCommand) -> Vec<Resource<'_>> {
+    body(request, |list: DeletedTopics| {
+        Vec::from_iter(
+            list.topic_list
+                .into_iter()
+                .map(|it| Resource::Topic(it.into())),
+        )
+    })
+}
+
+pub(super) fn deleted_groups(request: &RemotingCommand) -> Vec<Resource<'_>> {
+    body(request, |list: DeletedGroups| {
+        Vec::from_iter(
+            list.group_name_list
+                .into_iter()
+                .map(|it| Resource::Group(it.into())),
+        )
     })
 }
 

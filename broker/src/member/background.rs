@@ -39,12 +39,18 @@ impl Processors {
             let why = "its users and policies may be outdated (accessRulesMaxAgeMillis)";
             guard.is_outdated().then(|| why.to_owned())
         };
+        let (quotas, pulls) = (
+            Arc::clone(&self.dispatch.sends.quotas),
+            Arc::clone(&self.pulls),
+        );
         vec![
             spawn(group.run_probes(Box::new(obstacle))),
             spawn(Arc::clone(&self.access).follow()),
             spawn(Arc::clone(&self.clients).run_expiry()),
             spawn(Arc::clone(&self.offsets).run_saving()),
             spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
+            spawn(Arc::clone(&self.dispatch.sends).run_releases()),
+            spawn(quotas.follow(move || pulls.resume_all_held())),
             spawn(Arc::clone(&self.pulls).run_timeouts()),
             spawn(Arc::clone(&self.pulls).run_leader_changes()),
             spawn(Arc::clone(&self.pulls).run_revocations()),
@@ -89,6 +95,7 @@ impl Processors {
             Arc::clone(&self.dispatch.stalled) as _,
             Arc::clone(&self.dispatch.pops) as _,
             Arc::clone(&self.dispatch.links) as _,
+            Arc::clone(&self.dispatch.admin.expiry) as _,
             Arc::clone(&self.timers) as _,
             Arc::clone(&self.transactions) as _,
             Arc::new(Relocator {

@@ -408,6 +408,12 @@ impl ApplyObserver for Observer {
             waker.topics_changed();
         }
     }
+
+    fn quotas_changed(&self) {
+        if let Some((waker, _)) = self.waker.get() {
+            waker.quotas_changed();
+        }
+    }
 }
 
 /// Takes the place of [`Observer`] when the member stops, as that one's waker holds the group.

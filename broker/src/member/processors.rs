@@ -26,12 +26,14 @@ use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::Dedup;
+use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::links::Links;
 use crate::features::messaging::locks::Locks;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pop::Pops;
 use crate::features::messaging::pull::PullProcessor;
 use crate::features::messaging::pull::hold::HoldTable;
+use crate::features::messaging::quota::Quotas;
 use crate::features::messaging::retention::Retention;
 use crate::features::messaging::send::lookup::GroupLookup;
 use crate::features::messaging::send::message::Stamp;
@@ -110,7 +112,13 @@ impl Processors {
             reject_pull_consumers: node.pull.get().reject_pull_consumers,
             runtime: runtime.clone(),
         });
+        let quotas = Arc::new(Quotas::new(
+            group.clone(),
+            names.broker.clone(),
+            guard.is_on(),
+        ));
         let subscriptions = Arc::new(Subscriptions {
+            quotas: Arc::clone(&quotas),
             group: group.clone(),
             rules: Rules {
                 host: node.advertised.get().host.clone(),
@@ -164,7 +172,19 @@ impl Processors {
         runtime.spawn(Settings::follow_permission(Arc::downgrade(&settings)));
         runtime.spawn(Settings::protect_config(Arc::downgrade(&settings)));
         let dedup = Arc::new(Dedup::new(group.clone(), node.send.clone()));
+        let reserved = Live::new(node.retention.owner(), |settings| {
+            &settings.retention.options.reserved
+        });
+        let expiry = Arc::new(Expiry {
+            group: group.clone(),
+            metadata: metadata.clone(),
+            pops: Arc::clone(&pops),
+            reserved: reserved.clone(),
+            expired: 0.into(),
+            purged: 0.into(),
+        });
         let admin = Arc::new(Admin {
+            expiry,
             group: group.clone(),
             registered: Arc::clone(&registered),
             names: names.clone(),
@@ -190,9 +210,7 @@ impl Processors {
         let transactions = Arc::new(Transactions {
             group: group.clone(),
             config: node.transactions.clone(),
-            reserved: Live::new(node.retention.owner(), |settings| {
-                &settings.retention.options.reserved
-            }),
+            reserved,
             addresses: Arc::clone(&addresses),
             clients: Arc::clone(&clients),
             metadata: metadata.clone(),
@@ -241,6 +259,7 @@ impl Processors {
                 stats: Arc::clone(&stats),
                 timers: Arc::clone(&timers),
                 dedup,
+                quotas,
                 runtime: runtime.clone(),
                 waiting: Mutex::default(),
                 dispatch: Weak::<Dispatch>::clone(dispatch),

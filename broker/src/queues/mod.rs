@@ -8,7 +8,7 @@ mod readers;
 pub(crate) use append::batch;
 pub(crate) use copy::MessageCopy;
 pub(crate) use read::{
-    NotReady, copy_of_record, earliest_store_time, message_at, now, offset_by_time, pending_record,
-    record, record_at, records, store_time_at, units,
+    NotReady, copy_of_record, earliest_store_time, is_expired, message_at, now, offset_by_time,
+    pending_record, record, record_at, records, store_time_at, units,
 };
 pub(crate) use readers::Readers;

@@ -114,6 +114,11 @@ pub(crate) fn message_at(state: &State, physical_offset: u64) -> Option<Bytes> {
     is_there.then_some(bytes)
 }
 
+/// Whether its topic's retention or a purge has removed a record that the log still has.
+pub(crate) fn is_expired(state: &State, record: &RecordRef<'_>) -> bool {
+    record.queue_offset() < waiting(|| state.queue_bounds(record.topic(), record.queue_id())).min
+}
+
 /// When the message at a queue offset was stored; `None` if there is none or it is unreadable.
 pub(crate) fn store_time_at(state: &State, topic: &str, queue_id: i32, offset: u64) -> Option<i64> {
     waiting(|| state.store_time_at(topic, queue_id, offset)).ok()?

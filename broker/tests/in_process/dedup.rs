@@ -16,7 +16,7 @@ use raftmq_proto::table::FEATURE_LEVEL_DEDUP;
 use crate::calls::{command, delete_topic, send_header, succeeds};
 use crate::deferred::{HALF, bodies, end, send, try_send};
 use crate::group::parts;
-use crate::support::{Member, within};
+use crate::support::{Member, until};
 
 const KEY: (&str, &str) = ("DEDUP_KEY", "order-1");
 
@@ -47,15 +47,6 @@ async fn start(more: &str) -> Member {
 fn stored(member: &Member) -> u64 {
     let state = &member.group().store().state;
     state.next_offset("T", 0) + state.next_offset("T", 1)
-}
-
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    within(what, wait).await;
 }
 
 async fn send_with(

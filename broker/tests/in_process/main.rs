@@ -6,6 +6,7 @@ mod atomic;
 mod calls;
 mod dedup;
 mod deferred;
+mod expiry;
 mod group;
 mod grpc;
 mod layers;
@@ -15,6 +16,7 @@ mod messages;
 mod pop;
 #[path = "../../../raft/tests/group/support/ports.rs"]
 mod ports;
+mod quotas;
 mod rewind;
 mod room;
 mod rules;

@@ -22,9 +22,9 @@ use crate::group::parts;
 use crate::support::{Member, within};
 
 #[derive(Debug, Clone)]
-struct Got {
-    body: String,
-    retries: i32,
+pub(crate) struct Got {
+    pub(crate) body: String,
+    pub(crate) retries: i32,
     handle: ReceiptHandle,
 }
 
@@ -65,7 +65,7 @@ async fn receive(member: &Member, request: RemotingCommand) -> Vec<Got> {
     got.collect()
 }
 
-async fn pop(member: &Member, count: i32, invisible: i64, poll: i64) -> Vec<Got> {
+pub(crate) async fn pop(member: &Member, count: i32, invisible: i64, poll: i64) -> Vec<Got> {
     receive(member, pop_request(&wanted(count, invisible, poll))).await
 }
 

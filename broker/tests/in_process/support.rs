@@ -279,3 +279,12 @@ pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T 
         .await
         .unwrap_or_else(|_| panic!("no {what} within {PATIENCE:?}"))
 }
+
+pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let wait = async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    within(what, wait).await;
+}

@@ -11,6 +11,7 @@ mod lists;
 mod messages;
 mod mqadmin;
 mod offsets;
+mod quotas;
 mod record;
 mod scan;
 mod topic;
@@ -185,6 +186,7 @@ async fn read(account: &Account, route: &str, text: &str) -> Result<Value> {
         "message" => messages::show(brokers, query(text)?).await,
         "message/trace" => messages::trace(brokers, query(text)?).await,
         "dead-letters" => lists::consumers(brokers, query(text)?, true).await,
+        "quotas" => quotas::list(brokers).await,
         "users" => access::users(brokers, query(text)?).await,
         "user" => access::user(brokers, query(text)?).await,
         _ => Err(Failure::not_found(format!("there is no GET /api/{route}"))),
@@ -201,10 +203,12 @@ async fn change(console: &Console, account: &Account, route: &str, body: &[u8]) 
         "topic/create" => topic::create(brokers, parse(body)?).await,
         "topic/update" => topic::update(brokers, parse(body)?).await,
         "topic/delete" => topic::delete(brokers, parse(body)?).await,
+        "topic/purge" => topic::purge(brokers, parse(body)?).await,
         "topic/send" => topic::send(brokers, parse(body)?).await,
         "consumer/update" => consumer::update(brokers, parse(body)?).await,
         "consumer/reset" => offsets::reset(brokers, parse(body)?).await,
         "dead-letters/resend" => dead_letters::resend(brokers, parse(body)?).await,
+        "quota/update" => quotas::update(brokers, parse(body)?).await,
         "user/create" => access::save_user(brokers, "createUser", parse(body)?).await,
         "user/update" => access::save_user(brokers, "updateUser", parse(body)?).await,
         "user/delete" => access::delete_user(brokers, parse(body)?).await,

@@ -12,6 +12,7 @@ use raftmq_proto::body::{
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::{name, properties};
+use raftmq_proto::retention::{self, RESERVE_TIME};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -34,6 +35,8 @@ pub(super) struct NewTopic {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Update {
+    /// Empty removes it.
+    reserve_time: Option<String>,
     name: String,
     read_queue_nums: i32,
     write_queue_nums: i32,
@@ -161,6 +164,16 @@ pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
     let groups: Vec<_> = configs.iter().map(|it| it.0.clone()).collect();
     let change = about(request::UPDATE_AND_CREATE_TOPIC, &update.name);
     mqadmin::check(brokers, &groups, change).await?;
+    let attributes = match update.reserve_time.as_deref().map(str::trim) {
+        None => None,
+        Some("") => Some(format!("-{RESERVE_TIME}")),
+        Some(time) => {
+            retention::parse(time).map_err(|it| {
+                Failure::invalid(format!("retention '{time}' is not allowed: {it}"))
+            })?;
+            Some(format!("+{RESERVE_TIME}={time}"))
+        }
+    };
     let mut lines = Vec::new();
     for (group, config) in configs {
         let has = |flag| (config.topic_sys_flag & flag != 0).then_some(true);
@@ -170,6 +183,7 @@ pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
             .with("readQueueNums", update.read_queue_nums)
             .with("writeQueueNums", update.write_queue_nums)
             .with("perm", update.perm)
+            .with_some("attributes", attributes.as_ref())
             .with_some("order", config.order.then_some(true))
             .with_some("unit", has(TOPIC_SYS_FLAG_UNIT))
             .with_some("hasUnitSub", has(TOPIC_SYS_FLAG_UNIT_SUB));
@@ -179,6 +193,15 @@ pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
 }
 
 pub(super) async fn delete(brokers: &Brokers, Named { name }: Named) -> Result<Value> {
+    remove(brokers, "deleteTopic", name).await
+}
+
+pub(super) async fn purge(brokers: &Brokers, Named { name }: Named) -> Result<Value> {
+    remove(brokers, "purgeTopic", name).await
+}
+
+/// Runs a command that needs `Delete` in each cluster that has the topic.
+async fn remove(brokers: &Brokers, command: &'static str, name: String) -> Result<Value> {
     let configs = configs(brokers, &name).await?.complete()?;
     let clusters: BTreeSet<String> = configs.into_iter().map(|it| it.0.cluster).collect();
     if clusters.len() > 1 {
@@ -192,7 +215,7 @@ pub(super) async fn delete(brokers: &Brokers, Named { name }: Named) -> Result<V
         .await?;
     }
     let line = |cluster| {
-        let line = Line::new("deleteTopic").with("clusterName", cluster);
+        let line = Line::new(command).with("clusterName", cluster);
         line.with("topic", &name)
     };
     let lines = clusters.into_iter().map(line).collect();

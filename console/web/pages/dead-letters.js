@@ -9,6 +9,7 @@ import { t } from "../texts.js";
 import { badge, button, card, empty, heading, incomplete, table, whenLoaded } from "../widgets.js";
 import { messageColumns, pageFooter, timeFields, timeRange } from "./message-table.js";
 import { download } from "./message.js";
+import { purge } from "./topic.js";
 
 /** @typedef {import("../api.js").Summary} Summary */
 
@@ -82,6 +83,7 @@ export function deadLettersPage(view) {
       parent: [t("deadLetters"), href(["dead-letters"])],
       actions: [
         button(t("export"), exportAll, "", !page.data?.messages.length),
+        canChange && button(t("purge"), () => purge(view, `%DLQ%${group}`), "danger", !page.data),
         canChange &&
           button(t("resendSelected", count(selected.size)), resend, "primary", !selected.size),
       ],

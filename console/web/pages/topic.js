@@ -71,6 +71,15 @@ function dedupWindows(configs) {
   return [...seconds].map((it) => (it > 0 ? `${count(it)} s` : t("none"))).join(" / ");
 }
 
+/**
+ * The retention time that is enforced, or an empty string.
+ * @param {Config} config
+ */
+function retention({ attributes }) {
+  const value = attributes["reserve.enforced"] ? (attributes["reserve.time"] ?? "") : "";
+  return value === "-1" ? "" : value.replace(/\d$/, "$& h");
+}
+
 /** @type {import("../view.js").Page} */
 export function topicPage(view) {
   const name = view.path[1];
@@ -83,6 +92,7 @@ export function topicPage(view) {
     h("a.button", { href: href(["messages"], { topic: name }) }, t("browseMessages")),
     !view.session.readOnly && [
       button(t("edit"), () => edit(view, name, data.brokers[0].config)),
+      button(t("purge"), () => purge(view, name), "danger"),
       button(t("delete"), () => remove(name, data), "danger"),
       button(t("sendMessage"), () => send(view, name), "primary"),
     ],
@@ -112,6 +122,10 @@ export function topicPage(view) {
         [t("storedLastMinute"), rate(failures.length ? null : sum(brokers, (it) => it.putTps))],
         [t("messageType"), brokers[0].config.attributes["message.type"] ?? t("anyType")],
         [t("dedupWindow"), dedupWindows(brokers.map((it) => it.config))],
+        [
+          t("retention"),
+          [...new Set(brokers.map((it) => retention(it.config) || t("asTheLog")))].join(" / "),
+        ],
         [t("permission"), new Map(permissions()).get(String(brokers[0].config.perm & 6))],
       ]),
       h(
@@ -164,9 +178,10 @@ function edit(view, name, config) {
         t("readQueuesHint"),
       ),
       choice(t("permission"), "perm", permissions(), String(config.perm & 6)),
+      field(t("retention"), "keep", { value: retention(config) }, t("retentionHint")),
     ],
     action: t("save"),
-    async submit({ read, write, perm }) {
+    async submit({ read, write, perm, keep }) {
       toast(
         t("saved"),
         await post("topic/update", {
@@ -174,6 +189,7 @@ function edit(view, name, config) {
           readQueueNums: Number(read),
           writeQueueNums: Number(write),
           perm: Number(perm) | (config.perm & INHERIT),
+          reserveTime: keep === retention(config) ? undefined : keep,
         }),
       );
       view.reload();
@@ -199,6 +215,27 @@ function remove(name, { queues, consumers }) {
       if (values.name.trim() !== name) throw t("nameDiffers", name);
       toast(t("topicDeleted"), await post("topic/delete", { name }));
       location.hash = href(["topics"]);
+    },
+  });
+}
+
+/**
+ * @param {View} view
+ * @param {string} name
+ */
+export function purge(view, name) {
+  openDialog({
+    title: t("purge"),
+    content: [
+      notice("warn", t("purgeEffect", name)),
+      field(t("typeNameToConfirm"), "name", { required: true }),
+    ],
+    action: t("purge"),
+    danger: true,
+    async submit(values) {
+      if (values.name.trim() !== name) throw t("nameDiffers", name);
+      toast(t("purged"), await post("topic/purge", { name }));
+      view.reload();
     },
   });
 }

@@ -225,6 +225,7 @@ fn check_ops(ops: &[Op]) -> Result<(), ProposeError> {
             | Op::PutKv(_)
             | Op::DeleteKv(_)
             | Op::TrimLog(_)
+            | Op::Expire(_)
             | Op::StartQueue(_) => Ok(()),
             Op::Step(step) if step.records == 0 => Ok(()),
             // A step has to be submitted together with its records, as `Submission::Step`.

@@ -69,6 +69,9 @@ pub trait ApplyObserver: Send + Sync + 'static {
     /// Topics were created, changed or deleted, or the group's `brokerName` or feature level
     /// changed.
     fn topics_changed(&self) {}
+
+    /// A row of [`table::QUOTAS`] changed.
+    fn quotas_changed(&self) {}
 }
 
 /// An entry's decoded content. Decoding needs no lock, so it is done before the tables are locked.
@@ -227,6 +230,7 @@ fn added_key<'a>(write: &'a Write, records: &[ParsedRecord<'_>]) -> Option<dedup
 pub(super) struct Changes {
     pub(super) arrivals: Vec<Arrival>,
     pub(super) topics: bool,
+    pub(super) quotas: bool,
     /// Number of writes to rows of pending records.
     pub(super) pending_writes: u64,
     /// Bytes charged for new pending records.
@@ -403,6 +407,7 @@ impl Call<'_> {
         // This table has the `brokerName` under which members are registered: they have to register
         // anew, as after a change of topics.
         self.changes.topics |= *table == table::GROUP;
+        self.changes.quotas |= *table == table::QUOTAS;
         if (*table, &**key) == (table::GROUP, table::FEATURE_LEVEL) {
             let level = value.and_then(|value| u32_at(value, 0));
             self.tables.feature_level = level.unwrap_or(1);
@@ -557,6 +562,12 @@ impl Call<'_> {
                 return is_name(&start.topic)
                     && start.offset <= OFFSET_MAX
                     && tables.start_queue(&start.topic, start.queue_id, start.offset);
+            }
+            Op::Expire(expire) => {
+                let topic = Arc::from(expire.topic);
+                for (queue_id, min) in expire.minimums {
+                    tables.raise_min(&topic, queue_id, min);
+                }
             }
             Op::Step(step) => return self.step(&step, &[]),
         }

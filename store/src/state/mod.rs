@@ -334,6 +334,9 @@ impl State {
             if changes.topics {
                 observer.topics_changed();
             }
+            if changes.quotas {
+                observer.quotas_changed();
+            }
             if !changes.arrivals.is_empty() {
                 observer.arrived(&changes.arrivals);
             }

@@ -242,14 +242,22 @@ impl Tables {
             return;
         }
         queue.trimmed = log_start;
-        if min <= queue.bounds.min {
+        self.raise_min(topic, queue_id, min);
+    }
+
+    /// Drops a queue's units below an offset, unless that is outside its bounds.
+    pub(crate) fn raise_min(&mut self, topic: &Arc<str>, queue_id: i32, min: u64) {
+        let Some(queue) = self.queues.get_mut(topic).and_then(|q| q.get_mut(queue_id)) else {
+            return;
+        };
+        if min <= queue.bounds.min || min > queue.bounds.max {
             return;
         }
         let blocks = queue.bounds.min / BLOCK_UNITS..min / BLOCK_UNITS;
         queue.bounds.min = min;
         self.dirty.any = true;
         if !blocks.is_empty() {
-            self.dirty.trimmed.push((storage_id, blocks));
+            self.dirty.trimmed.push((queue.storage_id, blocks));
         }
         if !queue.dirty {
             queue.dirty = true;

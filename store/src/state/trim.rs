@@ -129,7 +129,9 @@ impl Inner {
         let tables = self.tables.read();
         let queue = tables.queue(&stale.topic, queue_id);
         queue.is_none_or(|queue| {
-            queue.storage_id != stale.storage_id || queue.trimmed != stale.trimmed
+            queue.storage_id != stale.storage_id
+                || queue.trimmed != stale.trimmed
+                || queue.bounds.min != stale.bounds.min
         })
     }
 

@@ -33,7 +33,24 @@ const ENTRIES_BEHIND_MAX: u64 = 10_000;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys of the runtime information in which a member describes a problem, and the remedies.
-const REPORTED: [(&str, &str); 5] = [
+const REPORTED: [(&str, &str); 9] = [
+    (
+        "quotaInert",
+        "turn on authenticationEnabled, or remove the quota with deleteQuota",
+    ),
+    (
+        "quotaRejects",
+        "raise the rate with updateQuota, or have its producers keep fewer sends in flight",
+    ),
+    (
+        "reserveTimeInert",
+        "updateTopic -a +reserve.time=HOURS enforces it, which deletes older messages; \
+         -a -reserve.time removes it",
+    ),
+    (
+        "reserveTimeTooLong",
+        "raise fileReservedTime, or lower the attribute with updateTopic",
+    ),
     (
         "dedupFull",
         "at the limit, new messages to these topics are rejected: raise dedupMemoryMax with \

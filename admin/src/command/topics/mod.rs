@@ -1,6 +1,7 @@
 //! Commands about topics and the groups that read their queues.
 
 mod allocate_mq;
+mod purge_topic;
 mod topic_cluster_list;
 mod update_order_conf;
 mod update_topic_list;
@@ -15,4 +16,5 @@ pub(super) const COMMANDS: &[Command] = &[
     topic_cluster_list::COMMAND,
     update_order_conf::COMMAND,
     allocate_mq::COMMAND,
+    purge_topic::COMMAND,
 ];

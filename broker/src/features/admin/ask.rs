@@ -54,7 +54,8 @@ impl Admin {
         })?;
         let state = &self.group.store().state;
         let record = queues::record_at(state, offset).ok();
-        let record = record.filter(|record| RecordRef::parse(record).is_ok());
+        let is_kept = |it: RecordRef<'_>| !queues::is_expired(state, &it);
+        let record = record.filter(|record| RecordRef::parse(record).is_ok_and(is_kept));
         let record = record.ok_or_else(|| {
             Refusal::error(format!("can not find message by the offset, {offset}"))
         })?;

@@ -1,31 +1,28 @@
-//! Subscription groups: create, change, delete, list (requests 200, 201, 207, 225, 352), and the groups that consume a topic
+//! Subscription groups: create, change, list (requests 200, 201, 225, 352), and the groups that consume a topic
 //! (300).
 
 use raftmq_proto::body::{
     GroupList, SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupWrapper,
 };
 use raftmq_proto::code::response;
-use raftmq_proto::command::{DeleteGroup, Op};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    DeleteSubscriptionGroupRequestHeader, GetAllSubscriptionGroupResponseHeader,
-    GetSubscriptionGroupConfigRequestHeader, QueryTopicConsumeByWhoRequestHeader,
+    GetAllSubscriptionGroupResponseHeader, GetSubscriptionGroupConfigRequestHeader,
+    QueryTopicConsumeByWhoRequestHeader,
 };
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 
 use super::Admin;
-use super::subscriptions::{allow_all, forbidden_table};
+use super::subscriptions::forbidden_table;
 use super::topics::QUEUES_MAX;
 use crate::base::groups::updated;
 use crate::base::limits::check_length;
-use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::features::cluster::metadata_writer::{self, Change};
 
 /// Maximum size of one group's settings in JSON.
 const CONFIG_BYTES_MAX: usize = 64 * 1024;
-/// Longest name in a deletion. Imported groups may have longer names than new ones.
-const DELETED_NAME_MAX: usize = 1024;
 
 impl Admin {
     /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP` (200).
@@ -77,27 +74,6 @@ impl Admin {
         for config in changed {
             log_limited!(info, group = config.group_name, "group created or changed");
         }
-        Ok(RemotingCommand::success())
-    }
-
-    /// Answers `DELETE_SUBSCRIPTIONGROUP` (207).
-    pub(crate) async fn delete_group(&self, request: &RemotingCommand) -> Outcome {
-        let header: DeleteSubscriptionGroupRequestHeader = header(request)?;
-        let group = header.group_name;
-        check_length("groupName", group.len(), DELETED_NAME_MAX)?;
-        let op = Op::DeleteGroup(DeleteGroup {
-            group: group.clone(),
-            clean_offset: header.clean_offset,
-        });
-        let mut changes = allow_all(&self.group.store().state, &group);
-        changes.push(Change::Do(op));
-        if header.clean_offset {
-            let (metadata, group) = (self.metadata.clone(), group.clone());
-            self.offsets.delete_group(metadata, group, changes).await?;
-        } else {
-            self.metadata.apply(changes).await?;
-        }
-        tracing::info!(group, "group deleted");
         Ok(RemotingCommand::success())
     }
 

@@ -79,7 +79,8 @@ impl Admin {
         let offset = u64::try_from(header.offset).ok();
         let record =
             offset.and_then(|offset| queues::record_at(&self.group.store().state, offset).ok());
-        let whole = record.filter(|record| RecordRef::parse(record).is_ok());
+        let is_kept = |it: RecordRef<'_>| !queues::is_expired(&self.group.store().state, &it);
+        let whole = record.filter(|record| RecordRef::parse(record).is_ok_and(is_kept));
         Ok(whole.ok_or(header.offset))
     }
 }

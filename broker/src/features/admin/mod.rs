@@ -5,6 +5,7 @@ mod ask;
 mod cleaning;
 pub(crate) mod connections;
 mod delay_status;
+mod deletions;
 mod exports;
 pub(crate) mod groups;
 pub(crate) mod lag;
@@ -33,6 +34,7 @@ use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::Dedup;
+use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pull::PullProcessor;
 use crate::features::messaging::retention::Retention;
@@ -53,5 +55,6 @@ pub(crate) struct Admin {
     pub(crate) stats: Arc<Stats>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) dedup: Arc<Dedup>,
+    pub(crate) expiry: Arc<Expiry>,
     pub(crate) settings: Arc<Settings>,
 }

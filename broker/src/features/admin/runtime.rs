@@ -55,6 +55,10 @@ impl Admin {
         self.add_health(&mut table);
         self.add_queues(&mut table);
         table.extend(self.dedup.warnings());
+        if self.group.serves() {
+            table.extend(self.expiry.warnings());
+            table.extend(self.pulls.subscriptions.quotas.warnings());
+        }
         let mut table: BTreeMap<String, String> = table
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value))

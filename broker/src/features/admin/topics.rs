@@ -1,4 +1,4 @@
-//! Topics: create, change, delete, list, bounds (requests 17, 18, 21, 202, 215, 305, 351).
+//! Topics: create, change, list, bounds (requests 17, 18, 21, 202, 305, 351).
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,11 @@ use raftmq_proto::body::{
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    CreateTopicRequestHeader, DeleteTopicRequestHeader, GetAllTopicConfigResponseHeader,
-    GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
+    CreateTopicRequestHeader, GetAllTopicConfigResponseHeader, GetTopicConfigRequestHeader,
+    GetTopicStatsInfoRequestHeader,
 };
 use raftmq_proto::message::name;
+use raftmq_proto::retention::{ENFORCED, RESERVE_TIME};
 use raftmq_proto::{dedup, table};
 use raftmq_remoting::log_limited;
 
@@ -46,7 +47,8 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
             "LITE",
         ],
     ),
-    ("reserve.time", &[]),
+    (RESERVE_TIME, &[]),
+    (ENFORCED, &["true"]),
     (dedup::WINDOW, &[]),
 ];
 
@@ -63,7 +65,10 @@ impl Admin {
         let header: CreateTopicRequestHeader = header(request)?;
         let changes = header.attributes.as_deref().unwrap_or_default();
         let config = TopicConfig {
-            attributes: changed_attributes(self.attributes(&header.topic), changes.split(','))?,
+            attributes: changed_attributes(
+                self.attributes(&header.topic),
+                changes.split(',').flat_map(explicit),
+            )?,
             order: header.order,
             perm: header.perm,
             read_queue_nums: header.read_queue_nums,
@@ -145,7 +150,23 @@ impl Admin {
                 "MIXED message type is not supported: enableMixedMessageType = false",
             ));
         }
+        self.check_retention(config)?;
         self.check_dedup(config)
+    }
+
+    /// A retention time that stays as it is must not keep other settings from changing.
+    fn check_retention(&self, config: &TopicConfig) -> Result<(), Refusal> {
+        let (old, new) = (self.attributes(&config.topic_name), &config.attributes);
+        let is_changed = |key| old.get(key) != new.get(key);
+        let is_set =
+            new.contains_key(ENFORCED) && (is_changed(ENFORCED) || is_changed(RESERVE_TIME));
+        match new.get(RESERVE_TIME).filter(|_| is_set) {
+            Some(time) => {
+                self.check_purgeable(&config.topic_name)?;
+                self.expiry.check(time)
+            }
+            None => Ok(()),
+        }
     }
 
     fn check_dedup(&self, config: &TopicConfig) -> Result<(), Refusal> {
@@ -173,24 +194,6 @@ impl Admin {
             )));
         }
         Ok(())
-    }
-
-    /// Answers `DELETE_TOPIC_IN_BROKER` (215). The messages stay in the log until it is trimmed.
-    pub(crate) async fn delete_topic(&self, request: &RemotingCommand) -> Outcome {
-        let header: DeleteTopicRequestHeader = header(request)?;
-        let topic = header.topic;
-        if topic.trim().is_empty() {
-            return Err(Refusal::invalid("The specified topic is blank."));
-        }
-        if self.topics.get().protect_system_topics && system::is_system_topic(&self.names, &topic) {
-            return Err(Refusal::invalid(format!(
-                "The topic[{topic}] is conflict with system topic."
-            )));
-        }
-        self.offsets
-            .delete_topic(self.metadata.clone(), topic)
-            .await?;
-        Ok(RemotingCommand::success())
     }
 
     /// Answers `GET_ALL_TOPIC_CONFIG` (21).
@@ -274,13 +277,28 @@ impl Admin {
 /// The changes that a topic of a list asks for. RocketMQ's tools write `+key` or `-key` as the names of attributes; a name without a
 /// sign, as in a topic's configuration that a tool has read, sets the attribute too.
 fn listed_changes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
-    attributes.iter().map(|(name, value)| {
-        if name.starts_with('-') {
-            name.clone()
-        } else {
-            format!("+{}={value}", name.strip_prefix('+').unwrap_or(name))
-        }
-    })
+    attributes
+        .iter()
+        .flat_map(|(name, value)| match name.chars().next() {
+            Some('-') => explicit(name),
+            Some('+') => explicit(&format!("{name}={value}")),
+            _ => vec![format!("+{name}={value}")],
+        })
+}
+
+/// A change that an operator has written, with what it implies: only that enforces a retention time.
+fn explicit(change: &str) -> Vec<String> {
+    let implied = match change
+        .trim()
+        .split('=')
+        .next()
+        .and_then(|it| it.strip_suffix(RESERVE_TIME))
+    {
+        Some("+") => Some(format!("+{ENFORCED}=true")),
+        Some("-") => Some(format!("-{ENFORCED}")),
+        _ => None,
+    };
+    implied.into_iter().chain([change.to_owned()]).collect()
 }
 
 /// Applies changes like `+key=value` and `-key` to a topic's attributes.
@@ -378,7 +396,10 @@ mod tests {
         };
         assert_eq!(changed(&[]).unwrap(), fifo);
         let both = attributes(&[("message.type", "FIFO"), ("reserve.time", "1")]);
-        assert_eq!(changed(&[("+reserve.time", "1")]).unwrap(), both);
+        assert_eq!(
+            changed(&[("+reserve.time", "1")]).unwrap()[ENFORCED],
+            "true"
+        );
         assert_eq!(changed(&[("reserve.time", "1")]).unwrap(), both);
         assert_eq!(changed(&[("-message.type", "")]).unwrap(), BTreeMap::new());
         assert!(changed(&[("+queue.type", "BatchCQ")]).is_err());

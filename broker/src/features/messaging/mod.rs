@@ -2,12 +2,14 @@
 
 pub(crate) mod bounds;
 pub(crate) mod dedup;
+pub(crate) mod expiry;
 pub mod filter;
 pub(crate) mod links;
 pub(crate) mod locks;
 pub(crate) mod offsets;
 pub(crate) mod pop;
 pub(crate) mod pull;
+pub(crate) mod quota;
 pub(crate) mod retention;
 pub(crate) mod send;
 pub(crate) mod stalled;

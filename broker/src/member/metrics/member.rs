@@ -18,6 +18,7 @@ use super::links::write_links;
 use super::pop::write_pop;
 use super::regions::write_regions;
 use super::security::write_security;
+use super::tenants::{write_expiry, write_quotas};
 use super::top::{NAMES_TOLD, OTHERS, Top};
 use crate::base::counters::Timed;
 use crate::dispatch::Dispatch;
@@ -98,6 +99,8 @@ impl MemberFigures {
         write_pop(page, &dispatch.pops);
         write_dedup(page, &dispatch.sends.dedup, &dispatch.group.store().state);
         write_links(page, &dispatch.links);
+        write_quotas(page, &dispatch.sends.quotas);
+        write_expiry(page, &dispatch.admin.expiry);
         write_regions(page, &dispatch.group);
         write_security(page, &dispatch);
         if dispatch.group.serves() {

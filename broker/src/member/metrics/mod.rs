@@ -11,6 +11,7 @@ mod pop;
 mod regions;
 mod rocketmq;
 mod security;
+mod tenants;
 mod top;
 
 use std::sync::Arc;

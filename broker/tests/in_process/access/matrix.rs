@@ -88,7 +88,11 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[UPDATE_AND_CREATE_TOPIC], topic.clone(), Each(&[(T, "Create")]));
     add(&[UPDATE_AND_CREATE_TOPIC_LIST], create_topics(["X", "Y"], 1),
         Each(&[(T, "Create"), ("Topic:Y", "Create")]));
-    add(&[DELETE_TOPIC_IN_BROKER], topic, Each(&[(T, "Delete")]));
+    add(&[DELETE_TOPIC_IN_BROKER, RAFT_PURGE_TOPIC], topic, Each(&[(T, "Delete")]));
+    add(&[DELETE_TOPIC_IN_BROKER_LIST], json(r#"{"topicList":["X","Y"]}"#),
+        Each(&[(T, "Delete"), ("Topic:Y", "Delete")]));
+    add(&[DELETE_SUBSCRIPTION_GROUP_LIST], json(r#"{"groupNameList":["g","h"]}"#),
+        Each(&[(G, "Delete"), ("Group:h", "Delete")]));
     add(&[UPDATE_AND_CREATE_SUBSCRIPTIONGROUP], json(r#"{"groupName":"g"}"#),
         Each(&[(G, "Create")]));
     add(&[UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST],
@@ -101,10 +105,10 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_BROKER_CONFIG,
           GET_BROKER_RUNTIME_INFO, GET_ALL_CONSUMER_OFFSET, GET_ALL_DELAY_OFFSET, GET_TIMER_METRICS,
           GET_SYSTEM_TOPIC_LIST_FROM_BROKER, GET_ALL_MESSAGE_REQUEST_MODE, RAFT_MEMBER_STATUS,
-          RAFT_REGION_STATUS,
+          RAFT_REGION_STATUS, RAFT_LIST_QUOTAS,
           RAFT_SECURITY_STATUS, RAFT_TOPIC_SUMMARIES, RAFT_GROUP_SUMMARIES, RAFT_LINK_STATUS],
         with(&[]), Each(&[(C, "Get,List")]));
-    add(&[UPDATE_BROKER_CONFIG, CLEAN_EXPIRED_CONSUMEQUEUE, CLEAN_UNUSED_TOPIC,
+    add(&[UPDATE_BROKER_CONFIG, CLEAN_EXPIRED_CONSUMEQUEUE, CLEAN_UNUSED_TOPIC, RAFT_UPDATE_QUOTA,
           DELETE_EXPIRED_COMMITLOG, RAFT_TRANSFER_LEADER, RAFT_CHANGE_MEMBERS, RAFT_SWITCH_REGION],
         with(&[("memberId", "99")]), Each(&[(C, "Update")]));
     add(&[UPDATE_AND_CREATE_ACL_CONFIG, DELETE_ACL_CONFIG, UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
@@ -145,7 +149,7 @@ async fn every_request_needs_exactly_its_permissions() {
     let mut users = HashMap::new();
     add_user(leader, "almighty", &["Allow All *"]).await;
     // Codes without a name too: the table may get a row before `proto` gets the name.
-    for code in (0..5000).chain(41_000..41_100).chain(200_000..200_200) {
+    for code in (0..5100).chain(41_000..41_100).chain(200_000..200_200) {
         let name = request::name(code).unwrap_or("?");
         let Some((request, needs)) = expected.remove(&code) else {
             let response = leader.ask(signed("root", command(code, &[]))).await;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::command::{
-    Command, DeleteGroup, DeleteKv, DeleteTopic, OffsetRow, Op, PutGroup, PutKv, PutTopic,
+    Command, DeleteGroup, DeleteKv, DeleteTopic, Expire, OffsetRow, Op, PutGroup, PutKv, PutTopic,
     SaveOffsets, StartQueue, Step, TrimLog, Write,
 };
 use raftmq_proto::message::{sys_flag, tags_code};
@@ -213,7 +213,19 @@ impl Case {
         let topic = TOPICS[self.random.below(TOPICS.len() as u64) as usize].to_owned();
         let queue_id = self.random.below(QUEUES as u64) as i32;
         let group = GROUPS[self.random.below(2) as usize].to_owned();
-        match self.random.below(19) {
+        match self.random.below(22) {
+            19.. => {
+                let nth = TOPICS
+                    .iter()
+                    .position(|it| *it == topic)
+                    .expect("one of them");
+                let min =
+                    (self.model.next(nth, queue_id) + 2).saturating_sub(self.random.below(12));
+                Op::Expire(Expire {
+                    topic,
+                    minimums: [(queue_id, min)].into(),
+                })
+            }
             0..3 => Op::PutTopic(PutTopic {
                 config_json: TopicConfig::new(&*topic, QUEUES, 6).to_json(),
             }),

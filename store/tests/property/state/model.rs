@@ -67,6 +67,7 @@ struct Message {
 /// Everything a queue ever had.
 #[derive(Clone, Default)]
 struct Queue {
+    has_expired: bool,
     start: u64,
     messages: Vec<Message>,
 }
@@ -157,10 +158,21 @@ impl Model {
             Op::StartQueue(start) => {
                 let queue = self.queues.entry((start.topic.clone(), start.queue_id));
                 let queue = queue.or_default();
-                if !queue.messages.is_empty() {
+                if !queue.messages.is_empty() || queue.has_expired {
                     return false;
                 }
                 queue.start = start.offset;
+            }
+            Op::Expire(expire) => {
+                for (id, min) in &expire.minimums {
+                    if let Some(queue) = self.queues.get_mut(&(expire.topic.clone(), *id))
+                        && (queue.start..=queue.bounds(0).max).contains(min)
+                    {
+                        queue.has_expired |= *min > queue.start;
+                        queue.messages.drain(..(min - queue.start) as usize);
+                        queue.start = *min;
+                    }
+                }
             }
             Op::Step(step) => {
                 for write in &step.writes {

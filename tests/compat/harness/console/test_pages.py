@@ -11,6 +11,7 @@ from ..process import check, run, wait_until
 from .browser import browse
 from .scene import Scene
 
+GET_MIN_OFFSET = 31
 MARKUP = "<img src=x onerror=alert(1)><b>bold</b>"
 FORMULA = "=1+cmd|' /C calc'!A0"
 ORDER = '{"id":9007199254740993,"items":[{"sku":"茶-7","note":"a, b: {c}"}],"tags":[]}'
@@ -39,6 +40,7 @@ def pages(ctx):
                 consumer.finish()
             language_and_theme(browser)
             links(browser, cluster)
+            quotas(browser, scene)
             failover(browser)
             outage(browser, cluster)
 
@@ -84,7 +86,13 @@ def topics(browser, scene):
     window = ["updateTopic", "-c", CLUSTER, "-t", "scratch", "-a", "+dedup.window=120"]
     run([binaries() / "mqadmin", *window, "-n", scene.cluster.namesrv])
     browser.open("topics/scratch")
-    browser.sees("Deduplication window", "120 s")
+    browser.sees("Deduplication window", "120 s", "As the log")
+    browser.submit("Edit", {"Retention": "90m"}, "Save")
+    browser.sees("90m")
+    scene.send("scratch", b"purged")
+    browser.submit("Purge", {"Type the name": "scratch"}, "Purge")
+    first = scene.call(GET_MIN_OFFSET, {"topic": "scratch", "queueId": 0})["offset"]
+    check(first == "1", f"after the purge, the queue begins at {first}")
     browser.submit("Delete", {"Type the name": "scratch"}, "Delete")
     browser.row("orders")
     check([row["name"] for row in scene.api.get("topics")["rows"]] == ["orders"], "not deleted")
@@ -237,6 +245,17 @@ def links(browser, cluster):
     browser.row("east", "Failing", "the source has no topic missing")
     browser.shot("cluster-links")
     run([binaries() / "mqadmin", "deleteLink", *link])
+
+
+def quotas(browser, scene):
+    browser.open("quotas")
+    browser.sees("Nothing is limited.")
+    browser.submit("Add quota", {"Subject": "Group:audit", "Receive, msg/s": "0"}, "Save")
+    browser.row("Group:audit", GROUP, "Paused")
+    browser.shot("quotas")
+    browser.submit("Edit", {"Receive, msg/s": ""}, "Save")
+    browser.sees("Nothing is limited.")
+    check(not scene.api.get("quotas")["quotas"], "the quota is still there")
 
 
 def leader(browser):

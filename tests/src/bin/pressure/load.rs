@@ -76,7 +76,12 @@ async fn send(
     frames: Arc<Vec<Vec<u8>>>,
     until: Instant,
 ) -> Result<(Vec<Duration>, usize)> {
-    const BUSY: [i32; 2] = [response::SYSTEM_BUSY, response::SERVICE_NOT_AVAILABLE];
+    const FLOW_CONTROL: i32 = 215;
+    const BUSY: [i32; 3] = [
+        response::SYSTEM_BUSY,
+        response::SERVICE_NOT_AVAILABLE,
+        FLOW_CONTROL,
+    ];
     let (mut acked, mut refused) = (Vec::new(), 0);
     stream.write_all(&frames.concat()).await.context("send")?;
     let mut sent = vec![Instant::now(); frames.len()];

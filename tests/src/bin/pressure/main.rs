@@ -41,12 +41,13 @@ const ENOUGH: Load = Load {
 };
 const HOT: &str = "Hot";
 const CALM: &str = "Calm";
-const SCENES: [&str; 8] = [
+const SCENES: [&str; 9] = [
     "senders",
     "overload",
     "connections",
     "backlog",
     "hot-topic",
+    "quota",
     "slow-readers",
     "half-frames",
     "held-pulls",
@@ -130,6 +131,7 @@ fn main() -> Result<()> {
                 "slow-readers" => stage.slow_readers().await?,
                 "half-frames" => stage.half_frames().await?,
                 "held-pulls" => stage.held_pulls().await?,
+                "quota" => stage.quota().await?,
                 _ => stage.hot_topic().await?,
             }
         }
@@ -285,6 +287,26 @@ impl Stage {
         )?;
         self.tell("the same beside 4,096 to another topic", &calm)?;
         self.tell("that other topic", &hot)
+    }
+
+    /// The same flood under a quota of 1,000 msg/s.
+    async fn quota(&self) -> Result<()> {
+        let subject = format!("Topic:{HOT}");
+        let limit = |rate| {
+            self.cluster.admin(&[
+                "updateQuota",
+                "-b",
+                &self.address,
+                "-s",
+                &subject,
+                "--sendMessages",
+                rate,
+            ])
+        };
+        limit("1000")?;
+        say("with a quota of 1,000 msg/s on the other topic:");
+        self.hot_topic().await?;
+        limit("none").map(drop)
     }
 }
 

@@ -47,6 +47,8 @@ pub(crate) enum Change {
     MissingGroup(SubscriptionGroupConfig),
     /// Delete the queues that are left of a topic, unless the topic exists.
     UnusedTopic(String),
+    /// Void if the topic has been changed or recreated since these settings were read.
+    IfUnchanged(Arc<TopicConfig>, Op),
     /// An operator's change, carried out as it is.
     Do(Op),
 }
@@ -55,7 +57,7 @@ impl Change {
     /// An estimate of the change's size, in memory and in an entry.
     fn bytes(&self) -> usize {
         match self {
-            Change::Do(op) => size_of::<Change>() + op.encoded_len(),
+            Change::Do(op) | Change::IfUnchanged(_, op) => size_of::<Change>() + op.encoded_len(),
             // One name and default settings.
             _ => 1024,
         }
@@ -246,6 +248,17 @@ pub(crate) fn put_group(config: &SubscriptionGroupConfig) -> Op {
     Op::PutGroup(PutGroup {
         config_json: config.to_json(),
     })
+}
+
+/// Rejects the use of a feature until all members know it.
+pub(crate) fn require_level(state: &State, needed: u32, feature: &str) -> Result<(), Refusal> {
+    match state.feature_level() {
+        level if level >= needed => Ok(()),
+        level => Err(Refusal::invalid(format!(
+            "{feature} needs feature level {needed}, and the broker group has level {level} until \
+             all its members are upgraded (see memberStatus)"
+        ))),
+    }
 }
 
 /// What a failed proposal means to a client.

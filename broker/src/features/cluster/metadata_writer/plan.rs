@@ -1,6 +1,7 @@
 //! Turns requested changes into the operations of one entry, within the limits.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::command::{DeleteTopic, Op};
@@ -144,6 +145,14 @@ impl<'a> Plan<'a> {
             Change::UnusedTopic(topic) => self
                 .lacks(&Key::Topic(topic.clone()))
                 .then_some(Op::DeleteTopic(DeleteTopic { topic })),
+            Change::IfUnchanged(config, op) => {
+                // A recreated topic may have equal settings, but not the same allocation.
+                let is_applied = Arc::ptr_eq(&self.state.topic(&config.topic_name)?, &config);
+                let is_changed = self
+                    .changed
+                    .contains_key(&Key::Topic(config.topic_name.clone()));
+                (is_applied && !is_changed).then_some(op)
+            }
             Change::Do(op) => Some(op),
         }
     }

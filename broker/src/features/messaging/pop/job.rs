@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::base::request::Refusal;
 use crate::features::messaging::filter::Expression;
+use crate::features::messaging::quota::Turn;
 
 pub(super) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
 /// Expanded by the owner, as a small bit set stands for many.
@@ -66,6 +67,10 @@ pub(super) struct Poll {
     /// Where a new group starts.
     pub(super) starts_at_min: bool,
     pub(super) until: Instant,
+    pub(super) arrived: Instant,
+    pub(super) user: Option<Arc<str>>,
+    /// The turn that a quota has it wait for.
+    pub(super) turn: Option<Turn>,
     /// It has not been served yet.
     pub(super) is_new: bool,
     pub(super) is_cancelled: bool,
@@ -82,6 +87,8 @@ pub(super) struct Polled {
     pub(super) popped: Popped,
     /// Messages were popped, or would be.
     pub(super) is_ready: bool,
+    /// There are messages, but a quota allows none yet.
+    pub(super) is_throttled: bool,
     /// Messages beyond the cursors.
     pub(super) rest: u64,
 }

@@ -215,6 +215,14 @@ impl Pops {
         });
     }
 
+    /// Has the subscriptions of a topic close the open messages that have expired.
+    pub(crate) fn note_expiry(&self, topic: &str) {
+        self.with_mailboxes(|them| {
+            let all = them.of_topic(topic).chain(them.of_retry_topic(topic));
+            all.for_each(|it| it.mark_stale());
+        });
+    }
+
     fn with_mailboxes(&self, visit: impl FnOnce(&Registry)) {
         if let Some(owners) = &*self.owners.read() {
             visit(&owners.mailboxes);

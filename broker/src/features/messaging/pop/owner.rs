@@ -60,6 +60,8 @@ pub(super) struct Owner {
     pub(super) turn: usize,
     /// Pops that have delivered messages.
     pub(super) served: u64,
+    /// The average record of the last pop under a quota, in bytes.
+    pub(super) record_size: usize,
     /// The queue count for which all cursors exist, and whether those for gRPC clients do.
     pub(super) started: Option<(i32, bool)>,
     /// Offset and cursor of each queue, as `Offsets` has them.
@@ -115,6 +117,7 @@ impl Owner {
             held: VecDeque::new(),
             turn: 0,
             served: 0,
+            record_size: 64 * 1024,
             started: None,
             reported: HashMap::new(),
             counted: (0, 0),
@@ -245,7 +248,11 @@ impl Owner {
         let now = self.now();
         let is_stale = self.mailbox.is_stale.load(SeqCst) || !self.is_settled(core, now);
         let refresh = refreshed.filter(|_| is_stale).map(|at| at + REFRESH_PAUSE);
-        let until = self.held.iter().map(|poll| poll.until).min();
+        let until = self
+            .held
+            .iter()
+            .map(|it| it.turn.as_ref().map_or(it.until, |turn| turn.at))
+            .min();
         // Without a poll, a message that becomes visible needs no work.
         let visible = until.and_then(|_| core.next_deadline(now));
         let visible = visible.map(|at| Duration::from_millis(at.abs_diff(now.steady_ms)));

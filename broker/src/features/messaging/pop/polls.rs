@@ -17,6 +17,7 @@ use super::source::Stored;
 use crate::base::groups::priority_factor;
 use crate::base::names::is_of_type;
 use crate::base::request::Refusal;
+use crate::features::messaging::quota::{Admission, DELAY_MAX, Receiver};
 use crate::features::messaging::send::checks::group_not_exist;
 
 /// Open messages of one subscription, and of all. Beyond them only retries are delivered.
@@ -53,15 +54,26 @@ impl Owner {
         let (mut kept, instant) = (VecDeque::with_capacity(polls.len()), Instant::now());
         // Once a poll of all queues has found nothing, only a repeated one can find more.
         let (mut is_drained, mut has_notified) = (false, false);
-        while let Some(poll) = polls.pop_front() {
-            let is_over = poll.until <= instant;
+        // One poll of a user waits for a turn. The others would reserve the same messages.
+        let mut throttled = Vec::new();
+        while let Some(mut poll) = polls.pop_front() {
             let is_needless = is_drained || (poll.is_notification && has_notified && !poll.is_new);
             let polled = match &topic {
                 Err(refusal) => Err(refusal.clone()),
                 Ok(_) if poll.is_cancelled => Ok(Polled::default()),
                 Ok(_) if is_needless && !poll.is_new => Ok(Polled::default()),
+                Ok(_)
+                    if throttled.contains(&poll.user)
+                        && poll.turn.is_none()
+                        && !core.knows_attempt(poll.pop.attempt_id, now) =>
+                {
+                    Ok(Polled {
+                        is_throttled: true,
+                        ..Polled::default()
+                    })
+                }
                 Ok((topic, factor)) => {
-                    self.serve(core, topic, *factor, &poll, polls.len() + 1, now)
+                    self.serve(core, topic, *factor, &mut poll, polls.len() + 1, now)
                 }
             };
             let mut polled = match polled {
@@ -71,6 +83,12 @@ impl Owner {
                     continue;
                 }
             };
+            if !polled.is_throttled {
+                poll.turn = None;
+            } else {
+                poll.until = poll.until.max(poll.arrived + DELAY_MAX);
+            }
+            let is_over = poll.until <= instant;
             let exhausted = std::mem::take(&mut polled.popped.exhausted);
             round
                 .dead
@@ -84,8 +102,10 @@ impl Owner {
                 drop(poll.reply.send(Err(full)));
             } else {
                 round.continues |= polled.popped.has_advanced;
-                is_drained |= !is_needless && poll.queue_id < 0;
-                let mut poll = poll;
+                is_drained |= !is_needless && !polled.is_throttled && poll.queue_id < 0;
+                if poll.turn.is_some() {
+                    throttled.push(poll.user.clone());
+                }
                 poll.is_new = false;
                 kept.push_back(poll);
             }
@@ -98,7 +118,7 @@ impl Owner {
         core: &mut Subscription,
         topic: &TopicConfig,
         priority_factor: u64,
-        poll: &Poll,
+        poll: &mut Poll,
         sharers: usize,
         now: Now,
     ) -> Result<Polled, Refusal> {
@@ -107,6 +127,7 @@ impl Owner {
         let retries = priority::retries(settings, priority_factor, self.served);
         let retries = retries.filter(|_| is_of_type(topic, "PRIORITY") && !poll.pop.is_orderly);
         let mut ids = self.queues_of(core, poll);
+        let first_queue = self.turn;
         if retries.is_some() {
             priority::rank(settings, &mut ids);
         } else if poll.queue_id < 0 && !ids.is_empty() {
@@ -125,7 +146,7 @@ impl Owner {
                  {OPEN_MAX} open ones, a broker group {OPEN_TOTAL_MAX}"
             );
         }
-        let pop = Pop {
+        let mut pop = Pop {
             sharers,
             is_full,
             retries: retries.unwrap_or_default(),
@@ -144,6 +165,30 @@ impl Owner {
                 core.probe(&ids, &pop, &mut source, now);
             return Ok(polled);
         }
+        let (quotas, mut turn) = (&self.pops.subscriptions.quotas, None);
+        // A repeated pop was charged already, and has to get all its messages again.
+        if quotas.is_on() && !core.knows_attempt(pop.attempt_id, now) {
+            let receiver = Receiver {
+                user: poll.user.as_deref(),
+                group: &self.group,
+                topic: &self.topic,
+                count: pop.count,
+                size: self.record_size,
+                until: poll.until.max(poll.arrived + DELAY_MAX),
+            };
+            match quotas.admit_receive(&receiver, poll.turn.take()) {
+                Admission::Unlimited => {}
+                Admission::Now(due) => pop.count = turn.insert(due).count(),
+                Admission::Later(later) => {
+                    (polled.is_throttled, polled.popped.has_advanced) =
+                        core.probe(&ids, &pop, &mut source, now);
+                    poll.turn = later;
+                    // Otherwise every other queue would be preferred only by pops that wait.
+                    self.turn = first_queue;
+                    return Ok(polled);
+                }
+            }
+        }
         polled.popped = core.pop(&ids, &pop, &mut source, now);
         polled.is_ready = !polled.popped.messages.is_empty();
         let rest = |id: &i32| Some(source.bounds(*id).1.saturating_sub(core.cursor(*id)?));
@@ -152,6 +197,12 @@ impl Owner {
             .filter(|id| polled.is_ready && **id < topic.read_queue_nums);
         polled.rest = own.filter_map(rest).sum();
         self.served += u64::from(polled.is_ready);
+        if let Some(turn) = turn.filter(|_| polled.is_ready) {
+            let messages = &polled.popped.messages;
+            let bytes = messages.iter().map(|it| it.record.len()).sum();
+            turn.used(messages.len(), bytes);
+            self.record_size = bytes / messages.len();
+        }
         Ok(polled)
     }
 

@@ -41,6 +41,12 @@ const PARSE_FAILED: &str = "parse the consumer's subscription failed";
 const POLL_OVERHEAD: usize = 3072;
 const FILTER_EXPANSION: usize = 100;
 
+#[derive(Clone, Copy)]
+struct Caller<'a> {
+    arrived: Instant,
+    user: Option<&'a str>,
+}
+
 /// Gives a poll an ID, under which the next leader delivers the same messages if the response of
 /// this one is lost.
 pub(crate) fn add_attempt_id(request: &mut RemotingCommand) {
@@ -122,7 +128,13 @@ impl Pops {
         pending.hold(|_| None);
         let pops = Arc::clone(self);
         self.subscriptions.clients.runtime.spawn(async move {
-            let polled = pops.poll(&pending.request, pending.arrived());
+            let polled = pops.poll(
+                &pending.request,
+                Caller {
+                    arrived: pending.arrived(),
+                    user: pending.principal.user(),
+                },
+            );
             let outcome = tokio::select! {
                 biased;
                 refusal = pops.subscriptions.clients.guard.revoked(&pending) => Some(Err(refusal)),
@@ -136,12 +148,12 @@ impl Pops {
         });
     }
 
-    async fn poll(self: &Arc<Self>, request: &RemotingCommand, arrived: Instant) -> Outcome {
+    async fn poll(self: &Arc<Self>, request: &RemotingCommand, caller: Caller<'_>) -> Outcome {
         if request.code == request::NOTIFICATION {
-            return self.notify(request, arrived).await;
+            return self.notify(request, caller).await;
         }
         let header: PopMessageRequestHeader = header(request)?;
-        let (code, polled) = match self.hold(request, &header, arrived).await {
+        let (code, polled) = match self.hold(request, &header, caller).await {
             Ok(polled) if polled.is_ready => (response::SUCCESS, polled),
             Ok(polled) => (response::POLLING_TIMEOUT, polled),
             Err(full) if full.code == response::POLLING_FULL => (full.code, Polled::default()),
@@ -150,7 +162,7 @@ impl Pops {
         self.respond(code, &header, polled)
     }
 
-    async fn notify(self: &Arc<Self>, request: &RemotingCommand, arrived: Instant) -> Outcome {
+    async fn notify(self: &Arc<Self>, request: &RemotingCommand, caller: Caller<'_>) -> Outcome {
         let header: NotificationRequestHeader = header(request)?;
         let as_pop = PopMessageRequestHeader {
             consumer_group: header.consumer_group,
@@ -165,7 +177,7 @@ impl Pops {
             attempt_id: header.attempt_id,
             ..PopMessageRequestHeader::default()
         };
-        let (has_msg, polling_full) = match self.hold(request, &as_pop, arrived).await {
+        let (has_msg, polling_full) = match self.hold(request, &as_pop, caller).await {
             Ok(polled) => (polled.is_ready, false),
             Err(full) if full.code == response::POLLING_FULL => (false, true),
             Err(refusal) => return Err(refusal),
@@ -182,7 +194,7 @@ impl Pops {
         self: &Arc<Self>,
         request: &RemotingCommand,
         header: &PopMessageRequestHeader,
-        arrived: Instant,
+        caller: Caller<'_>,
     ) -> Result<Polled, Refusal> {
         let (group, topic) = (&header.consumer_group, &header.topic);
         let text = header.exp.as_deref().unwrap_or_default();
@@ -218,7 +230,7 @@ impl Pops {
         let held = u64::try_from(header.poll_time)
             .unwrap_or(0)
             .min(HOLD_MAX_MS);
-        let until = arrived + Duration::from_millis(held);
+        let until = caller.arrived + Duration::from_millis(held);
         let (reply, outcome) = oneshot::channel();
         let poll = Poll {
             pop: Pop {
@@ -237,6 +249,9 @@ impl Pops {
             is_from_front,
             starts_at_min: header.init_mode == 0,
             until,
+            arrived: caller.arrived,
+            user: caller.user.map(Arc::from),
+            turn: None,
             is_new: true,
             is_cancelled: false,
             reply,

@@ -61,7 +61,12 @@ impl PullProcessor {
         });
     }
 
-    fn reply(&self, pull: Pull, mut reading: Reading) {
+    fn reply(self: &Arc<Self>, mut pull: Pull, mut reading: Reading) {
+        if self.subscriptions.quotas.is_on()
+            && let Some(until) = self.throttle(&mut pull, &mut reading)
+        {
+            return self.hold_from(pull, u64::MAX, until);
+        }
         let Pull {
             pending,
             header,
@@ -69,6 +74,7 @@ impl PullProcessor {
             group,
             topic,
             role,
+            ..
         } = pull;
         let role = match self.group.serves() {
             true => role,

@@ -43,7 +43,7 @@ impl PullProcessor {
 
     /// Until when a pull is held. The time counts from the pull's arrival, as it may already have been held by a leader that has failed
     /// since.
-    fn deadline(&self, pull: &Pull) -> Instant {
+    pub(super) fn deadline(&self, pull: &Pull) -> Instant {
         let asked = Duration::from_millis(
             u64::try_from(pull.header.suspend_timeout_millis)
                 .unwrap_or(0)
@@ -59,9 +59,15 @@ impl PullProcessor {
 
     /// Holds a pull; one for which the table has no room is rejected. An empty response would make
     /// its client poll in a busy loop.
-    pub(super) fn hold(self: &Arc<Self>, mut pull: Pull) {
-        let (topic, queue_id) = (Arc::clone(&pull.topic), pull.header.queue_id);
+    pub(super) fn hold(self: &Arc<Self>, pull: Pull) {
         let from = u64::try_from(pull.header.queue_offset).unwrap_or(0);
+        let deadline = self.deadline(&pull);
+        self.hold_from(pull, from, deadline);
+    }
+
+    /// Holds a pull until its queue has a message at `from`, or until a deadline.
+    pub(super) fn hold_from(self: &Arc<Self>, mut pull: Pull, from: u64, deadline: Instant) {
+        let (topic, queue_id) = (Arc::clone(&pull.topic), pull.header.queue_id);
         let subscription = pull.header.subscription.as_ref().map_or(0, String::len);
         let request = weight(&pull.pending.request) + subscription;
         let connection = pull.pending.session().cloned();
@@ -70,7 +76,7 @@ impl PullProcessor {
             queue: (Arc::clone(&topic), queue_id),
             from,
             interests: Interest::of(&pull.allowed.filter),
-            deadline: self.deadline(&pull),
+            deadline,
             bytes: POLL_OVERHEAD + request + pull.allowed.filter_bytes(),
         };
         pull.pending.hold(super::farewell::farewell);
@@ -319,5 +325,9 @@ impl ApplyObserver for Waker {
 
     fn topics_changed(&self) {
         self.topics_changed.notify_one();
+    }
+
+    fn quotas_changed(&self) {
+        self.pulls.subscriptions.quotas.changed.notify_one();
     }
 }

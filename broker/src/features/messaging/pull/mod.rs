@@ -16,6 +16,7 @@ mod offsets;
 pub(crate) mod read;
 #[cfg(test)]
 pub(crate) mod tests;
+mod throttle;
 
 use std::sync::Arc;
 
@@ -39,6 +40,7 @@ use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
+use crate::features::messaging::quota::Turn;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::queues::{self, Readers};
 use checks::{Allowed, PullContext, PullRefusal};
@@ -67,6 +69,8 @@ pub(crate) struct Pull {
     group: Arc<str>,
     topic: Arc<str>,
     role: Role,
+    /// The turn that a quota has it wait for.
+    turn: Option<Box<Turn>>,
 }
 
 /// Checks, holds and answers pulls.
@@ -223,6 +227,7 @@ impl PullProcessor {
             group,
             topic,
             role,
+            turn: None,
         };
         if let Some(offset) = self.reset_offset(&pull) {
             self.answer_reset(pull, offset);

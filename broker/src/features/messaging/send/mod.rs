@@ -39,6 +39,7 @@ use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::{Dedup, Held};
+use crate::features::messaging::quota::Quotas;
 use crate::features::messaging::send::lookup::GroupLookup;
 use crate::features::messaging::timers::Timers;
 use crate::features::messaging::timers::due::Due;
@@ -69,6 +70,7 @@ pub(crate) struct SendProcessor {
     pub(crate) stats: Arc<Stats>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) dedup: Arc<Dedup>,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) runtime: Runtime,
     pub(crate) waiting: Mutex<WaitingTable<Waiting>>,
     /// Forwards sends when another member leads. Weak, because the dispatch holds this processor.
@@ -106,7 +108,25 @@ pub(crate) struct Waiting {
 impl SendProcessor {
     /// Handles one send on the leader.
     pub(crate) fn process(self: &Arc<Self>, pending: PendingRequest) {
-        self.start(pending, Tried::default());
+        if !self.quotas.is_on() {
+            self.start(pending, Tried::default());
+        } else if let Some(released) = self.quotas.admit_send(pending) {
+            self.release(released);
+        }
+    }
+
+    /// Continues the sends that a quota has delayed, for as long as the member runs.
+    pub(crate) async fn run_releases(self: Arc<Self>) {
+        self.quotas
+            .release_sends(|released| self.release(released))
+            .await;
+    }
+
+    fn release(self: &Arc<Self>, (pending, rejection): (PendingRequest, Option<Refusal>)) {
+        match rejection {
+            Some(rejection) => self.refuse(pending, rejection),
+            None => self.start(pending, Tried::default()),
+        }
     }
 
     fn start(self: &Arc<Self>, pending: PendingRequest, tried: Tried) {

@@ -16,6 +16,7 @@ use crate::base::names::is_of_type;
 use crate::base::request::Refusal;
 use crate::features::clients::Clients;
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter, is_forbidden};
+use crate::features::messaging::quota::Quotas;
 use crate::features::messaging::send::checks::group_not_exist;
 use rules::Rules;
 
@@ -27,6 +28,7 @@ pub(crate) struct Subscriptions {
     pub(crate) rules: Rules,
     pub(crate) clients: Arc<Clients>,
     pub(crate) metadata: MetadataWriter,
+    pub(crate) quotas: Arc<Quotas>,
 }
 
 impl Subscriptions {

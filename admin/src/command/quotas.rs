@@ -1,0 +1,196 @@
+//! `updateQuota`, `deleteQuota` and `listQuota`. Each broker group has its own quotas.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use raftmq_client::Admin;
+use raftmq_proto::body::{BrokerData, from_json};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::quota::{
+    CHANGED_FIELD, QuotaStatus, RATE_FIELDS, Rates, SUBJECT_FIELD, Subject, UNLIMITED,
+};
+use serde_json::json;
+
+use super::message_text::visible;
+use super::rollout::{Rollout, naming};
+use super::{Call, Command, Running, clusters, concurrently};
+use crate::options::{Need, Opt};
+
+const RESPOND_WITHIN: Duration = Duration::from_secs(5);
+
+const BROKER: Opt = Opt::value(
+    "b",
+    "brokerAddr",
+    Need::OneOf,
+    "the broker group of this member",
+);
+const CLUSTER: Opt = Opt::value(
+    "c",
+    "clusterName",
+    Need::OneOf,
+    "all broker groups of this cluster",
+);
+const SUBJECT: Opt = Opt::value(
+    "s",
+    "subject",
+    Need::Required,
+    "User:NAME, User:* (each user without a quota), Topic:NAME, Group:NAME or Group:NAME@TOPIC",
+);
+
+const fn rate(nth: usize, description: &'static str) -> Opt {
+    Opt::value("", RATE_FIELDS[nth], Need::Optional, description)
+}
+
+pub(super) const COMMANDS: [Command; 3] = [
+    Command {
+        name: "updateQuota",
+        class: "UpdateQuotaCommand",
+        description: "Limit the rates of a user, topic or consumer group in each broker group.",
+        own_options: &[
+            BROKER,
+            CLUSTER,
+            SUBJECT,
+            rate(0, "messages per second, or none"),
+            rate(1, "bytes per second, such as 10MiB, or none"),
+            rate(2, "messages per second, or none; 0 pauses the consumers"),
+            rate(3, "bytes per second, such as 10MiB, or none"),
+        ],
+        run: |call| -> Running<'_> { Box::pin(change(call, false)) },
+    },
+    Command {
+        name: "deleteQuota",
+        class: "DeleteQuotaCommand",
+        description: "Remove all rates of a quota.",
+        own_options: &[BROKER, CLUSTER, SUBJECT],
+        run: |call| -> Running<'_> { Box::pin(change(call, true)) },
+    },
+    Command {
+        name: "listQuota",
+        class: "ListQuotaCommand",
+        description: "Show the quotas, and how often each has delayed or rejected a request.",
+        own_options: &[Opt::value(
+            "c",
+            "clusterName",
+            Need::Optional,
+            "only this cluster",
+        )],
+        run: |call| -> Running<'_> { Box::pin(list(call)) },
+    },
+];
+
+async fn change(mut call: Call<'_>, deletes: bool) -> anyhow::Result<()> {
+    let (admin, given) = (call.admin, call.given);
+    let subject = Subject::parse(given.required("s"))
+        .map_err(|why| anyhow!(why))?
+        .to_string();
+    let value = |field: &str| {
+        if deletes {
+            Some(UNLIMITED)
+        } else {
+            given.value(field)
+        }
+    };
+    Rates::default()
+        .changed(value)
+        .map_err(|why| anyhow!(why))?;
+    ensure!(
+        RATE_FIELDS.into_iter().any(|field| value(field).is_some()),
+        "give at least one of --{}",
+        RATE_FIELDS.join(", --")
+    );
+    let mut change = naming(request::RAFT_UPDATE_QUOTA, SUBJECT_FIELD, &subject);
+    for field in RATE_FIELDS {
+        if let Some(value) = value(field) {
+            change = change.with_field(field, value);
+        }
+    }
+    let (leaders, changes) = (clusters::chosen(admin, given).await?, [change]);
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let update = |address| admin.invoke(address, changes[0].clone(), RESPOND_WITHIN);
+    let mut done = rollout
+        .each(
+            &format!("change of the quota for {subject}"),
+            &leaders.addresses,
+            update,
+        )
+        .await;
+    done.retain(|(_, response)| !deletes || response.ext_fields.get(CHANGED_FIELD) == Some("true"));
+    let brokers = Vec::from_iter(done.iter().map(|(address, _)| address));
+    if !call.json(|| json!({"subject": subject, "brokers": brokers}))? {
+        let verb = if deletes { "deleted" } else { "updated" };
+        for address in &brokers {
+            writeln!(
+                call.out,
+                "{verb} the quota for {} at {address}",
+                visible(&subject)
+            )?;
+        }
+    }
+    rollout.finish_at(&leaders)?;
+    ensure!(!brokers.is_empty(), "there is no quota for {subject}");
+    Ok(())
+}
+
+/// RocketMQ and earlier versions have no quotas.
+async fn ask(admin: &Admin, group: &BrokerData) -> anyhow::Result<Vec<QuotaStatus>> {
+    let failed = || format!("ask broker group {} for its quotas", group.broker_name);
+    let address = group.broker_addrs.values().next().with_context(failed)?;
+    let request = RemotingCommand::request(request::RAFT_LIST_QUOTAS);
+    match admin.invoke(address, request, RESPOND_WITHIN).await {
+        Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => Ok(Vec::new()),
+        outcome => Ok(from_json(&outcome.with_context(failed)?.body.to_bytes())?),
+    }
+}
+
+async fn list(mut call: Call<'_>) -> anyhow::Result<()> {
+    let info = call.admin.cluster_info().await?;
+    let groups = match call.given.value("c") {
+        Some(cluster) => clusters::groups(&info, cluster)?,
+        None => info.broker_addr_table.values().collect(),
+    };
+    let (mut requests, mut quotas, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
+    for group in groups {
+        requests.push(ask(call.admin, group));
+    }
+    for response in concurrently(requests).await {
+        match response {
+            Ok(found) => quotas.extend(found),
+            Err(error) => outcome = outcome.and(Err(error)),
+        }
+    }
+    quotas.sort_by(|a, b| a.subject.cmp(&b.subject));
+    if !call.json(|| json!(quotas))? {
+        let mut line = |subject: &str, group: &str, numbers: &[String]| {
+            write!(call.out, "{subject:<32} {group:<20}")?;
+            numbers
+                .iter()
+                .try_for_each(|it| write!(call.out, " {it:>12}"))?;
+            writeln!(call.out)
+        };
+        let titles = [
+            "Send(msg/s)",
+            "Send(B/s)",
+            "Recv(msg/s)",
+            "Recv(B/s)",
+            "Delayed",
+            "Rejected",
+        ];
+        line(
+            "#Subject",
+            "#Broker Name",
+            &titles.map(|it| format!("#{it}")),
+        )?;
+        for it in &quotas {
+            let counts = [it.delayed_sends + it.delayed_receives, it.rejected_sends];
+            let numbers = it.rates.all().into_iter().chain(counts.map(Some));
+            let numbers = numbers.map(|it| it.map_or_else(|| "-".to_owned(), |it| it.to_string()));
+            line(
+                &visible(&it.subject),
+                &visible(&it.broker_name),
+                &Vec::from_iter(numbers),
+            )?;
+        }
+    }
+    outcome
+}

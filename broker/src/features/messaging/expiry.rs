@@ -1,0 +1,205 @@
+//! Retention by topic, and purges. Both raise the minimum offsets of a topic's queues.
+//!
+//! Invariant: a minimum is applied only in the term in which it was found, and only to the topic
+//! whose settings it was found for. So it never hits a recreated topic or a longer retention.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use raftmq_proto::body::TopicConfig;
+use raftmq_proto::command::{Expire, Op};
+use raftmq_proto::retention::{self, RESERVE_TIME};
+use raftmq_proto::table::FEATURE_LEVEL_EXPIRY;
+use raftmq_raft::Group;
+use raftmq_remoting::log_limited;
+use raftmq_store::{Boundary, State};
+
+use crate::base::names::listed;
+use crate::base::request::Refusal;
+use crate::base::runtime::spawn_blocking;
+use crate::base::time::next_tick;
+use crate::config::running::Live;
+use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter, require_level};
+use crate::features::messaging::pop::Pops;
+use crate::queues;
+
+const TICK: Duration = Duration::from_secs(1);
+/// A topic is checked ten times within its retention time, and at least this often.
+const TICKS_MAX: u64 = 60;
+const TOPICS_AT_ONCE: usize = 4;
+
+pub(crate) struct Expiry {
+    pub(crate) group: Group,
+    pub(crate) metadata: MetadataWriter,
+    pub(crate) pops: Arc<Pops>,
+    /// `fileReservedTime`.
+    pub(crate) reserved: Live<Duration>,
+    /// Messages that this member has removed as the leader.
+    pub(crate) expired: AtomicU64,
+    pub(crate) purged: AtomicU64,
+}
+
+impl Expiry {
+    /// Checks a retention time that is being set.
+    pub(crate) fn check(&self, text: &str) -> Result<(), Refusal> {
+        let rejected = |allowed: &str| {
+            Refusal::invalid(format!(
+                "attribute {RESERVE_TIME} = '{text}' is not allowed: {allowed}"
+            ))
+        };
+        let (Some(time), reserved) = (
+            retention::parse(text).map_err(rejected)?,
+            *self.reserved.get(),
+        ) else {
+            return Ok(());
+        };
+        if time > reserved {
+            let hours = reserved.as_secs() / 3600;
+            return Err(rejected(&format!(
+                "at most fileReservedTime, which is {hours} h"
+            )));
+        }
+        require_level(
+            &self.group.store().state,
+            FEATURE_LEVEL_EXPIRY,
+            RESERVE_TIME,
+        )
+    }
+
+    /// Removes a topic's messages, or those stored before a time, and returns their number.
+    pub(crate) async fn purge(&self, topic: &str, before_ms: Option<i64>) -> Result<u64, Refusal> {
+        let state = &self.group.store().state;
+        require_level(state, FEATURE_LEVEL_EXPIRY, "purgeTopic")?;
+        let config = state.topic(topic).ok_or_else(|| Refusal::no_topic(topic))?;
+        let count = self.remove(config, before_ms).await?;
+        self.purged.fetch_add(count, Relaxed);
+        Ok(count)
+    }
+
+    async fn remove(
+        &self,
+        config: Arc<TopicConfig>,
+        before_ms: Option<i64>,
+    ) -> Result<u64, Refusal> {
+        let (term, state) = (self.group.role().borrow().term, &self.group.store().state);
+        let (own, topic) = (Arc::clone(state), config.topic_name.clone());
+        let found = spawn_blocking(move || find(&own, topic, before_ms)).await;
+        let found = found.map_err(|_ended| Refusal::ending())?;
+        let (expire, count) = found.map_err(|error| Refusal::error(error.to_string()))?;
+        let Some((&queue_id, &min)) = expire.minimums.first_key_value() else {
+            return Ok(0);
+        };
+        let change = Change::IfUnchanged(Arc::clone(&config), Op::Expire(expire));
+        self.metadata.apply_in_term(term, vec![change]).await?;
+        if state.queue_bounds(&config.topic_name, queue_id).min < min {
+            return Err(Refusal::busy(
+                "the topic was changed meanwhile; nothing was done, try again",
+            ));
+        }
+        self.pops.note_expiry(&config.topic_name);
+        Ok(count)
+    }
+
+    async fn expire(&self, config: Arc<TopicConfig>, time: Duration) {
+        let age_ms = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        let before_ms = self.group.clock().now_ms().saturating_sub(age_ms);
+        match self.remove(Arc::clone(&config), Some(before_ms)).await {
+            Ok(count) => drop(self.expired.fetch_add(count, Relaxed)),
+            Err(Refusal { remark, .. }) => {
+                let topic = &config.topic_name;
+                log_limited!(info, topic, remark, "expired messages are not removed yet");
+            }
+        }
+    }
+
+    /// Retention times without effect, for the runtime information.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let (topics, reserved) = (self.group.store().state.topics(), *self.reserved.get());
+        let warning = |key, why, is_hit: &dyn Fn(&TopicConfig) -> bool| {
+            let names = listed(
+                topics
+                    .iter()
+                    .filter(|it| is_hit(it))
+                    .map(|it| &*it.topic_name),
+            )?;
+            Some((
+                key,
+                format!("the {RESERVE_TIME} of {names} has no effect: {why}"),
+            ))
+        };
+        let is_long = |topic: &TopicConfig| retention::of(topic) > Some(reserved);
+        let inert = warning(
+            "reserveTimeInert",
+            "it is not enforced",
+            &retention::is_inert,
+        );
+        let long = warning(
+            "reserveTimeTooLong",
+            "it exceeds fileReservedTime",
+            &is_long,
+        );
+        inert.into_iter().chain(long)
+    }
+}
+
+/// The new minimums, and how many messages are below them. Reads the disk.
+fn find(
+    state: &State,
+    topic: String,
+    before_ms: Option<i64>,
+) -> raftmq_store::Result<(Expire, u64)> {
+    let (mut minimums, mut count) = (BTreeMap::new(), 0);
+    // A topic that was shrunk has messages beyond its configured queues.
+    for id in 0..=state.last_queue_id(&topic).unwrap_or(-1) {
+        let bounds = state.queue_bounds(&topic, id);
+        let min = match before_ms {
+            None => bounds.max,
+            Some(time) if queues::store_time_at(state, &topic, id, bounds.min) >= Some(time) => {
+                continue;
+            }
+            Some(time) => queues::offset_by_time(state, &topic, id, time, Boundary::Lower)?,
+        };
+        if min > bounds.min {
+            minimums.insert(id, min);
+            count += min - bounds.min;
+        }
+    }
+    Ok((Expire { topic, minimums }, count))
+}
+
+impl LeaderService for Expiry {
+    fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (state, mut version, mut topics) = (&self.group.store().state, None, Vec::new());
+            for tick in 0_u64.. {
+                next_tick(TICK).await;
+                if state.feature_level() < FEATURE_LEVEL_EXPIRY {
+                    continue;
+                }
+                let current = state.topic_version();
+                if version.replace(current) != Some(current) {
+                    let all = state.topics().into_iter();
+                    topics = all
+                        .filter_map(|it| Some((retention::of(&it)?, it)))
+                        .collect();
+                }
+                let mut due = Vec::new();
+                // The index spreads the topics over their period.
+                for (turn, (time, config)) in (tick..).zip(&topics) {
+                    if turn.is_multiple_of((time.as_secs() / 10).clamp(1, TICKS_MAX)) {
+                        due.push(self.expire(Arc::clone(config), *time));
+                    }
+                }
+                futures::stream::iter(due)
+                    .buffer_unordered(TOPICS_AT_ONCE)
+                    .count()
+                    .await;
+            }
+        })
+    }
+}

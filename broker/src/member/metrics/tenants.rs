@@ -1,0 +1,61 @@
+//! The metrics of quotas and of retention by topic.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use raftmq_metrics::Page;
+use raftmq_proto::quota::RATE_FIELDS;
+
+use crate::features::messaging::expiry::Expiry;
+use crate::features::messaging::quota::Quotas;
+
+pub(super) fn write_quotas(page: &mut Page, quotas: &Quotas) {
+    for quota in quotas.statuses() {
+        let subject = ("subject", &*quota.subject);
+        for (name, rate) in RATE_FIELDS.into_iter().zip(quota.rates.all()) {
+            if let Some(rate) = rate {
+                page.gauge(
+                    "raftmq_quota_limit",
+                    "A quota's rate per second.",
+                    &[subject, ("rate", name)],
+                    rate,
+                );
+            }
+        }
+        for (name, help, count) in [
+            (
+                "raftmq_quota_delayed_sends_total",
+                "Sends that a quota has delayed.",
+                quota.delayed_sends,
+            ),
+            (
+                "raftmq_quota_rejected_sends_total",
+                "Sends that a quota has rejected.",
+                quota.rejected_sends,
+            ),
+            (
+                "raftmq_quota_delayed_receives_total",
+                "Times that a quota has delayed a pull or pop.",
+                quota.delayed_receives,
+            ),
+        ] {
+            page.counter(name, help, &[subject], count);
+        }
+    }
+}
+
+pub(super) fn write_expiry(page: &mut Page, expiry: &Expiry) {
+    let help = "Messages that reserve.time has removed.";
+    page.counter(
+        "raftmq_messages_expired_total",
+        help,
+        &[],
+        expiry.expired.load(Relaxed),
+    );
+    let help = "Messages that purgeTopic has removed.";
+    page.counter(
+        "raftmq_messages_purged_total",
+        help,
+        &[],
+        expiry.purged.load(Relaxed),
+    );
+}
