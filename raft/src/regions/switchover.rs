@@ -122,6 +122,11 @@ impl Regions {
         {
             return Ok(());
         }
+        // Only one of the new voters can finish it, so leadership must not be moved away from them.
+        if self.members.membership().get_joint_config().len() > 1 {
+            self.report("waiting for an earlier change of voters to finish".to_owned());
+            return Ok(());
+        }
         let layout = self.layout();
         let obstacles = self.obstacles(&layout, &order.target).await;
         let ready = layout.regions.keys().copied();

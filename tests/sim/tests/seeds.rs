@@ -134,9 +134,11 @@ fn seeds_with_takeovers_stay_fixed() {
 }
 
 /// The old region kept the leadership after a switchover, and so left the routes without a leader.
+/// A switchover that was reversed during joint consensus moved the leadership back and forth.
 #[test]
 fn seeds_with_switchovers_stay_fixed() {
     replay(&["126"], &["--regions", "--pop", "--dedup"]);
+    replay(&["1606"], &["--regions"]);
 }
 
 fn replay(seeds: &[&str], options: &[&str]) {
