@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -96,7 +97,7 @@ struct Fetched {
 impl LogRepair {
     /// Repairs all holes of the log, and returns once there are none. With `before_start`, the Raft
     /// core does not run yet: this process has acknowledged nothing, so the log may be truncated at
-    /// a hole whose entries no quorum can have.
+    /// a hole whose entries no quorum can have, and a takeover ends the repair early.
     ///
     /// Holes of which no member needs the entries any more stay: they go when the log is trimmed here, too.
     ///
@@ -115,6 +116,10 @@ impl LogRepair {
             }
             if let Some(reason) = self.store.poisoned() {
                 return Err(reason);
+            }
+            let is_taken_over = &self.network.identity.lineage.is_ending;
+            if before_start && is_taken_over.load(Ordering::Relaxed) {
+                return Ok(());
             }
             let answers = self.network.survey_others().await;
             if before_start {

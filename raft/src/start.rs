@@ -195,6 +195,13 @@ pub(crate) async fn start(
             .run(true)
             .await
             .map_err(|reason| storage(&reason))?;
+        // After a takeover, the members that could repair this log may be gone.
+        if !store.log.holes().is_empty() && generations.hold_again().await {
+            let settled = generations.settle().await;
+            settled.map_err(|error| storage(&error))?;
+            voter_state_tx.send_replace(VoterState::at_start(&store, &vote));
+            continue;
+        }
         let log_storage = LogStorage::new(
             store.log.clone(),
             store.state.clone(),

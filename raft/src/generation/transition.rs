@@ -52,6 +52,18 @@ impl Generations {
         }
     }
 
+    /// Whether a takeover has concerned this member since [`Self::settle`], which must then run
+    /// again. The restart that the takeover has requested cannot happen before the start is over.
+    pub(crate) async fn hold_again(&self) -> bool {
+        assert!(
+            self.network.raft.get().is_none(),
+            "the Raft core is running"
+        );
+        let mut state = self.state.lock().await;
+        state.is_starting = self.lineage().is_ending.swap(false, Ordering::Relaxed);
+        state.is_starting
+    }
+
     /// Takes the steps that are due. A crash after any write leads here again.
     async fn advance(&self, state: &mut State) -> Result<()> {
         let is_later = |later: &pb::Generation| later.number > self.lineage().number();

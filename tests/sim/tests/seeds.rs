@@ -128,9 +128,10 @@ fn seeds_with_partial_faults_stay_fixed() {
 
 /// A new leader queued sends beyond `standbyLagMax`.
 /// A member joined a takeover with two uncommitted memberships that the new log lacked.
+/// A member that waited for the repair of its log was never fenced.
 #[test]
 fn seeds_with_takeovers_stay_fixed() {
-    replay(&["14", "81"], &["--takeover"]);
+    replay(&["14", "81", "2973"], &["--takeover"]);
 }
 
 /// The old region kept the leadership after a switchover, and so left the routes without a leader.
