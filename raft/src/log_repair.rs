@@ -204,7 +204,8 @@ impl LogRepair {
                                 unflushed = missing.unflushed,
                                 "damage in the log, and no other member has what belongs there. If their logs \
                                 begin later, delete this member's store: it is seeded again. Else \
-                                raftVoteDespiteLoss=true gives it up: {}",
+                                raftVoteDespiteLoss=true gives it up. After a takeover, do \
+                                neither: wait until it is fenced, and salvage it: {}",
                                 hole.what);
                         }
                     }
