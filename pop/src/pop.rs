@@ -319,9 +319,18 @@ impl Subscription {
         }
     }
 
-    fn choose_again<S: Source>(&self, choice: &mut Choice<'_, S>) {
-        for (id, queue) in &self.queues {
+    fn choose_again<S: Source>(&mut self, choice: &mut Choice<'_, S>) {
+        for (id, queue) in &mut self.queues {
+            if choice.pop.is_orderly {
+                queue.keep_order(true);
+            }
             for offset in queue.of_attempt(choice.pop.attempt_id, choice.now.steady_ms) {
+                // An earlier message of its key may have expired, and is then not repeated.
+                let taken = &choice.popped.messages;
+                let is_taken = |at| taken.iter().any(|it| (it.queue, it.offset) == (*id, at));
+                if choice.pop.is_orderly && !queue.predecessors(offset).all(is_taken) {
+                    continue;
+                }
                 // Skipping a message could break the order.
                 let Some((state, record)) =
                     queue.get(offset).zip(choice.source.record(*id, offset))

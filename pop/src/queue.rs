@@ -111,6 +111,15 @@ impl Queue {
         block.map_or(0, |block| block.key(offset))
     }
 
+    /// The open messages of the same key before one, while the queue is popped in order.
+    pub(crate) fn predecessors(&self, offset: u64) -> impl Iterator<Item = u64> {
+        let front = self
+            .order
+            .iter()
+            .flat_map(move |it| it.front(self.key(offset)));
+        front.take_while(move |it| *it < offset)
+    }
+
     /// The first open message of a key, while the queue is popped in order.
     fn first_of(&self, key: u32) -> Option<u64> {
         self.order.as_ref()?.front(key).next()

@@ -454,3 +454,25 @@ fn ranked_retries_come_first_or_last() {
         assert_eq!(places.collect::<Vec<_>>(), expected);
     }
 }
+
+#[test]
+fn a_repeated_pop_does_not_overtake_an_expired_message() {
+    let mut world = World::new(Log { length: 2, keys: 1 }, true);
+    let mut pop = |count, invisible_ms| {
+        let pop = Pop {
+            count,
+            invisible_ms,
+            attempt_id: 7,
+            is_orderly: true,
+            attempts_max: 9,
+            ..Pop::default()
+        };
+        world.now.steady_ms += 100;
+        let popped = world.core.pop(&[0], &pop, &mut world.log, world.now);
+        Vec::from_iter(popped.messages.iter().map(|it| it.offset))
+    };
+    assert_eq!(pop(2, 250), [0, 1]);
+    assert_eq!(pop(1, 50), [0]);
+    assert!(pop(2, 250).is_empty());
+    assert_eq!(pop(2, 250), [0, 1]);
+}
