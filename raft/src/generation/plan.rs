@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_store::LogId;
 
-use super::rules::{FOUNDER_MAX, ROUND_MAX, contains, generation_of, round_of};
+use super::rules::{FOUNDER_MAX, ROUND_MAX, contains, generation_of, needed, round_of};
 use crate::encoding::from_membership;
 use crate::members::names;
 use crate::pb::GenerationReply;
@@ -133,14 +133,23 @@ pub(super) fn plan(
         let is_fit = *id <= FOUNDER_MAX
             && members.contains(id)
             && current.all(|(_, other)| has_all_of(report, other));
-        is_fit.then_some((entry(report.last)?, *id, report, members))
+        let fits = |(id, other): &(&u64, &GenerationReply)| {
+            let needed = needed(&report.ends, entry(other.last), entry(other.committed));
+            members.contains(id) && (report.ends.is_empty() || contains(&report.ends, needed))
+        };
+        let participants: BTreeSet<u64> = local().filter(fits).map(|(id, _)| *id).collect();
+        let is_majority = participants.len() > members.len() / 2;
+        is_fit.then_some((
+            (is_majority, entry(report.last)?, *id),
+            report,
+            members,
+            participants,
+        ))
     });
-    let best = candidates.max_by_key(|(last, id, ..)| (*last, *id));
-    let (last, founder, report, members) =
+    let best = candidates.max_by_key(|(rank, ..)| *rank);
+    let ((is_majority, last, founder), report, members, participants) =
         best.ok_or_else(|| TakeoverError::NoMember(region.to_owned()))?;
-    let fitting = local().filter(|(id, other)| members.contains(id) && has_all_of(report, other));
-    let participants: BTreeSet<u64> = fitting.map(|(id, _)| *id).collect();
-    let voters = match participants.len() > members.len() / 2 {
+    let voters = match is_majority {
         true => members,
         false if allows_minority => participants.clone(),
         false => {
@@ -198,6 +207,21 @@ mod tests {
             plan(&reports.into(), "west", false).unwrap().founder
         };
         assert_eq!([founder((5, 99)), founder((5, 100))], [3, 4]);
+    }
+
+    /// Two operators have each used `--minority`, and n5 has lost its commit index.
+    #[test]
+    fn a_member_of_a_sibling_generation_keeps_its_entries() {
+        let [of_4, of_5] = [1028 << 32 | 1, 1029 << 32 | 1];
+        let reports = [
+            report(3, &[(1, 9)], (1, 9)),
+            report(4, &[(1, 9), (of_4, 20)], (of_4, 20)),
+            report(5, &[(1, 9), (of_5, 12)], (1, 9)),
+        ];
+        assert_eq!(
+            plan(&reports.into(), "west", false).unwrap().participants,
+            [3, 4].into()
+        );
     }
 
     #[test]

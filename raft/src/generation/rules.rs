@@ -41,6 +41,24 @@ pub(super) fn contains(ends: &[pb::LogId], entry: Option<LogId>) -> bool {
     entry.is_none_or(has)
 }
 
+/// The entry of a halted participant that a log with these `ends` must have.
+///
+/// Its commit index is only a lower bound: a power loss sets it back. So its later entries may go
+/// only if that log ends in their generation, where Raft's rules compare them, or if they merely
+/// founded one.
+pub(super) fn needed(
+    ends: &[pb::LogId],
+    last: Option<LogId>,
+    committed: Option<LogId>,
+) -> Option<LogId> {
+    let is_void = |last: &LogId| {
+        let generation = generation_of(last.term);
+        let replaces = |end: &pb::LogId| generation_of(end.term) == generation;
+        last.term == floor(generation).term || ends.last().is_some_and(replaces)
+    };
+    last.filter(|it| !is_void(it)).or(committed)
+}
+
 /// What a member knows about itself.
 #[derive(Clone, Copy)]
 pub(super) struct Own {
@@ -70,9 +88,8 @@ pub(super) fn judge(own: &Own, later: &pb::Generation) -> Verdict {
         return Verdict::Ignore;
     }
     let took_part = own.promise.lineage == later.lineage;
-    // The takeover has seen a participant's uncommitted entries, and has chosen a better log.
     let needed = match took_part && own.is_halted {
-        true => own.committed,
+        true => needed(&later.ends, own.last, own.committed),
         false => own.last,
     };
     let fits = contains(&later.ends, needed);

@@ -30,6 +30,11 @@ impl Census {
         lasts.any(|last| last.index > 0)
     }
 
+    /// Whether all voters have responded, and none has any entry.
+    pub(super) fn is_blank(&self) -> bool {
+        !self.has_membership && self.longest_log().is_none() && self.missing().is_empty()
+    }
+
     /// The other voters whose term is unknown.
     pub(super) fn missing(&self) -> BTreeSet<u64> {
         let reported = |id: &u64| self.replies.get(id).is_some_and(reports_term);

@@ -86,6 +86,24 @@ impl VotingRecovery {
             return self.recover().await;
         }
         self.form().await;
+        self.await_first_entry().await
+    }
+
+    /// A member that has voted cannot form the group. So if the first candidate loses its log before
+    /// it leads, no member could. This one then discards its vote, as a wiped member would have.
+    async fn await_first_entry(&self) -> Option<()> {
+        let is_empty = || self.store.log.next_index() == 0;
+        while is_empty() {
+            tokio::time::sleep(UNLED).await;
+            if is_empty() && self.census().await?.is_blank() {
+                self.set(VoterState::Undecided);
+                let vote = self.vote.clone();
+                save(move || vote.discard_at_restart()).await?;
+                self.repair_source
+                    .ask_restart("no member has the group's first entry");
+                break;
+            }
+        }
         Some(())
     }
 

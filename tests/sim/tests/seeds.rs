@@ -121,7 +121,10 @@ fn seeds_with_partial_faults_stay_fixed() {
         "7965",
         // A member waited for corrupt entries that a later leader had replaced, while a second
         // member was recovering.
-        "9277", "17935",
+        "9277",
+        "17935",
+        // The first candidate lost its log, and the others could not form a group after voting.
+        "20224 --link",
     ];
     replay(&seeds, &[]);
 }
@@ -129,9 +132,10 @@ fn seeds_with_partial_faults_stay_fixed() {
 /// A new leader queued sends beyond `standbyLagMax`.
 /// A member joined a takeover with two uncommitted memberships that the new log lacked.
 /// A member that waited for the repair of its log was never fenced.
+/// A member that had lost its commit index dropped acknowledged entries of a sibling generation.
 #[test]
 fn seeds_with_takeovers_stay_fixed() {
-    replay(&["14", "81", "2973"], &["--takeover"]);
+    replay(&["14", "81", "2973", "3666"], &["--takeover"]);
 }
 
 /// The old region kept the leadership after a switchover, and so left the routes without a leader.

@@ -100,6 +100,13 @@ impl Simulation {
 
     fn look_at_group(&mut self, id: usize) -> Check {
         let member = &mut self.members[id];
+        // Where no member has the first entry, each discards its vote and restarts.
+        let is_blank = self.history.committed.is_empty()
+            && member
+                .life
+                .as_ref()
+                .is_some_and(|it| it.store.log.next_index() == 0);
+        member.recovering |= is_blank && member.group().is_some_and(|it| it.recovering());
         needless_recovery::check(member)?;
         let Some(life) = &mut member.life else {
             return Ok(());
@@ -119,7 +126,7 @@ impl Simulation {
         }
         let restart = group.restart_wanted().borrow().clone();
         if let Some(reason) = restart {
-            if !member.restored {
+            if !member.restored && !is_blank {
                 return liveness::broken(format!("n{id} wants to be started again: {reason}"));
             }
             member.recovering = true;
