@@ -89,6 +89,19 @@ pub fn signed(request: Request, user: &str, password: &str) -> Request {
     request.field("Signature", signature)
 }
 
+/// Completes a TLS handshake with a server of the secured cluster.
+pub async fn encrypted(
+    stream: tokio::net::TcpStream,
+) -> Result<tokio_rustls::client::TlsStream<tokio::net::TcpStream>> {
+    let access = Access::current().context("the cluster is not secured")?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::clone(&access.tls));
+    let host = stream.peer_addr()?.ip().into();
+    connector
+        .connect(host, stream)
+        .await
+        .context("TLS handshake")
+}
+
 /// An instance of the client crate, with TLS and credentials if the cluster is secured.
 pub fn client_instance(nameservers: &str) -> Result<Instance> {
     let security = match Access::current() {

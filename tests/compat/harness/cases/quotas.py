@@ -1,4 +1,4 @@
-"""Published clients under the quota of their user, through a follower and a change of leader."""
+"""Published clients under the quota of their user, through a follower and changes of leader."""
 
 import dataclasses
 import time
@@ -55,6 +55,8 @@ def rates(ctx: Context) -> None:
         floods = [[pool.submit(flood, it, n, until) for n in range(THREADS)] for it, _ in clients]
         time.sleep(SECONDS / 3)
         cluster.mqadmin("transferLeader", "-b", cluster.members[0])
+        time.sleep(SECONDS / 3)
+        cluster.kill_leader()
         sent = [[it for thread in threads for it in thread.result()] for threads in floods]
         cluster.mqadmin("deleteQuota", *quota)
         for (producer, consumer), records in zip(clients, sent, strict=True):

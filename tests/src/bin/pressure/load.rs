@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{self, response};
 use raftmq_tests::figures::Series;
+use raftmq_tests::secure;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -15,6 +16,9 @@ use tokio::task::JoinSet;
 pub(crate) const BODY: usize = 1024;
 /// How long an answer may take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// So many connections that each have so many sends under way.
 #[derive(Debug, Clone, Copy)]
@@ -42,17 +46,35 @@ impl Done {
 impl Load {
     /// Sends to the four queues of a topic for some time.
     pub(crate) async fn run(self, address: &str, topic: &str, time: Duration) -> Result<Done> {
+        self.run_as(None, address, topic, time).await
+    }
+
+    /// The same; with a user and its password, over TLS.
+    pub(crate) async fn run_as(
+        self,
+        user: Option<(&str, &str)>,
+        address: &str,
+        topic: &str,
+        time: Duration,
+    ) -> Result<Done> {
         let frame = |slot: usize| {
             let queue = i32::try_from(slot % 4).unwrap_or(0);
             let opaque = i32::try_from(slot).unwrap_or(i32::MAX);
-            calls::send_request(topic, queue, "", &[b'x'; BODY]).to_frame(opaque)
+            let mut request = calls::send_request(topic, queue, "", &[b'x'; BODY]);
+            if let Some((name, password)) = user {
+                request = secure::signed(request, name, password);
+            }
+            request.to_frame(opaque)
         };
         let frames: Arc<Vec<Vec<u8>>> = Arc::new((0..self.window).map(frame).collect());
-        let mut streams = Vec::new();
+        let mut streams: Vec<Box<dyn Stream>> = Vec::new();
         for _ in 0..self.connections {
             let stream = TcpStream::connect(address).await.context("connect")?;
             stream.set_nodelay(true).context("set TCP_NODELAY")?;
-            streams.push(stream);
+            streams.push(match user {
+                Some(_) => Box::new(secure::encrypted(stream).await?),
+                None => Box::new(stream),
+            });
         }
         let started = Instant::now();
         let mut tasks = JoinSet::new();
@@ -72,7 +94,7 @@ impl Load {
 
 /// Keeps every frame under way until the time is over, and waits for the last answers.
 async fn send(
-    mut stream: TcpStream,
+    mut stream: Box<dyn Stream>,
     frames: Arc<Vec<Vec<u8>>>,
     until: Instant,
 ) -> Result<(Vec<Duration>, usize)> {
@@ -88,6 +110,7 @@ async fn send(
     let mut waiting = frames.len();
     let (mut read, mut write) = (Vec::new(), Vec::new());
     while waiting > 0 {
+        stream.flush().await.context("send")?;
         let some = tokio::time::timeout(PATIENCE, stream.read_buf(&mut read));
         let some = some.await.context("no answer")?.context("receive")?;
         ensure!(some > 0, "the broker closed a connection");

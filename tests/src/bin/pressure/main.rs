@@ -4,6 +4,7 @@
 //! pressure                                     all of them, on a group that it starts
 //! pressure overload connections --seconds 5    some of them
 //! pressure senders --round-trip 30             with 30 ms between the members; needs root
+//! pressure user-quota                          with TLS and access control; runs alone
 //! ```
 //!
 //! The figures depend on the machine. What must hold on every one is checked: no election, no answer but an acknowledgement or
@@ -26,6 +27,7 @@ use raftmq_tests::figures::{ms, say};
 use raftmq_tests::leadership::{Leadership, fixed};
 use raftmq_tests::link::{Links, Quality};
 use raftmq_tests::network::{self, Network};
+use raftmq_tests::secure::APPLICATION;
 use raftmq_tests::serial::turn;
 use raftmq_tests::subject::Subject;
 use tokio::net::TcpStream;
@@ -39,9 +41,18 @@ const ENOUGH: Load = Load {
     connections: 64,
     window: 16,
 };
+const FEW: Load = Load {
+    connections: 16,
+    window: 1,
+};
+const FLOOD: Load = Load {
+    window: 64,
+    ..ENOUGH
+};
 const HOT: &str = "Hot";
 const CALM: &str = "Calm";
-const SCENES: [&str; 9] = [
+const SCENES: [&str; 10] = [
+    "user-quota",
     "senders",
     "overload",
     "connections",
@@ -69,7 +80,7 @@ fn main() -> Result<()> {
             Arg::new("scenes")
                 .num_args(0..)
                 .value_parser(SCENES)
-                .default_values(&SCENES[1..]),
+                .default_values(&SCENES[2..]),
         )
         .arg(
             Arg::new("seconds")
@@ -91,7 +102,14 @@ fn main() -> Result<()> {
     let network = round_trip.map(|_| network::enter().and_then(|()| Network::new(3)));
     let network = network.transpose()?;
     let _turn = turn()?;
+    let scenes: Vec<&String> = matches.get_many("scenes").into_iter().flatten().collect();
+    let secure = scenes.iter().any(|scene| *scene == "user-quota");
+    ensure!(
+        !secure || scenes.len() == 1,
+        "user-quota needs a secured cluster: run it alone"
+    );
     let options = Options {
+        secure,
         segment_bytes: 1 << 30,
         ..network
             .as_ref()
@@ -121,8 +139,11 @@ fn main() -> Result<()> {
     };
     let runtime = tokio::runtime::Runtime::new().context("start a runtime")?;
     runtime.block_on(async {
+        if secure {
+            return stage.user_quota().await;
+        }
         ENOUGH.run(&stage.address, HOT, stage.time).await?;
-        for scene in matches.get_many::<String>("scenes").into_iter().flatten() {
+        for scene in scenes {
             match scene.as_str() {
                 "senders" => stage.senders().await?,
                 "overload" => stage.overload().await?,
@@ -272,18 +293,10 @@ impl Stage {
 
     /// One topic is sent four times as much as the group can take; another has a few producers.
     async fn hot_topic(&self) -> Result<()> {
-        let few = Load {
-            connections: 16,
-            window: 1,
-        };
-        let hot = Load {
-            window: 64,
-            ..ENOUGH
-        };
-        self.send("16 sends at once", few, CALM).await?;
+        self.send("16 sends at once", FEW, CALM).await?;
         let (hot, calm) = tokio::try_join!(
-            hot.run(&self.address, HOT, self.time),
-            few.run(&self.address, CALM, self.time)
+            FLOOD.run(&self.address, HOT, self.time),
+            FEW.run(&self.address, CALM, self.time)
         )?;
         self.tell("the same beside 4,096 to another topic", &calm)?;
         self.tell("that other topic", &hot)
@@ -307,6 +320,36 @@ impl Stage {
         say("with a quota of 1,000 msg/s on the other topic:");
         self.hot_topic().await?;
         limit("none").map(drop)
+    }
+
+    /// One user floods the topic of another, without and with a quota of 1,000 msg/s.
+    async fn user_quota(&self) -> Result<()> {
+        let admin = |line: &str| {
+            let words: Vec<&str> = line.split(' ').chain(["-b", &self.address]).collect();
+            self.cluster.admin(&words)
+        };
+        admin("createUser -u flood -p flood-password")?;
+        admin("createAcl -s User:flood -a Pub -d Allow -r Topic:*")?;
+        let calm = || FEW.run_as(Some(APPLICATION), &self.address, CALM, self.time);
+        let flood = || {
+            FLOOD.run_as(
+                Some(("flood", "flood-password")),
+                &self.address,
+                CALM,
+                self.time,
+            )
+        };
+        let (flooder, other) = tokio::try_join!(flood(), calm())?;
+        self.tell("a user with 4,096 sends in flight, no quota", &flooder)?;
+        self.tell("another with 16", &other)?;
+        admin("updateQuota -s User:flood --sendMessages 1000")?;
+        for _ in 0..3 {
+            self.tell("that other user alone", &calm().await?)?;
+            let (flooder, other) = tokio::try_join!(flood(), calm())?;
+            self.tell("beside the flood under a quota", &other)?;
+            self.tell("the flood", &flooder)?;
+        }
+        Ok(())
     }
 }
 
