@@ -47,9 +47,11 @@ pub enum Change {
     DeleteAccount(String),
     /// Replaces the global white list with these patterns, separated by commas.
     PutWhiteList(String),
+    /// Replaces a user, an account or the white list with an item of [`Rules::export`].
+    Copy(String, Secret),
 }
 
-type Plan = Result<Vec<Write>, Error>;
+pub(crate) type Plan = Result<Vec<Write>, Error>;
 
 impl Rules {
     /// The writes of a change; none if it has been made already. They must be applied atomically,
@@ -58,6 +60,7 @@ impl Rules {
     /// # Errors
     /// If the change is invalid, exceeds a limit, or would remove the last super user.
     pub fn plan(&self, change: &Change, now_ms: i64) -> Result<Vec<Write>, Error> {
+        let copied_user;
         let (user, writes) = match change {
             Change::CreateUser(info) => (Some(&info.username), self.create_user(info)),
             Change::UpdateUser(info) => (Some(&info.username), self.update_user(info)),
@@ -80,6 +83,10 @@ impl Rules {
                 let user = self.base.users.get(&**name).filter(|it| !it.is_account());
                 let writes = user.map_or(Ok(Vec::new()), |user| self.store_new(user));
                 (Some(name), writes)
+            }
+            Change::Copy(key, value) => {
+                copied_user = key.strip_prefix("User:").map(str::to_owned);
+                (copied_user.as_ref(), self.copy(key, value.expose()))
             }
             Change::PutAccount(update) => (None, self.put_account(update)),
             Change::DeleteAccount(name) => (None, self.delete_account(name)),
@@ -130,7 +137,7 @@ impl Rules {
         self.store(&updated(self.required(&info.username)?, info)?)
     }
 
-    fn delete_user(&self, name: &str) -> Plan {
+    pub(crate) fn delete_user(&self, name: &str) -> Plan {
         let Some(user) = self.existing(name)? else {
             return Ok(Vec::new());
         };
@@ -195,7 +202,7 @@ impl Rules {
     }
 
     /// Writes the rows in which `new` differs from what is stored.
-    fn store(&self, new: &User) -> Plan {
+    pub(crate) fn store(&self, new: &User) -> Plan {
         let name = &**new.name();
         self.check_last_super(name, new.is_super && new.is_enabled)?;
         let stored = self.stored.get(name);
@@ -257,7 +264,7 @@ impl Rules {
         self.store_account(name, None)
     }
 
-    fn store_account(&self, name: &str, new: Option<&Account>) -> Plan {
+    pub(crate) fn store_account(&self, name: &str, new: Option<&Account>) -> Plan {
         let stored = &self.base.overrides.accounts;
         let old = stored.get(name).map(Option::as_deref);
         if old == Some(new) {

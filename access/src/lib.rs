@@ -12,6 +12,7 @@ mod account;
 mod action;
 mod address;
 mod change;
+mod copy;
 mod files;
 mod plain;
 mod policy;

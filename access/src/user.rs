@@ -150,6 +150,16 @@ impl User {
             && (always.intersects(actions) || self.policies.allows(actions, resource, source))
     }
 
+    /// Whether an entry allows creating some resource of a type, such as `Topic`. Only a hint:
+    /// another entry may deny it.
+    pub fn creates_any(&self, kind: &str) -> bool {
+        let mut allowing = self.policies.entries().iter().filter(|it| it.allows);
+        allowing.any(|it| {
+            it.actions.intersects(Actions::CREATE)
+                && (it.resource == "*" || it.resource.starts_with(kind))
+        })
+    }
+
     /// The user without the password.
     pub fn info(&self) -> UserInfo {
         let status = if self.is_enabled { "enable" } else { "disable" };

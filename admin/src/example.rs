@@ -30,6 +30,9 @@ const SAID: &[(&str, &str)] = &[
         "setConsumeMode",
         "-c RaftCluster -t TopicTest -g GroupTest -m POP",
     ),
+    ("resizeTopic", "-c RaftCluster -t TopicTest -w 8"),
+    ("retireBrokerGroup", "-g RaftNode00"),
+    ("syncMetadata", "-f RaftNode00 --dry-run"),
     ("startMonitoring", ""),
     ("top", "-g GroupTest"),
     (

@@ -164,3 +164,14 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{subject="User:flood"}', value: 1}
+
+  - name: resizes
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_topics_fenced{group="brief"}', values: 0x9 1}
+      - {series: 'raftmq_topics_fenced{group="stuck"}', values: 1x10}
+    promql_expr_test:
+      - expr: sum by (group) (ALERTS{alertname="RaftMQResizeStuck",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{group="stuck"}', value: 1}

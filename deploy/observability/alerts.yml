@@ -224,3 +224,12 @@ groups:
         annotations:
           summary: "The quota for {{ $labels.subject }} in {{ $labels.group }} keeps rejecting sends"
           action: "Raise it with mqadmin updateQuota, or have its producers keep fewer sends in flight."
+
+      - alert: RaftMQResizeStuck
+        expr: max by (group) (raftmq_topics_fenced) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A resize keeps rejecting a topic's sends in {{ $labels.group }}"
+          action: "mqadmin scalingStatus names the broker group that it waits for. Start that one."

@@ -11,7 +11,7 @@ use crate::status::{Result, quoted};
 use crate::v2::Code;
 
 /// Marks the receipt handles of push consumers, in the otherwise unused field `revive_qid`.
-pub(crate) const RENEWED: i32 = 1;
+pub const RENEWED: i32 = 1;
 
 fn checksum(scope: &[&str], text: &str) -> u32 {
     let mut hasher = crc32fast::Hasher::new();

@@ -26,6 +26,7 @@ mod time;
 mod transport;
 
 pub use front::{Front, Options};
+pub use handle::RENEWED;
 pub use member::{Member, Reply};
 pub use transport::Acceptor;
 

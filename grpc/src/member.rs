@@ -32,6 +32,9 @@ pub trait Member: Send + Sync + 'static {
     /// A consumer group, likewise.
     fn consumer_group(&self, name: &str) -> Option<Arc<SubscriptionGroupConfig>>;
 
+    /// When it was told that another broker group has retired.
+    fn retired_at(&self, broker: &str) -> Option<std::time::Instant>;
+
     /// Whether a send creates a missing topic.
     fn creates_topics(&self) -> bool;
 

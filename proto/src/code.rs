@@ -243,6 +243,26 @@ codes! {
         RAFT_UPDATE_QUOTA = 41_021,
         /// RaftMQ only: the quotas, and how often each has applied.
         RAFT_LIST_QUOTAS = 41_022,
+        /// RaftMQ only: a page of the metadata that broker groups should agree on.
+        RAFT_INVENTORY = 41_023,
+        /// RaftMQ only: a page of the users, encrypted for another broker group.
+        RAFT_EXPORT_USERS = 41_024,
+        /// RaftMQ only: copies metadata from another broker group.
+        RAFT_SYNC_METADATA = 41_025,
+        /// RaftMQ only: the progress of a retirement and of resizes.
+        RAFT_SCALING_STATUS = 41_026,
+        /// RaftMQ only: begins, completes or cancels the retirement of a broker group.
+        RAFT_RETIRE = 41_027,
+        /// RaftMQ only: begins or cancels a change of queues that keeps the order.
+        RAFT_RESIZE_TOPIC = 41_028,
+        /// RaftMQ only: removes a retired broker group from a member's gRPC routes.
+        RAFT_FORGET_GROUP = 41_029,
+        /// RaftMQ only: what the sender may do.
+        RAFT_PERMISSIONS = 41_030,
+        /// RaftMQ only: messages by queue offset, without a consumer group.
+        RAFT_READ_QUEUE = 41_031,
+        /// RaftMQ only: which of some dead letters were resent.
+        RAFT_RESENT = 41_032,
         DELETE_TOPIC_IN_BROKER_LIST = 5002,
         DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
     }

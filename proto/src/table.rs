@@ -59,6 +59,8 @@ tables! {
     LINK_CURSORS = 12 "linkCursors";
     /// Quotas, by subject. The value is [`crate::quota::Rates`] as JSON.
     QUOTAS = 13 "quotas";
+    /// Dead letters that were resent. Key: physical offset, then topic. The value is empty.
+    RESENT = 14 "resent";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -96,7 +98,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 8 | [`LINKS`]; an older leader would not run them |
 /// | 9 | packed writes to [`DEDUP`], and regions in the membership; an older member would drop both |
 /// | 10 | operation 11, and [`QUOTAS`]; an older leader would not enforce them |
-pub const FEATURE_LEVEL_NEWEST: u32 = 10;
+/// | 11 | retirements and resizes; an older leader would accept sends and deliver out of order |
+pub const FEATURE_LEVEL_NEWEST: u32 = 11;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -119,6 +122,8 @@ pub const FEATURE_LEVEL_REGIONS: u32 = 9;
 pub const FEATURE_LEVEL_EXPIRY: u32 = 10;
 /// The level from which quotas may be stored.
 pub const FEATURE_LEVEL_QUOTAS: u32 = 10;
+/// The level from which the group may retire, and resize topics.
+pub const FEATURE_LEVEL_SCALING: u32 = 11;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

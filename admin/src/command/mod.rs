@@ -25,6 +25,7 @@ mod query_msg_by_unique_key;
 mod quotas;
 mod regions;
 pub mod rollout;
+mod scaling;
 mod servers;
 mod topic_list;
 mod topic_route;
@@ -125,6 +126,7 @@ pub fn all() -> Vec<Command> {
     all.extend(links::COMMANDS);
     all.extend(regions::COMMANDS);
     all.extend(quotas::COMMANDS);
+    all.extend(scaling::COMMANDS);
     all
 }
 

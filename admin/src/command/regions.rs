@@ -138,6 +138,9 @@ async fn status(mut call: Call<'_>) -> anyhow::Result<()> {
     let (groups, outcome) = survey(call.admin, &chosen(&info, call.given)?).await;
     if !call.json(|| json!(groups))? {
         write(call.out, &groups)?;
+        if groups.is_empty() && outcome.is_ok() {
+            eprintln!("no broker group has a standby region");
+        }
     }
     outcome
 }

@@ -9,6 +9,9 @@ use crate::command::dedup::Windows;
 use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::{Given, Need, Opt};
 
+/// A silent broker group must not hold up the update of the others.
+const WARNING_WITHIN: std::time::Duration = std::time::Duration::from_millis(500);
+
 pub(crate) const COMMAND: Command = Command {
     name: "updateTopic",
     class: "UpdateTopicSubCommand",
@@ -88,6 +91,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let changes = [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", topic)];
     let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, name_servers).await?;
+    let reordering = super::scaling::reordering(admin, &leaders.addresses, &config);
+    if let Ok(Some(warning)) = tokio::time::timeout(WARNING_WITHIN, reordering).await {
+        eprintln!("warning: {warning}");
+    }
     let what = format!("update of topic {topic}");
     let update = |address| admin.update_topic(address, &config);
     let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);

@@ -23,8 +23,9 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 /// What the names of commands begin with that change something, often at one broker after the other.
-const CHANGES: [&str; 7] = [
-    "add", "copy", "create", "delete", "forget", "update", "wipe",
+const CHANGES: [&str; 11] = [
+    "balance", "resize", "retire", "sync", "add", "copy", "create", "delete", "forget", "update",
+    "wipe",
 ];
 
 /// Standard output. Its reader may go before the command ends, as `grep -q` does at the first match.

@@ -1,6 +1,6 @@
 //! Who sends a request.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use raftmq_raft::Origin;
@@ -22,6 +22,13 @@ pub(crate) struct Identity {
     pub(crate) key_id: Option<u64>,
     /// The address for address rules; `None` if a relay that is not trusted hides it.
     pub(crate) source: Option<IpAddr>,
+}
+
+/// For a handler whose result depends on who asks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sender<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) address: SocketAddr,
 }
 
 impl Default for Principal {

@@ -123,6 +123,15 @@ fn check(
     };
     let store = store(values)?;
     let nameservers = nameservers(values)?;
+    let copy_from = values.optional("copyMetadataFrom").map(str::to_owned);
+    if let Some(name) = &copy_from {
+        check_name("copyMetadataFrom", name)?;
+        if *name == group.broker_name || nameservers.addresses.is_empty() {
+            let allowed = "* or the brokerName of another group, together with namesrvAddr";
+            return Err(refused("copyMetadataFrom", name, allowed));
+        }
+    }
+    let copy_skip = values.text("copyMetadataSkip").to_owned();
     let delays = delays(values)?;
     let clients = ClientConfig {
         notify_changes: values.flag("notifyConsumerIdsChangedEnable"),
@@ -139,6 +148,8 @@ fn check(
         self_id,
         permission,
         preferred_leaders,
+        copy_from,
+        copy_skip,
         shutdown_forward,
         listen,
         advertised: Live::new(&running, |settings| &settings.advertised),

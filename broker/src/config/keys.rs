@@ -659,6 +659,8 @@ pub const KEYS: &[Key] = &[
     key("raftForwardMax", Int, "4096", Applied),
     key("raftVoteDespiteLoss", Flag, "false", Applied),
     key("raftFeatureLevelMax", Int, "0", Applied),
+    key("copyMetadataFrom", Text, "", Applied),
+    key("copyMetadataSkip", Text, "", Applied),
     key("raftJoin", Flag, "false", Applied),
     key("raftTlsMode", Text, "disabled", Applied),
     key("raftTlsCertPath", Text, "", Applied),

@@ -76,6 +76,10 @@ pub struct NodeConfig {
     pub permission: i32,
     /// `preferredLeaderId`: members that shall lead when they can; empty: any.
     pub preferred_leaders: Vec<u64>,
+    /// `copyMetadataFrom`: the broker group whose metadata a new group copies, or `*` for any.
+    pub copy_from: Option<String>,
+    /// `copyMetadataSkip`: patterns of the topics that it does not copy.
+    pub copy_skip: String,
     /// `shutdownForwardMs`, up to 10 min: how long a member that stops still serves clients that do not know the new leader yet.
     /// RocketMQ's clients ask for routes every 30 s.
     pub shutdown_forward: Duration,

@@ -26,10 +26,12 @@ use raftmq_remoting::EventLoop;
 
 use crate::base::access::Action;
 use crate::base::counters::Requests;
+use crate::base::principal::Sender;
 use crate::base::request::{PendingRequest, Redirect, unless_closed};
 use crate::base::runtime::Runtime;
 use crate::config::tls::TlsConfig;
 use crate::features::admin::Admin;
+use crate::features::admin::scaling::Scaling;
 use crate::features::clients::Clients;
 use crate::features::messaging::links::Links;
 use crate::features::messaging::locks::Locks;
@@ -63,6 +65,7 @@ pub(crate) struct Dispatch {
     pub(crate) stalled: Arc<StalledConsumers>,
     pub(crate) admin: Arc<Admin>,
     pub(crate) links: Arc<Links>,
+    pub(crate) scaling: Arc<Scaling>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) runtime: Runtime,
@@ -198,6 +201,13 @@ impl Dispatch {
                 Handler::Take(take) => return take(&dispatch, pending, role),
                 Handler::Now(answer) => answer(&dispatch, &pending),
                 Handler::Later(answer) => answer(&dispatch, &pending.request).await,
+                Handler::For(answer) => {
+                    let sender = Sender {
+                        principal: &pending.principal,
+                        address: pending.client(),
+                    };
+                    answer(&dispatch, &pending.request, sender).await
+                }
             };
             match outcome {
                 Err(refusal) if refusal.ask_leader => {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::permissions::VISIBLE_FIELD;
 
 use super::records::{self, FindRecord};
 use super::resources::{
@@ -22,6 +23,7 @@ use crate::base::access::Action::{
     Register, Reply, Route, Sub, Update,
 };
 use crate::base::access::{Access, Resource, Resources, checked_code, checked_request};
+use crate::base::principal::Sender;
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::dispatch::Dispatch;
 use crate::features::admin::settings;
@@ -31,7 +33,7 @@ use crate::features::messaging::offsets;
 use crate::features::messaging::pop::add_attempt_id;
 use crate::features::messaging::pull::Role;
 use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
-use Handler::{Later, Now, Take};
+use Handler::{For, Later, Now, Take};
 use Repeated::{Deduplicated, Idempotent, Never, Reads};
 
 /// What a broker does with the requests of one code.
@@ -118,6 +120,8 @@ pub(crate) enum Handler {
     /// refuses because another member leads (`Refusal::ask_leader`), the request goes to that
     /// member.
     Later(for<'a> fn(&'a Dispatch, &'a RemotingCommand) -> Answering<'a>),
+    /// As `Later`, and told who asks.
+    For(for<'a> fn(&'a Dispatch, &'a RemotingCommand, Sender<'a>) -> Answering<'a>),
     /// The handler takes the request over, and answers it at any time. For requests that must not
     /// cost a task: sends, pulls and saved offsets.
     Take(fn(&Arc<Dispatch>, PendingRequest, Role)),
@@ -190,6 +194,10 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         QUERY_MESSAGE                       => row(Read, topic, LeaderElseHere,
             Later(|d, r| Box::pin(d.admin.query_messages(r)))),
         VIEW_MESSAGE_BY_ID                  => VIEW,
+        RAFT_READ_QUEUE                     => row(Read, topic, LeaderElseHere,
+            Later(|d, r| Box::pin(d.admin.read_queue(r)))),
+        RAFT_RESENT                         => row(Read, topic, LeaderElseHere,
+            Later(|d, r| Box::pin(d.sends.resent(r)))),
 
         RAFT_ENSURE_TOPIC                   => row(Pub, topic, Leader(Idempotent),
             Later(|d, r| Box::pin(d.sends.ensure_topic(r)))),
@@ -202,11 +210,11 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         POLLING_INFO                        => row(Sub, both, Leader(Reads),
             Later(|d, r| Box::pin(d.pops.polling_info(r)))),
         ACK_MESSAGE                         => row(Sub, both, Leader(Idempotent),
-            Later(|d, r| Box::pin(d.pops.ack(r)))),
+            For(|d, r, by| Box::pin(d.pops.ack(r, by)))),
         BATCH_ACK_MESSAGE                   => row(Sub, acks, Leader(Idempotent),
             Later(|d, r| Box::pin(d.pops.batch_ack(r)))),
         CHANGE_MESSAGE_INVISIBLETIME        => row(Sub, both, Leader(Idempotent),
-            Later(|d, r| Box::pin(d.pops.change(r)))),
+            For(|d, r, by| Box::pin(d.pops.change(r, by)))),
         RAFT_POP_RENEW                      => row(Sub, acks, Leader(Idempotent),
             Now(|d, r| d.pops.renew(&r.request))),
         RAFT_POP_STATS                      => row(Get, group, Leader(Reads),
@@ -270,9 +278,9 @@ pub(crate) fn find(code: i32) -> Option<Row> {
 
         // Topics
         UPDATE_AND_CREATE_TOPIC             => row(Create, topic, ConfirmedLeader(Never),
-            Later(|d, r| Box::pin(d.admin.update_topic(r)))),
+            For(|d, r, by| Box::pin(d.admin.update_topic(r, by)))),
         UPDATE_AND_CREATE_TOPIC_LIST        => row(Create, topic_list, ConfirmedLeader(Never),
-            Later(|d, r| Box::pin(d.admin.update_topics(r)))),
+            For(|d, r, by| Box::pin(d.admin.update_topics(r, by)))),
         DELETE_TOPIC_IN_BROKER              => row(Delete, topic, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.admin.delete_topic(r)))),
         DELETE_TOPIC_IN_BROKER_LIST         => row(Delete, deleted_topics, ConfirmedLeader(Never),
@@ -285,8 +293,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, r| d.admin.topic(r))),
         GET_TOPIC_STATS_INFO                => row(Get, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.topic_stats(r))),
-        RAFT_TOPIC_SUMMARIES                => row(List, cluster, LeaderElseHere,
-            Later(|d, _| Box::pin(d.admin.topic_summaries()))),
+        RAFT_TOPIC_SUMMARIES                => row(List, summarized, LeaderElseHere,
+            For(|d, _, by| Box::pin(d.admin.topic_summaries(by)))),
         GET_SYSTEM_TOPIC_LIST_FROM_BROKER   => row(List, cluster, Here,
             Now(|d, _| d.admin.system_topics())),
 
@@ -315,8 +323,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, r| d.admin.consume_stats(r))),
         GET_BROKER_CONSUME_STATS            => row(Get, cluster, ConfirmedLeader(Reads),
             Later(|d, r| Box::pin(d.admin.all_consume_stats(r)))),
-        RAFT_GROUP_SUMMARIES                => row(List, cluster, LeaderElseHere,
-            Later(|d, r| Box::pin(d.admin.group_summaries(r)))),
+        RAFT_GROUP_SUMMARIES                => row(List, summarized, LeaderElseHere,
+            For(|d, r, by| Box::pin(d.admin.group_summaries(r, by)))),
         QUERY_CONSUME_TIME_SPAN             => row(Get, both, ConfirmedLeader(Reads),
             Now(|d, r| d.admin.consume_time_span(r))),
 
@@ -347,6 +355,22 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Now(|d, _| d.admin.region_status())),
         RAFT_SWITCH_REGION                  => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.switch_region(r)))),
+
+        // Adding and retiring broker groups. A copy includes users, so it needs a super user.
+        RAFT_INVENTORY                      => row(List, cluster, ConfirmedLeader(Reads),
+            Later(|d, r| Box::pin(d.scaling.inventory_page(r)))),
+        RAFT_EXPORT_USERS                   => row(Grant, cluster, ConfirmedLeader(Reads),
+            Later(|d, r| Box::pin(d.scaling.export_users(r)))),
+        RAFT_SYNC_METADATA                  => row(Grant, cluster, ConfirmedLeader(Idempotent),
+            Later(|d, r| Box::pin(d.scaling.sync(r)))),
+        RAFT_SCALING_STATUS                 => row(List, cluster, ConfirmedLeader(Reads),
+            Later(|d, r| Box::pin(d.scaling.status(r)))),
+        RAFT_RETIRE                         => row(Update, cluster, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.scaling.retire(r)))),
+        RAFT_RESIZE_TOPIC                   => row(Update, cluster, ConfirmedLeader(Never),
+            Later(|d, r| Box::pin(d.scaling.resize(r)))),
+        RAFT_FORGET_GROUP                   => row(Update, cluster, Here,
+            Now(|d, r| d.scaling.forget(&r.request))),
 
         // Quotas. They belong to the cluster, or a topic's owner could lift its own.
         RAFT_UPDATE_QUOTA                   => row(Update, cluster, ConfirmedLeader(Never),
@@ -382,6 +406,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RAFT_AWAIT_RULES                    => row(Internal, cluster, Here,
             Later(|d, r| Box::pin(d.guard.rules.await_rules(r)))),
         RAFT_CHECK_ACCESS                   => check_access(Route),
+        RAFT_PERMISSIONS                    => row(List, none, Here,
+            Now(|d, r| Ok(d.guard.permissions(r)))),
         RAFT_SECURITY_STATUS                => row(List, cluster, Here,
             Now(|d, _| Ok(RemotingCommand::success().with_body(d.security_status().to_json())))),
 
@@ -492,6 +518,14 @@ const RULES: Row = row(
     Here,
     Now(|d, r| d.guard.rules.query(&r.request)),
 );
+
+/// The handlers of summaries leave out what the sender may not see, if it asks for no more.
+fn summarized(request: &RemotingCommand) -> Vec<Resource<'_>> {
+    match request.ext_fields.get(VISIBLE_FIELD) {
+        Some(_) => none(request),
+        None => cluster(request),
+    }
+}
 
 /// The resources of the change that a `RAFT_CHECK_ACCESS` asks about.
 fn checked(check: &RemotingCommand) -> Vec<Resource<'_>> {
@@ -615,6 +649,9 @@ mod tests {
                     QUERY_CORRECTION_OFFSET,
                     GET_BROKER_CONSUME_STATS,
                     RAFT_LINK_STATUS,
+                    RAFT_INVENTORY,
+                    RAFT_EXPORT_USERS,
+                    RAFT_SCALING_STATUS,
                 ],
             ),
             (
@@ -631,6 +668,7 @@ mod tests {
                     AUTH_UPDATE_ACL,
                     AUTH_DELETE_ACL,
                     RAFT_UPDATE_LINK,
+                    RAFT_SYNC_METADATA,
                 ],
             ),
             (
@@ -650,6 +688,8 @@ mod tests {
                     RAFT_DELETE_LINK,
                     RAFT_PURGE_TOPIC,
                     RAFT_UPDATE_QUOTA,
+                    RAFT_RETIRE,
+                    RAFT_RESIZE_TOPIC,
                 ],
             ),
             (
@@ -673,6 +713,8 @@ mod tests {
                     RAFT_GROUP_SUMMARIES,
                     RAFT_REGION_STATUS,
                     RAFT_LIST_QUOTAS,
+                    RAFT_READ_QUEUE,
+                    RAFT_RESENT,
                 ],
             ),
             (
@@ -712,6 +754,8 @@ mod tests {
                     RAFT_SECURITY_STATUS,
                     RAFT_AWAIT_RULES,
                     RAFT_MEMBER_CLIENTS,
+                    RAFT_FORGET_GROUP,
+                    RAFT_PERMISSIONS,
                 ],
             ),
         ];

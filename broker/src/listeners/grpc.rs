@@ -53,16 +53,25 @@ impl Member for FrontMember {
     }
 
     fn topic(&self, name: &str) -> Option<Arc<TopicConfig>> {
-        self.dispatch.group.store().state.topic(name)
+        let topic = self.dispatch.group.store().state.topic(name);
+        topic.filter(|_| !self.dispatch.sends.lifecycle.is_hidden())
+    }
+
+    fn retired_at(&self, broker: &str) -> Option<std::time::Instant> {
+        self.dispatch.sends.lifecycle.retired_at(broker)
     }
 
     fn consumer_group(&self, name: &str) -> Option<Arc<SubscriptionGroupConfig>> {
-        self.dispatch.group.store().state.group(name)
+        let group = self.dispatch.group.store().state.group(name);
+        group.filter(|_| !self.dispatch.sends.lifecycle.is_hidden())
     }
 
     fn creates_topics(&self) -> bool {
         let template = self.topic(AUTO_CREATE_TOPIC);
+        let lifecycle = &self.dispatch.sends.lifecycle;
         self.dispatch.sends.rules.topics.get().auto_create
+            && lifecycle.stage().is_none()
+            && !lifecycle.is_joining()
             && template.is_none_or(|it| perm::is_inherited(it.perm))
     }
 

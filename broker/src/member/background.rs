@@ -50,6 +50,7 @@ impl Processors {
             spawn(Arc::clone(&self.offsets).run_saving()),
             spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
             spawn(Arc::clone(&self.dispatch.sends).run_releases()),
+            spawn(Arc::clone(&self.dispatch.sends.traces).run()),
             spawn(quotas.follow(move || pulls.resume_all_held())),
             spawn(Arc::clone(&self.pulls).run_timeouts()),
             spawn(Arc::clone(&self.pulls).run_leader_changes()),
@@ -74,6 +75,7 @@ impl Processors {
             group: group.clone(),
             metadata: self.metadata.clone(),
             clients: Arc::clone(&self.clients),
+            lifecycle: Arc::clone(&self.dispatch.sends.lifecycle),
             wanted: system::wanted(&self.names, &node.topics.get()),
             made,
         };
@@ -95,6 +97,7 @@ impl Processors {
             Arc::clone(&self.dispatch.stalled) as _,
             Arc::clone(&self.dispatch.pops) as _,
             Arc::clone(&self.dispatch.links) as _,
+            Arc::clone(&self.dispatch.scaling) as _,
             Arc::clone(&self.dispatch.admin.expiry) as _,
             Arc::clone(&self.timers) as _,
             Arc::clone(&self.transactions) as _,

@@ -4,7 +4,7 @@
 //! program that awaits them.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, LocalBoxFuture};
@@ -20,6 +20,7 @@ use crate::base::runtime::spawn;
 use crate::config::{Config, EndpointConfig};
 use crate::features::cluster::addresses::Access;
 use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::lifecycle::Lifecycle;
 use crate::features::cluster::register::{BrokerInfo, Changes, Registrar};
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::{self, Offsets};
@@ -132,6 +133,9 @@ impl Broker {
                 stats,
                 Arc::clone(&addresses),
             );
+            let lifecycle = Arc::clone(&parts.dispatch.sends.lifecycle);
+            drop(observer.lifecycle.set(Arc::downgrade(&lifecycle)));
+            lifecycle.refresh();
             // The dispatch exists before any request can come: from peers, then from clients.
             drop(from_peers.dispatch.set(Arc::downgrade(&parts.dispatch)));
             let own = ServerOptions::new(SocketAddr::new(node.listen.bind, node.listen.port));
@@ -200,6 +204,7 @@ impl Broker {
                 client,
                 Changes {
                     topics: topics_changed,
+                    lifecycle,
                     access,
                     advertised: addresses.route(),
                 },
@@ -392,6 +397,7 @@ async fn until_unneeded(
 struct Observer {
     stats: Arc<Stats>,
     waker: OnceLock<(Waker, Arc<Pops>)>,
+    lifecycle: OnceLock<Weak<Lifecycle>>,
 }
 
 impl ApplyObserver for Observer {
@@ -404,6 +410,9 @@ impl ApplyObserver for Observer {
     }
 
     fn topics_changed(&self) {
+        if let Some(lifecycle) = self.lifecycle.get().and_then(Weak::upgrade) {
+            lifecycle.refresh();
+        }
         if let Some((waker, _)) = self.waker.get() {
             waker.topics_changed();
         }

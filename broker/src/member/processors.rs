@@ -17,10 +17,12 @@ use crate::config::{GroupConfig, NodeConfig};
 use crate::dispatch::Dispatch;
 use crate::dispatch::forward::Forwarder;
 use crate::features::admin::Admin;
+use crate::features::admin::scaling::Scaling;
 use crate::features::admin::settings::Settings;
 use crate::features::clients::registry::Registry;
 use crate::features::clients::{Clients, Listening};
 use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::lifecycle::Lifecycle;
 use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
@@ -43,6 +45,7 @@ use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::subscriptions::expressions::Expressions;
 use crate::features::messaging::subscriptions::rules::Rules;
 use crate::features::messaging::timers::Timers;
+use crate::features::messaging::traces::{self, Traces};
 use crate::features::messaging::transactions::Transactions;
 use crate::features::messaging::unique_key::UniqueKeys;
 use crate::features::security::access::AccessRules;
@@ -129,12 +132,21 @@ impl Processors {
             clients: Arc::clone(&clients),
             metadata: metadata.clone(),
         });
+        let traces = Arc::new(Traces {
+            group: group.clone(),
+            metadata: metadata.clone(),
+            addresses: Arc::clone(&addresses),
+            topics: node.topics.clone(),
+            send: node.send.clone(),
+            queue: traces::Queue::default(),
+        });
         let pops = Arc::new(Pops::new(
             Arc::clone(&subscriptions),
             node.pull.clone(),
             Arc::clone(&offsets),
             Arc::clone(&stats),
             Arc::clone(&addresses),
+            Arc::clone(&traces),
         ));
         let pulls = Arc::new(PullProcessor {
             group: group.clone(),
@@ -260,11 +272,19 @@ impl Processors {
                 timers: Arc::clone(&timers),
                 dedup,
                 quotas,
+                lifecycle: Arc::new(Lifecycle::new(group.clone(), node.copy_from.is_some())),
+                traces,
                 runtime: runtime.clone(),
                 waiting: Mutex::default(),
                 dispatch: Weak::<Dispatch>::clone(dispatch),
             });
             Dispatch {
+                scaling: Arc::new(Scaling::new(
+                    Arc::clone(&admin),
+                    Arc::clone(&sends),
+                    Arc::clone(&pops),
+                    node,
+                )),
                 group: group.clone(),
                 counters: Arc::clone(&stats.requests),
                 guard,

@@ -134,6 +134,10 @@ readinessProbe:
 
 {{- /* Not `merge`, which would let a more general value replace false or 0. */}}
 {{- $config := dict }}
+{{- /* ACL 1.0 alone gives the brokers no credentials for each other. */}}
+{{- if or $security.credentials (not $security.config.aclEnable) }}
+{{- $_ := set $config "copyMetadataFrom" "*" }}
+{{- end }}
 {{- range list $.Values.broker.config $group.config (dig "memberConfig" $id dict $group) $own
   $regional $security.config }}
 {{- range $key, $value := . }}

@@ -15,6 +15,7 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
+use raftmq_scaling::layout::Layout;
 use tokio::time::{Instant, sleep};
 
 use super::{Cluster, Route, Share, first_success};
@@ -91,12 +92,14 @@ impl Cluster {
         if shares.is_empty() {
             return Err(no_topic(topic));
         }
-        let (message_type, deduplicates) = match self.any_config(topic, &shares).await {
-            Some(config) => (message_type(&config), dedup::window(&config).is_some()),
+        let config = self.any_config(topic, &shares).await;
+        let (message_type, deduplicates) = match &config {
+            Some(config) => (message_type(config), dedup::window(config).is_some()),
             None => previous.map_or((None, true), |it| (it.message_type, it.deduplicates)),
         };
         let mut route = Route::new(shares, message_type, is_complete, previous);
         route.deduplicates = deduplicates;
+        route.layout = config.map_or_else(|| previous?.layout.clone(), |it| Layout::of(&it));
         Ok(route)
     }
 
@@ -137,6 +140,12 @@ impl Cluster {
     ) -> Vec<Share> {
         let unlisted = previous.iter().flat_map(|route| &route.shares);
         let unlisted = unlisted.filter(|old| listed.iter().all(|new| new.broker != old.broker));
+        let members = self.members();
+        let unlisted = unlisted.filter(|old| {
+            members
+                .iter()
+                .all(|it| it.retired_at(&old.broker) < Some(old.confirmed))
+        });
         let checks = unlisted.map(|old| async move {
             let mut share = old.clone();
             let within = old

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftmq_proto::body::{QueueData, TopicConfig, perm};
 use raftmq_proto::message::tags_code;
+use raftmq_scaling::layout::Layout;
 use tokio::time::Instant;
 
 use crate::status::Result;
@@ -23,6 +24,8 @@ pub(crate) struct Route {
     pub(crate) message_type: Option<MessageType>,
     /// Whether the topic has a `dedup.window`. Also true while no broker group has said.
     pub(crate) deduplicates: bool,
+    /// Set once the topic was resized. It then decides the queues of message groups.
+    pub(crate) layout: Option<Layout>,
     /// False if no nameserver has responded yet, so that broker groups may be missing.
     pub(crate) is_complete: bool,
     /// The topic does not exist. Its first send would create it in these broker groups.
@@ -39,6 +42,8 @@ pub(crate) struct Share {
     pub(crate) writable: usize,
     /// Since when neither the nameservers list the broker group nor a member responds.
     pub(crate) down_since: Option<Instant>,
+    /// When a nameserver or a member last confirmed it.
+    pub(super) confirmed: std::time::Instant,
     failed: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -50,6 +55,7 @@ impl Share {
             readable: count(perm::is_readable(permission), read).unwrap_or(0),
             writable: count(perm::is_writable(permission), write).unwrap_or(0),
             down_since: None,
+            confirmed: std::time::Instant::now(),
             failed: Arc::default(),
         }
     }
@@ -91,6 +97,7 @@ impl Route {
             shares,
             message_type,
             deduplicates: false,
+            layout: None,
             is_complete,
             is_provisional: false,
             turn: AtomicUsize::new(previous.map_or(0, |route| route.turn.load(Relaxed))),
@@ -128,6 +135,12 @@ impl Route {
             }
         };
         selected.ok_or_else(|| Code::Forbidden.because("the topic has no writable queue"))
+    }
+
+    /// The queue of a message group under a layout; `None` if the route lacks its broker group.
+    pub(crate) fn select_in(&self, layout: &Layout, key: &str) -> Option<(&Share, i32)> {
+        let (broker, queue_id) = layout.queue(|queues| consistent_hash(key, queues))?;
+        Some((self.share(broker)?, queue_id))
     }
 
     /// The writable queue that `choose` picks among those of the eligible broker groups.

@@ -1,5 +1,7 @@
 //! SendMessage.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use raftmq_proto::body::from_json;
 use raftmq_proto::code::{request, response};
@@ -10,6 +12,8 @@ use raftmq_proto::message::batch::{BatchItem, encode_batch};
 use raftmq_proto::message::id::parse_offset_message_id;
 use raftmq_proto::message::properties;
 use raftmq_proto::reason::Reason;
+use raftmq_scaling::layout::{self, Layout};
+use tokio::time::{Instant, sleep};
 
 use super::names;
 use crate::call::Call;
@@ -24,6 +28,8 @@ use crate::v2::{Code, MessageType, SendMessageRequest, SendMessageResponse, Send
 const MESSAGES_MAX: usize = 1024;
 /// Broker groups that a send tries while it is certain that nothing was stored.
 const ATTEMPTS_MAX: usize = 3;
+/// Between attempts while a topic is being resized.
+const RESIZE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The messages of one request.
 struct Batch {
@@ -47,19 +53,49 @@ pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageRes
         call.client()?.publishes(&batch.topic);
     }
     let (mut lookup, mut attempts) = (Lookup::CachedOrCreate(&call.caller), 0);
+    // The layout in a rejection, which is newer than that of a lagging local member.
+    let mut told: Option<Layout> = None;
     loop {
         let route = cluster.route(&batch.topic, lookup).await?;
         if call.front.options.checks_message_type {
             batch.check_type(&route)?;
         }
         let key = routing_key(first, &route);
-        let (share, queue_id) = route.select(key)?;
-        let request = batch.request(queue_id);
+        let current = told.as_ref().or(route.layout.as_ref());
+        let selected = match first.message_group.as_deref().zip(current) {
+            Some((key, layout)) => route.select_in(layout, key),
+            None => Some(route.select(key)?),
+        };
+        let Some((share, queue_id)) = selected else {
+            if !pause(call).await {
+                let text = "the broker group of this message group is not registered";
+                return Err(Code::InternalServerError.because(text));
+            }
+            lookup = Lookup::Fresh;
+            continue;
+        };
+        let mut request = batch.request(queue_id);
+        if first.message_group.is_some() {
+            request
+                .ext_fields
+                .insert_display(layout::FIELD, current.map_or(0, |it| it.number));
+        }
         let outcome = cluster.invoke(&share.broker, request, &call.caller, call.deadline);
         let outcome = outcome.await;
         let (is_unstored, is_route_stale) = match &outcome {
             Ok(response) if response.code == response::SUCCESS => {
                 return batch.receipts(&share.broker, response);
+            }
+            Ok(response) if response.ext_fields.get(layout::FIELD).is_some() => {
+                told = response
+                    .ext_fields
+                    .get(layout::FIELD)
+                    .and_then(Layout::parse);
+                if !pause(call).await {
+                    return batch.receipts(&share.broker, &status::check(outcome?)?);
+                }
+                lookup = Lookup::Fresh;
+                continue;
             }
             Ok(response) => match Reason::of(response) {
                 Reason::Unavailable => (true, false),
@@ -81,6 +117,12 @@ pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageRes
             return batch.receipts(&share.broker, &status::check(outcome?)?);
         }
     }
+}
+
+/// Waits before another attempt. False if its response might come too late.
+async fn pause(call: &Call) -> bool {
+    Box::pin(sleep(RESIZE_PAUSE)).await;
+    Instant::now() + 5 * RESIZE_PAUSE < call.deadline
 }
 
 /// What ties a message to one queue. A broker group recognizes only its own duplicates, so each

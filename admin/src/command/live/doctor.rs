@@ -112,7 +112,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         groups.push(join_all(members));
     }
     // All at once, so that silent servers cost one timeout together.
-    let (access, silent, survey, groups, unconsumed, windows, links, regions) = tokio::join!(
+    let (access, silent, survey, groups, unconsumed, windows, links, regions, scaling) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
@@ -126,6 +126,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         Box::pin(tokio::time::timeout(
             STATUS_TIMEOUT,
             crate::command::regions::findings(admin, &info)
+        )),
+        Box::pin(tokio::time::timeout(
+            STATUS_TIMEOUT,
+            crate::command::scaling::findings(admin, &info)
         ))
     );
     let (servers, locked_out, without_account) = access;
@@ -136,6 +140,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(absent_groups::findings(&survey));
     let (of_regions, region_advice) = regions.unwrap_or_default();
     findings.extend(of_regions);
+    let (of_scaling, scaling_advice) = scaling.unwrap_or_default();
+    findings.extend(of_scaling);
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
             "the nameserver knows no broker",
@@ -201,7 +207,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             )?;
         }
         let advice = spread.iter().chain(&link_advice).chain(&region_advice);
-        for found in advice.chain(&exposure.advice) {
+        for found in advice.chain(&scaling_advice).chain(&exposure.advice) {
             writeln!(
                 call.out,
                 " advice: {}\n     do: {}",
@@ -366,7 +372,9 @@ fn broker_group(name: &str, responses: &[Responses<'_>]) -> Vec<Finding> {
     let mut troubles = Troubles::default();
     let mut versions = BTreeMap::<String, BTreeSet<&str>>::new();
     let mut differing = BTreeMap::new();
-    for member in responses {
+    let mut seen = BTreeSet::new();
+    // In reverse, so that a leader is named by its own address rather than the endpoint's.
+    for member in responses.iter().rev() {
         let address = member.address;
         if let Some(settings) = &member.settings {
             for (key, values) in settings {
@@ -379,6 +387,13 @@ fn broker_group(name: &str, responses: &[Responses<'_>]) -> Vec<Finding> {
         let Some(runtime) = &member.runtime else {
             continue;
         };
+        if runtime
+            .table
+            .get("raftMemberId")
+            .is_some_and(|id| !seen.insert(id))
+        {
+            continue;
+        }
         troubles.add(&runtime.table);
         let text = |key: &str| {
             runtime

@@ -190,7 +190,7 @@ fn differences(servers: &[Server]) -> Vec<Finding> {
         found.extend(listed_if_different(digests).map(|values| {
             finding(
                 format!("the broker groups of {cluster} differ in users and policies: {values}"),
-                "compare them with mqadmin listUser and listAcl; copyUser and copyAcl copy them",
+                "mqadmin syncMetadata -f BROKERNAME copies them, and with --dry-run compares them",
             )
         }));
     }

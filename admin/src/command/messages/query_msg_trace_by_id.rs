@@ -50,10 +50,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         cluster: None,
     };
     let stored = call.admin.messages_by_key(&query).await?;
-    let traces: Vec<Trace> = stored
+    let mut traces: Vec<Trace> = stored
         .iter()
         .flat_map(|message| trace::about(msg_id, message))
         .collect();
+    traces.sort_by_key(|it| (it.time_ms, it.kind));
     if !call.json(|| traces.iter().map(as_json).collect())? {
         write!(call.out, "{}", tables(&traces))?;
     }
@@ -79,12 +80,16 @@ pub fn traces_as_json(msg_id: &str, stored: &MessageExt) -> Vec<Value> {
 fn type_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Pub => "Pub",
-        Kind::Sub => "Sub",
+        Kind::Sub | Kind::Delivery => "Sub",
     }
 }
 
 fn status(trace: &Trace) -> &'static str {
-    if trace.success { "success" } else { "failed" }
+    match trace.kind {
+        Kind::Delivery => "delivered",
+        _ if trace.success => "success",
+        _ => "failed",
+    }
 }
 
 /// A table for each send, then one for each consumer group.
@@ -111,7 +116,7 @@ fn tables(traces: &[Trace]) -> String {
                 text.push_str(&line(trace));
                 text.push('\n');
             }
-            Kind::Sub => consumers
+            Kind::Sub | Kind::Delivery => consumers
                 .entry(&trace.group)
                 .or_default()
                 .push_str(&line(trace)),

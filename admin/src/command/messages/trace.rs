@@ -6,15 +6,15 @@
 //! | entry | fields behind its name |
 //! |---|---|
 //! | `Pub` | time, region, group, topic, message id, tags, keys, store host, body length, ms, type, offset id, success |
+//! | `SubBefore` | time, region, group, request id, message id, retries, keys |
 //! | `SubAfter` | request id, message id, ms, success, keys, context code, and of newer clients time, group |
 
 use std::time::Duration;
 
 use raftmq_client::{Message, MessageExt, SendResult};
 use raftmq_proto::message::{name, properties};
+use raftmq_proto::trace::{BROKER_PREFIX, ENTRY_END, FIELD_END, entry};
 
-const FIELD_END: char = '\u{1}';
-const ENTRY_END: char = '\u{2}';
 /// The region of a broker that has none set.
 const REGION: &str = "DefaultRegion";
 /// RocketMQ's number for the type of a normal message.
@@ -25,6 +25,8 @@ const NORMAL_MESSAGE: &str = "0";
 pub(super) enum Kind {
     /// The client sent the message.
     Pub,
+    /// The broker delivered it to a gRPC consumer, which may never report back.
+    Delivery,
     /// The client consumed the message.
     Sub,
 }
@@ -61,6 +63,7 @@ fn read(msg_id: &str, entry: &str) -> Option<Trace> {
     let truth = |at: usize| fields.get(at).map(|text| text.eq_ignore_ascii_case("true"));
     let (kind, id_at) = match *fields.first()? {
         "Pub" => (Kind::Pub, 5),
+        "SubBefore" if fields.get(4)?.starts_with(BROKER_PREFIX) => (Kind::Delivery, 5),
         "SubAfter" => (Kind::Sub, 2),
         _ => return None,
     };
@@ -76,6 +79,14 @@ fn read(msg_id: &str, entry: &str) -> Option<Trace> {
             took_ms: number(10)?,
             // Old clients leave the offset id out.
             success: truth(if fields.len() == 13 { 12 } else { 13 })?,
+        },
+        Kind::Delivery => Trace {
+            kind,
+            group: (*fields.get(3)?).to_owned(),
+            client_host: String::new(),
+            time_ms: number(1)?,
+            took_ms: 0,
+            success: true,
         },
         Kind::Sub => Trace {
             kind,
@@ -123,7 +134,7 @@ pub(super) fn of_send(sent: &Sent<'_>) -> Message {
         &sent.result.offset_msg_id,
         "true",
     ];
-    let body = format!("{}{ENTRY_END}", fields.join(&FIELD_END.to_string()));
+    let body = entry(&fields);
     let found_by = format!("{} {keys}", sent.result.msg_id);
     Message::new(name::TRACE_TOPIC, body).with_keys(found_by.trim_end())
 }

@@ -2,6 +2,7 @@
 //! RocketMQ: `AdminBrokerProcessor`.
 
 mod ask;
+mod browse;
 mod cleaning;
 pub(crate) mod connections;
 mod delay_status;
@@ -14,6 +15,7 @@ mod messages;
 mod overview;
 mod regions;
 pub(crate) mod runtime;
+pub(crate) mod scaling;
 pub(crate) mod settings;
 mod size;
 mod stats;

@@ -8,6 +8,7 @@ use raftmq_proto::body::{
     GroupSummaries, GroupSummary, PendingMessage, PendingMessages, TopicConfig, TopicSummaries,
     TopicSummary,
 };
+use raftmq_proto::code::request::{RAFT_GROUP_SUMMARIES, RAFT_TOPIC_SUMMARIES};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties};
@@ -16,6 +17,8 @@ use raftmq_store::pending::PendingRow;
 use raftmq_store::{QueueBounds, State};
 
 use super::Admin;
+use crate::base::access::{Action, Resource};
+use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::peers::{self, Peers};
@@ -29,11 +32,20 @@ const PENDING_SCANNED_MAX: usize = 100_000;
 const CHUNK: usize = 1024;
 
 impl Admin {
+    /// Whether a summary may show a topic or group to its sender.
+    fn visibility(&self, by: Sender<'_>, code: i32) -> impl Fn(Resource<'_>) -> bool + use<> {
+        let (guard, principal) = (Arc::clone(&self.clients.guard), by.principal.clone());
+        let sees_all = guard.permits(&principal, code, Action::List, Resource::Cluster);
+        move |on| sees_all || guard.permits(&principal, code, Action::Get, on)
+    }
+
     /// Handles `RAFT_TOPIC_SUMMARIES` (41010).
-    pub(crate) async fn topic_summaries(self: &Arc<Self>) -> Outcome {
+    pub(crate) async fn topic_summaries(self: &Arc<Self>, by: Sender<'_>) -> Outcome {
+        let is_visible = self.visibility(by, RAFT_TOPIC_SUMMARIES);
         let this = Arc::clone(self);
         respond(move || {
-            let topics = this.group.store().state.topics();
+            let mut topics = this.group.store().state.topics();
+            topics.retain(|it| is_visible(Resource::Topic((&it.topic_name).into())));
             let topics = topics.iter().map(|it| this.topic_summary(it)).collect();
             Ok(TopicSummaries { topics }.to_json())
         })
@@ -53,11 +65,17 @@ impl Admin {
     }
 
     /// Handles `RAFT_GROUP_SUMMARIES` (41011).
-    pub(crate) async fn group_summaries(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn group_summaries(
+        self: &Arc<Self>,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+    ) -> Outcome {
+        let sees = self.visibility(by, RAFT_GROUP_SUMMARIES);
+        let is_visible = move |group: &String| sees(Resource::Group(group.into()));
         let mut body = GroupSummaries::default();
         {
             let registry = self.clients.registry();
-            for group in registry.consumer_groups() {
+            for group in registry.consumer_groups().into_iter().filter(&is_visible) {
                 let ids = registry.consumer_ids(&group).into_iter().collect();
                 body.consumers.insert(group, ids);
             }
@@ -67,7 +85,7 @@ impl Admin {
         }
         // A gRPC consumer connects to only one member.
         for other in Peers(&self.group).consumer_ids().await {
-            for (group, ids) in other.consumers {
+            for (group, ids) in other.consumers.into_iter().filter(|it| is_visible(&it.0)) {
                 body.consumers.entry(group).or_default().extend(ids);
             }
         }
@@ -75,7 +93,7 @@ impl Admin {
         respond(move || {
             let mut bounds = HashMap::new();
             for group in this.group.store().state.groups() {
-                if !name::is_system_group(&group.group_name) {
+                if !name::is_system_group(&group.group_name) && is_visible(&group.group_name) {
                     let summary = this.group_summary(&group.group_name, &mut bounds);
                     body.groups.push(summary);
                 }
@@ -140,7 +158,9 @@ impl Admin {
 }
 
 /// The work grows with the state and reads the disk, so it gets a thread.
-async fn respond(body: impl FnOnce() -> Result<Vec<u8>, Refusal> + Send + 'static) -> Outcome {
+pub(super) async fn respond(
+    body: impl FnOnce() -> Result<Vec<u8>, Refusal> + Send + 'static,
+) -> Outcome {
     let body = spawn_blocking(body).await;
     let body = body.map_err(|error| Refusal::error(error.to_string()))??;
     Ok(RemotingCommand::success().with_body(body))

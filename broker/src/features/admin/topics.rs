@@ -1,6 +1,7 @@
 //! Topics: create, change, list, bounds (requests 17, 18, 21, 202, 305, 351).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raftmq_proto::body::{
     CreateTopicListRequestBody, MessageQueue, TopicConfig, TopicConfigAndQueueMapping,
@@ -13,13 +14,19 @@ use raftmq_proto::header::{
     GetTopicStatsInfoRequestHeader,
 };
 use raftmq_proto::message::name;
-use raftmq_proto::retention::{ENFORCED, RESERVE_TIME};
-use raftmq_proto::{dedup, table};
+use raftmq_proto::retention::{self, ENFORCED, RESERVE_TIME};
+use raftmq_proto::{dedup, table, trace};
 use raftmq_remoting::log_limited;
+use raftmq_scaling::layout::{self, Layout};
+use raftmq_scaling::resize::Stage;
+use raftmq_scaling::retire;
 
 use super::{Admin, wire};
+use crate::base::access::{Action, Resource};
 use crate::base::limits::check_length;
+use crate::base::principal::Sender;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
+use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{self, Change};
 use crate::features::cluster::system;
 use crate::queues;
@@ -50,6 +57,7 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
     (RESERVE_TIME, &[]),
     (ENFORCED, &["true"]),
     (dedup::WINDOW, &[]),
+    (trace::ATTRIBUTE, &["true", "false"]),
 ];
 
 /// Attribute values that RocketMQ has and this broker does not support.
@@ -61,7 +69,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 
 impl Admin {
     /// Answers `UPDATE_AND_CREATE_TOPIC` (17).
-    pub(crate) async fn update_topic(&self, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn update_topic(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         let header: CreateTopicRequestHeader = header(request)?;
         let changes = header.attributes.as_deref().unwrap_or_default();
         let config = TopicConfig {
@@ -78,19 +86,40 @@ impl Admin {
             topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
             write_queue_nums: header.write_queue_nums,
         };
+        self.check_may_expire(request, by, &config)?;
         self.put_topics(vec![config]).await
     }
 
     /// Answers `UPDATE_AND_CREATE_TOPIC_LIST` (18).
-    pub(crate) async fn update_topics(&self, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn update_topics(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         let body = CreateTopicListRequestBody::from_json(&request.body.to_bytes())
             .map_err(|error| Refusal::error(format!("topics: {error}")))?;
         let mut configs = body.topic_config_list;
         for config in &mut configs {
             let known = self.attributes(&config.topic_name);
             config.attributes = changed_attributes(known, listed_changes(&config.attributes))?;
+            self.check_may_expire(request, by, config)?;
         }
         self.put_topics(configs).await
+    }
+
+    /// A shorter retention removes messages as a purge does, so it needs the same permission.
+    fn check_may_expire(
+        &self,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+        new: &TopicConfig,
+    ) -> Result<(), Refusal> {
+        let (old, guard) = (
+            self.group.store().state.topic(&new.topic_name),
+            &self.clients.guard,
+        );
+        let kept = |it: &TopicConfig| retention::of(it).unwrap_or(Duration::MAX);
+        if !guard.is_on() || old.is_none_or(|old| kept(&old) <= kept(new)) {
+            return Ok(());
+        }
+        let topic = || vec![Resource::Topic((&new.topic_name).into())];
+        guard.enforce(by.principal, request, Action::Delete, topic)
     }
 
     /// The attributes that a topic has; none if it does not exist.
@@ -103,6 +132,7 @@ impl Admin {
         let (mut changes, mut names) = (Vec::new(), Vec::new());
         for config in &configs {
             self.check_topic(config)?;
+            self.check_layout(config)?;
             let known = self.group.store().state.topic(&config.topic_name);
             if known.is_none_or(|known| *known != *config) {
                 names.push(&config.topic_name);
@@ -122,7 +152,7 @@ impl Admin {
         Ok(RemotingCommand::success())
     }
 
-    fn check_topic(&self, config: &TopicConfig) -> Result<(), Refusal> {
+    pub(super) fn check_topic(&self, config: &TopicConfig) -> Result<(), Refusal> {
         let topic = &config.topic_name;
         self.check_topic_name(topic)?;
         for (what, queues) in [
@@ -152,6 +182,32 @@ impl Admin {
         }
         self.check_retention(config)?;
         self.check_dedup(config)
+    }
+
+    /// Once a topic was resized, only another resize changes its writable queues.
+    fn check_layout(&self, new: &TopicConfig) -> Result<(), Refusal> {
+        let (state, topic) = (&self.group.store().state, &new.topic_name);
+        let shape =
+            |it: &TopicConfig| (it.read_queue_nums, it.write_queue_nums, layout::number(it));
+        if let Some(resize) = lifecycle::resize(state, topic)
+            && (resize.stage < Stage::Draining
+                || state
+                    .topic(topic)
+                    .is_some_and(|old| shape(&old) != shape(new)))
+        {
+            return Err(Refusal::invalid(format!(
+                "topic {topic} is being resized: see scalingStatus"
+            )));
+        }
+        match Layout::of(new).map(|it| it.share(&self.names.broker)) {
+            Some(share) if share != new.write_queue_nums => Err(Refusal::invalid(format!(
+                "writeQueueNums = {} would reorder the keys of topic {topic}, which has {share} \
+                 here: use resizeTopic, or remove the attribute {} to allow it",
+                new.write_queue_nums,
+                layout::ATTRIBUTE
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// A retention time that stays as it is must not keep other settings from changing.
@@ -221,7 +277,11 @@ impl Admin {
     /// Answers `GET_TOPIC_CONFIG` (351).
     pub(crate) fn topic(&self, pending: &PendingRequest) -> Outcome {
         let header: GetTopicConfigRequestHeader = pending.header()?;
-        let Some(topic) = self.group.store().state.topic(&header.topic) else {
+        let state = &self.group.store().state;
+        // gRPC routes keep an unregistered broker group for as long as it confirms the topic.
+        let is_retired =
+            lifecycle::retirement(state).is_some_and(|it| it.stage == retire::Stage::Retired);
+        let Some(topic) = state.topic(&header.topic).filter(|_| !is_retired) else {
             let text = format!("No topic in this broker. topic: {}", header.topic);
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, text));
         };
@@ -312,7 +372,9 @@ fn changed_attributes(
             continue;
         }
         if let Some(key) = change.strip_prefix('-') {
-            attributes.remove(key);
+            attributes.retain(|it, _| {
+                it != key && !(layout::is_attribute(key) && layout::is_attribute(it))
+            });
             continue;
         }
         let pair = change
@@ -323,6 +385,10 @@ fn changed_attributes(
                 "attribute '{change}' is not allowed: write +key=value or -key"
             )));
         };
+        // Tools send back what they have read, also to another cluster.
+        if layout::is_attribute(key) {
+            continue;
+        }
         let Some((_, values)) = ATTRIBUTES.iter().find(|(known, _)| *known == key) else {
             return Err(Refusal::error(format!("unsupported key: {key}")));
         };

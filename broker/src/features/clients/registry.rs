@@ -242,6 +242,12 @@ impl<C: Clone> Registry<C> {
         ids.into_iter().map(str::to_owned).collect()
     }
 
+    /// Whether the group's connected consumers keep their own offsets.
+    pub(crate) fn is_broadcasting(&self, group: &str) -> bool {
+        self.consumer_group(group)
+            .is_some_and(|it| it.message_model == MessageModel::Broadcasting)
+    }
+
     /// A consumer group with at least one member.
     pub(crate) fn consumer_group(&self, group: &str) -> Option<&ConsumerGroup<C>> {
         self.consumers.get(group)

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::features::clients::Clients;
 use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::lifecycle::{Lifecycle, set_joining};
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter};
 
 /// Pause before another attempt to create the missing topics.
@@ -20,6 +21,7 @@ pub(crate) struct SystemTopics {
     pub(crate) group: Group,
     pub(crate) metadata: MetadataWriter,
     pub(crate) clients: Arc<Clients>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     /// The topics and groups that always have to exist.
     pub(crate) wanted: Vec<Change>,
     /// Becomes true once the topics and groups in `wanted` exist.
@@ -32,7 +34,14 @@ impl LeaderService for SystemTopics {
             // A group counts as new until it has topics, and a new group begins at the newest
             // feature level. So the level is raised first.
             self.group.raise_feature_level().await;
-            while let Err(refusal) = self.metadata.apply_exempt(self.wanted.clone()).await {
+            let wanted = || {
+                let mark = self
+                    .lifecycle
+                    .is_about_to_join()
+                    .then(|| Change::Do(set_joining(true)));
+                mark.into_iter().chain(self.wanted.clone()).collect()
+            };
+            while let Err(refusal) = self.metadata.apply_exempt(wanted()).await {
                 tracing::info!(remark = refusal.remark, "system topics not made yet");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }

@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod leader;
+pub(crate) mod lifecycle;
 pub(crate) mod metadata_writer;
 pub(crate) mod peers;
 pub(crate) mod permission;

@@ -8,6 +8,7 @@ use raftmq_proto::table;
 use raftmq_raft::Group;
 
 use crate::base::request::Refusal;
+use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{propose_in_term, put_topic, refusal_of};
 
 pub(crate) const KEY: &str = "brokerPermission";
@@ -18,7 +19,8 @@ pub(crate) fn effective(group: &Group, configured: i32) -> i32 {
         .store()
         .state
         .row(table::GROUP, table::BROKER_PERMISSION);
-    match row {
+    let mask = lifecycle::retirement(&group.store().state).map_or(!0, |_| perm::READ);
+    mask & match row {
         Ok(row) => row
             .and_then(|row| row.first().copied())
             .map_or(configured, i32::from),

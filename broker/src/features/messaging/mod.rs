@@ -15,5 +15,6 @@ pub(crate) mod send;
 pub(crate) mod stalled;
 pub(crate) mod subscriptions;
 pub mod timers;
+pub(crate) mod traces;
 pub mod transactions;
 pub(crate) mod unique_key;

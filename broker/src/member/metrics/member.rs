@@ -17,8 +17,9 @@ use super::dedup::write_dedup;
 use super::links::write_links;
 use super::pop::write_pop;
 use super::regions::write_regions;
+use super::scaling::write_scaling;
 use super::security::write_security;
-use super::tenants::{write_expiry, write_quotas};
+use super::tenants::{write_expiry, write_quotas, write_traces};
 use super::top::{NAMES_TOLD, OTHERS, Top};
 use crate::base::counters::Timed;
 use crate::dispatch::Dispatch;
@@ -79,7 +80,13 @@ impl MemberFigures {
     pub fn check(&self, check: Check) -> Result<(), String> {
         let dispatch = self.dispatch.upgrade();
         let dispatch = dispatch.ok_or("this member is starting or stopping")?;
-        checks::run(check, &dispatch.group)
+        checks::run(check, &dispatch.group)?;
+        match dispatch.sends.lifecycle.is_joining() {
+            true => Err(
+                "the broker group has not copied its metadata yet; see the leader's log".to_owned(),
+            ),
+            false => Ok(()),
+        }
     }
 
     /// Writes all figures; false if the member has ended.
@@ -101,6 +108,12 @@ impl MemberFigures {
         write_links(page, &dispatch.links);
         write_quotas(page, &dispatch.sends.quotas);
         write_expiry(page, &dispatch.admin.expiry);
+        write_traces(page, &dispatch.sends.traces);
+        write_scaling(
+            page,
+            &dispatch.sends.lifecycle,
+            &dispatch.group.store().state,
+        );
         write_regions(page, &dispatch.group);
         write_security(page, &dispatch);
         if dispatch.group.serves() {

@@ -10,6 +10,7 @@ mod member;
 mod pop;
 mod regions;
 mod rocketmq;
+mod scaling;
 mod security;
 mod tenants;
 mod top;

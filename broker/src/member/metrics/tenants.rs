@@ -1,4 +1,4 @@
-//! The metrics of quotas and of retention by topic.
+//! The metrics of quotas, retention by topic, and traces.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -7,6 +7,7 @@ use raftmq_proto::quota::RATE_FIELDS;
 
 use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::quota::Quotas;
+use crate::features::messaging::traces::Traces;
 
 pub(super) fn write_quotas(page: &mut Page, quotas: &Quotas) {
     for quota in quotas.statuses() {
@@ -57,5 +58,22 @@ pub(super) fn write_expiry(page: &mut Page, expiry: &Expiry) {
         help,
         &[],
         expiry.purged.load(Relaxed),
+    );
+}
+
+pub(super) fn write_traces(page: &mut Page, Traces { queue, .. }: &Traces) {
+    let help = "Trace events that were stored for gRPC clients.";
+    page.counter(
+        "raftmq_trace_events_total",
+        help,
+        &[],
+        queue.stored.load(Relaxed),
+    );
+    let help = "Trace events that were dropped.";
+    page.counter(
+        "raftmq_trace_events_dropped_total",
+        help,
+        &[],
+        queue.dropped.load(Relaxed),
     );
 }

@@ -92,7 +92,7 @@ impl Settings {
         }
         tracing::info!(
             configured = self.configured_permission,
-            "{KEY} is {wanted}, as set for the whole group by updateBrokerConfig"
+            "{KEY} is {wanted}, as set for the whole group by updateBrokerConfig or retireBrokerGroup"
         );
         drop(spawn_blocking(move || settings.set_permission(wanted, now_ms())).await);
     }

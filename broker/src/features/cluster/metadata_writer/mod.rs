@@ -109,7 +109,17 @@ impl MetadataWriter {
         term: u64,
         changes: Vec<Change>,
     ) -> Result<(), Refusal> {
-        let outcome = self.enqueue(term, changes, false)?.await;
+        self.apply_without_deadline(term, changes, false).await
+    }
+
+    /// As [`apply_in_term`](Self::apply_in_term); if `exempt`, regardless of limits.
+    pub(crate) async fn apply_without_deadline(
+        &self,
+        term: u64,
+        changes: Vec<Change>,
+        exempt: bool,
+    ) -> Result<(), Refusal> {
+        let outcome = self.enqueue(term, changes, exempt)?.await;
         let outcome = outcome.unwrap_or(Err(ProposeError::Unknown));
         outcome.map_err(|error| refusal_of(&error))?
     }

@@ -13,6 +13,7 @@ use crate::base::names::follower_id;
 use crate::config::advertised::Advertised;
 use crate::features::cluster::addresses::Access;
 use crate::features::cluster::leader::broker_name;
+use crate::features::cluster::lifecycle::Lifecycle;
 
 /// A deposed leader lets the new one register first: without a broker id 0 producers have nowhere to send.
 const DEPOSED_PAUSE: Duration = Duration::from_millis(300);
@@ -48,6 +49,8 @@ pub(super) struct RegisteredRole {
 pub(crate) struct Changes {
     /// Notified after every change of a topic.
     pub(crate) topics: Arc<Notify>,
+    /// Changes together with a topic.
+    pub(crate) lifecycle: Arc<Lifecycle>,
     /// Whether this member is reached over the endpoint.
     pub(crate) access: watch::Receiver<Access>,
     /// This member's own address.
@@ -123,7 +126,9 @@ pub(super) async fn prepare(
         let access = *changes.access.borrow_and_update();
         let advertised = changes.advertised.borrow_and_update().clone();
         (info.address, info.ha_address) = (advertised.address(), advertised.ha_address());
-        let gone = *removed.borrow_and_update() | !*listed.borrow_and_update();
+        let gone = *removed.borrow_and_update()
+            | !*listed.borrow_and_update()
+            | changes.lifecycle.is_hidden();
         let role = registered_role(&raft_role.borrow_and_update(), access, &info).filter(|_| !gone);
         if gone && told.take().is_some() {
             tell.send_replace(None);

@@ -10,6 +10,7 @@ use super::Offsets;
 use super::pending_offsets::OffsetKey;
 use super::reset::DELETES_PER_ENTRY;
 use crate::base::request::Refusal;
+use crate::features::cluster::lifecycle::set_resize;
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter, refusal_of};
 
 impl Offsets {
@@ -39,6 +40,7 @@ impl Offsets {
                     |_: &str, of: &str, (source, _): (String, i32)| of == topic || source == topic;
                 ops.extend(this.delete_pop_rows(table, &[], is_hit)?);
             }
+            ops.push(set_resize(&topic, None));
             let changes = ops.into_iter().map(Change::Do).collect();
             metadata.apply_in_term(term, changes).await?;
             tracing::info!(topic, resets = resets.len(), "topic deleted");

@@ -18,8 +18,10 @@ use tokio::sync::oneshot;
 
 use super::Pops;
 use super::job::{Job, Receipts};
+use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal, header, is_from_front};
 use crate::features::messaging::send::checks::group_not_exist;
+use crate::features::messaging::traces::Consumed;
 
 /// Longest invisible time, in ms.
 const INVISIBLE_MAX: i64 = 12 * 3600 * 1000;
@@ -108,7 +110,11 @@ impl Pops {
     }
 
     /// Handles `ACK_MESSAGE` (200051).
-    pub(crate) async fn ack(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn ack(
+        self: &Arc<Self>,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+    ) -> Outcome {
         let header: AckMessageRequestHeader = header(request)?;
         let (group, topic) = (&header.consumer_group, &header.topic);
         self.check_queue(group, topic, header.queue_id)?;
@@ -120,6 +126,13 @@ impl Pops {
         };
         self.send(group, topic, job)?;
         self.changed(outcome).await?;
+        let how = if header.dead_letter == Some(true) {
+            Consumed::Failed
+        } else {
+            Consumed::Acked
+        };
+        self.traces
+            .consumed(request, by.address, (group, topic), [(receipt, how)]);
         Ok(RemotingCommand::success())
     }
 
@@ -157,8 +170,12 @@ impl Pops {
     }
 
     /// Handles `CHANGE_MESSAGE_INVISIBLETIME` (200053).
-    pub(crate) async fn change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        match self.try_change(request).await {
+    pub(crate) async fn change(
+        self: &Arc<Self>,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+    ) -> Outcome {
+        match self.try_change(request, by).await {
             // Java clients decode the header of a rejection too.
             Err(refusal) if !refusal.ask_leader => {
                 let header = ChangeInvisibleTimeResponseHeader::default();
@@ -168,7 +185,7 @@ impl Pops {
         }
     }
 
-    async fn try_change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+    async fn try_change(self: &Arc<Self>, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         let header: ChangeInvisibleTimeRequestHeader = header(request)?;
         let (group, topic) = (&header.consumer_group, &header.topic);
         self.check_queue(group, topic, header.queue_id)?;
@@ -182,9 +199,19 @@ impl Pops {
             reply,
         };
         self.send(group, topic, job)?;
+        let pop_time = self.changed(outcome).await?;
+        // Only a push consumer's change means a failure. A simple consumer may ask for more time.
+        if revive_qid == raftmq_grpc::RENEWED && !header.suspend {
+            self.traces.consumed(
+                request,
+                by.address,
+                (group, topic),
+                [(receipt, Consumed::Failed)],
+            );
+        }
         Ok(
             RemotingCommand::success().with_header(&ChangeInvisibleTimeResponseHeader {
-                pop_time: self.changed(outcome).await?,
+                pop_time,
                 invisible_time: header.invisible_time,
                 revive_qid,
             }),

@@ -22,12 +22,12 @@ use crate::features::messaging::offsets::rows_with_prefix;
 /// Request modes that operators have set. All of them fit one frame.
 const MODES_MAX: usize = 16_384;
 
-fn key(group: &str, topic: &str) -> Vec<u8> {
+pub(crate) fn mode_key(group: &str, topic: &str) -> Vec<u8> {
     raftmq_pop::rows::cursor_key(&raftmq_pop::rows::prefix(group, topic), 0)
 }
 
 impl Pops {
-    fn modes(&self) -> Result<Vec<Mode>, Refusal> {
+    pub(crate) fn modes(&self) -> Result<Vec<Mode>, Refusal> {
         let rows = rows_with_prefix(self.state(), POP_MODES, &[], |_| true)?;
         let modes = rows
             .iter()
@@ -36,7 +36,7 @@ impl Pops {
     }
 
     fn stored_mode(&self, group: &str, topic: &str) -> Result<Option<Mode>, Refusal> {
-        let row = self.state().row(POP_MODES, &key(group, topic));
+        let row = self.state().row(POP_MODES, &mode_key(group, topic));
         let row = row.map_err(|error| Refusal::error(error.to_string()))?;
         Ok(row.and_then(|json| Mode::from_json(&json).ok()))
     }
@@ -59,7 +59,11 @@ impl Pops {
             let text = format!("{MODES_MAX} request modes are set; use defaultMessageRequestMode");
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
-        let writes = vec![Write::put(POP_MODES, key(group, topic), mode.to_json())];
+        let writes = vec![Write::put(
+            POP_MODES,
+            mode_key(group, topic),
+            mode.to_json(),
+        )];
         let change = Change::Do(Op::Step(Step { records: 0, writes }));
         self.subscriptions.metadata.apply(vec![change]).await?;
         Ok(RemotingCommand::success())

@@ -39,6 +39,8 @@ pub(super) enum Job {
     },
     CountPolls(i32, Reply<usize>),
     Lag(Reply<PopLag>),
+    /// Replies with the first unacknowledged offset of a queue, if it has a cursor.
+    Offset(i32, Reply<Option<u64>>),
 }
 
 impl Job {
@@ -50,6 +52,7 @@ impl Job {
             Job::Peek { reply, .. } => drop(reply.send(Err(refusal))),
             Job::CountPolls(_, reply) => drop(reply.send(Err(refusal))),
             Job::Lag(reply) => drop(reply.send(Err(refusal))),
+            Job::Offset(_, reply) => drop(reply.send(Err(refusal))),
             Job::Cancel(_) | Job::Renew(_) => {}
         }
     }

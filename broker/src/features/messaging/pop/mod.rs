@@ -50,6 +50,8 @@ use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::subscriptions::Subscriptions;
+use crate::features::messaging::traces::Traces;
+pub(crate) use assignment::mode_key;
 use job::Job;
 use owner::Owner;
 pub(crate) use receive::add_attempt_id;
@@ -74,6 +76,7 @@ pub(crate) struct Pops {
     offsets: Arc<Offsets>,
     stats: Arc<Stats>,
     addresses: Arc<Addresses>,
+    traces: Arc<Traces>,
     /// `None` unless this member leads.
     owners: RwLock<Option<Owners>>,
     poll_bytes: Semaphore,
@@ -105,6 +108,7 @@ impl Pops {
         offsets: Arc<Offsets>,
         stats: Arc<Stats>,
         addresses: Arc<Addresses>,
+        traces: Arc<Traces>,
     ) -> Pops {
         Pops {
             group: subscriptions.group.clone(),
@@ -113,6 +117,7 @@ impl Pops {
             offsets,
             stats,
             addresses,
+            traces,
             owners: RwLock::default(),
             poll_bytes: Semaphore::new(POLL_BYTES_MAX),
             counts: Counts::default(),
@@ -251,6 +256,28 @@ impl Pops {
             stats.topics.insert(topic, lag);
         }
         Ok(RemotingCommand::success().with_body(stats.to_json()))
+    }
+
+    /// How far all of a group's subscriptions have consumed a queue of its retry topic. They share
+    /// it, so none of them commits an offset there.
+    pub(crate) async fn retry_offset(
+        self: &Arc<Self>,
+        group: &str,
+        queue_id: i32,
+    ) -> Result<Option<u64>, Refusal> {
+        let mut offsets = Vec::new();
+        for (_, topic) in
+            self.subscriptions(table::POP_CURSORS, &[group.as_bytes(), &[0]].concat())?
+        {
+            let (reply, offset) = oneshot::channel();
+            self.send(
+                group,
+                &topic,
+                Job::Offset(rows::RETRY_QUEUES + queue_id, reply),
+            )?;
+            offsets.push(self.outcome(offset, Duration::ZERO).await?);
+        }
+        Ok(offsets.into_iter().min().flatten())
     }
 
     /// Group and topic of the subscriptions that have rows with a prefix.

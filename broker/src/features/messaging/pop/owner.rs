@@ -367,6 +367,10 @@ impl Owner {
                     .filter(|it| it.queue_id == queue_id.max(-1));
                 drop(reply.send(Ok(polls.count())));
             }
+            Job::Offset(queue, reply) => {
+                let progress = core.progress().find(|it| it.0 == queue);
+                drop(reply.send(Ok(progress.map(|it| it.1.offset))));
+            }
             Job::Lag(reply) => drop(reply.send(Ok(self.lag(core)))),
         }
     }

@@ -32,6 +32,7 @@ use crate::base::request::{
 };
 use crate::features::messaging::pull::HOLD_MAX_MS;
 use crate::features::messaging::subscriptions::rules::filter_of;
+use crate::features::messaging::traces::Consumed;
 use crate::queues::MessageCopy;
 
 const ATTEMPT_ID: &str = "attemptId";
@@ -43,6 +44,7 @@ const FILTER_EXPANSION: usize = 100;
 
 #[derive(Clone, Copy)]
 struct Caller<'a> {
+    address: std::net::SocketAddr,
     arrived: Instant,
     user: Option<&'a str>,
 }
@@ -131,6 +133,7 @@ impl Pops {
             let polled = pops.poll(
                 &pending.request,
                 Caller {
+                    address: pending.client(),
                     arrived: pending.arrived(),
                     user: pending.principal.user(),
                 },
@@ -159,6 +162,22 @@ impl Pops {
             Err(full) if full.code == response::POLLING_FULL => (full.code, Polled::default()),
             Err(refusal) => return Err(refusal),
         };
+        let popped = &polled.popped;
+        let deliveries = popped.messages.iter().map(|it| {
+            let receipt = raftmq_pop::Receipt {
+                queue: it.queue,
+                offset: it.offset,
+                pop_time: popped.pop_time,
+                expires: false,
+            };
+            (receipt, Consumed::Delivered(it.attempts))
+        });
+        self.traces.consumed(
+            request,
+            caller.address,
+            (&header.consumer_group, &header.topic),
+            deliveries,
+        );
         self.respond(code, &header, polled)
     }
 

@@ -10,6 +10,7 @@ use raftmq_store::State;
 use raftmq_store::state::Unit;
 
 use super::job::Filter;
+use crate::features::cluster::lifecycle;
 use crate::queues;
 
 /// Units that one scan examines.
@@ -159,6 +160,13 @@ impl Source for Stored<'_> {
                 error,
                 "queue not readable"
             );
+        }
+        if queue < RETRY_QUEUES
+            && scan.next > from.max(min)
+            && let Some(cut) = lifecycle::gate(self.state, self.group, self.topic, queue)
+        {
+            scan.messages.retain(|it| it.offset < cut);
+            scan.next = scan.next.min(cut).max(from.max(min));
         }
         scan
     }

@@ -62,6 +62,9 @@ impl PullProcessor {
     }
 
     fn reply(self: &Arc<Self>, mut pull: Pull, mut reading: Reading) {
+        if let Some(until) = self.stop_at_cut(&pull, &mut reading) {
+            return self.hold_from(pull, u64::MAX, until);
+        }
         if self.subscriptions.quotas.is_on()
             && let Some(until) = self.throttle(&mut pull, &mut reading)
         {

@@ -9,6 +9,7 @@
 mod answer;
 pub(crate) mod checks;
 pub(crate) mod farewell;
+mod gate;
 pub(crate) mod hold;
 mod long_polling;
 mod next_broker;

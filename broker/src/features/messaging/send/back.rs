@@ -43,7 +43,10 @@ impl SendProcessor {
             .lookup
             .group(&header.group)
             .ok_or_else(|| group_not_exist(&header.group))?;
-        if !perm::is_writable(self.rules.send.get().permission) {
+        self.lifecycle.check_unsealed()?;
+        // A retiring group keeps its retries, which then do not depend on the client's fallback.
+        if !perm::is_writable(self.rules.send.get().permission) && self.lifecycle.stage().is_none()
+        {
             let text = format!(
                 "the broker[{}] sending message is forbidden",
                 self.rules.host
@@ -103,6 +106,11 @@ impl SendProcessor {
         step.writes
             .extend(due.map(|due| with_size(due.row(0, unique_key), bytes)));
         step.messages.push(messages);
+        if name::is_dlq_topic(record.topic())
+            && name::group_of(record.topic()) == Some(&header.group)
+        {
+            step.writes.extend(self.mark_resent(&record));
+        }
         let outcome = match is_dead {
             // A dead-letter message has no row, so it is proposed without a step: members of older versions do not know steps.
             true => match step.messages.pop() {
@@ -112,6 +120,7 @@ impl SendProcessor {
             false => self.group.propose(step, OUTCOME_WITHIN).await,
         };
         outcome.map_err(|error| refusal_of(&error))?;
+        self.lifecycle.check_unsealed()?;
         self.stats.put(&stored_in, 1);
         let origin = record.property(properties::RETRY_TOPIC);
         let origin = origin.unwrap_or_else(|| record.topic());

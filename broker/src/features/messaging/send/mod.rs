@@ -9,9 +9,11 @@
 
 pub(crate) mod back;
 pub(crate) mod checks;
+mod fence;
 pub(crate) mod lookup;
 pub(crate) mod message;
 pub(crate) mod once;
+mod resent;
 pub(crate) mod waiting;
 
 use std::net::SocketAddr;
@@ -28,12 +30,14 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::{id, name, properties};
 use raftmq_raft::{Group, ProposeError, QuorumState, Step, Stored, Submission};
+use raftmq_scaling::layout;
 use raftmq_store::pending::with_size;
 
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
 use crate::base::runtime::Runtime;
 use crate::base::time::next_tick;
 use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::lifecycle::Lifecycle;
 use crate::features::cluster::metadata_writer::{self, Change, MetadataWriter};
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
@@ -43,6 +47,7 @@ use crate::features::messaging::quota::Quotas;
 use crate::features::messaging::send::lookup::GroupLookup;
 use crate::features::messaging::timers::Timers;
 use crate::features::messaging::timers::due::Due;
+use crate::features::messaging::traces::{self, Traces};
 use crate::features::messaging::unique_key::UniqueKeys;
 use crate::queues;
 use checks::{Placement, QueueChoice, Rules, SendContext};
@@ -71,6 +76,8 @@ pub(crate) struct SendProcessor {
     pub(crate) timers: Arc<Timers>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) traces: Arc<Traces>,
     pub(crate) runtime: Runtime,
     pub(crate) waiting: Mutex<WaitingTable<Waiting>>,
     /// Forwards sends when another member leads. Weak, because the dispatch holds this processor.
@@ -102,6 +109,9 @@ pub(crate) struct Waiting {
     due: Option<Due>,
     recall_handle: Option<String>,
     duplicates: Option<Duplicates>,
+    /// The layout under which the send was accepted; `None` for a pending message.
+    layout: Option<u64>,
+    is_traced: bool,
     tried: Tried,
 }
 
@@ -143,12 +153,18 @@ impl SendProcessor {
             let refusal = Refusal::new(response::SERVICE_NOT_AVAILABLE, why);
             return self.refuse(pending, refusal);
         }
+        if let Some(rejection) = self.fenced(&pending.request, &header.topic) {
+            return pending.answer(rejection);
+        }
         let moment = self.context(&pending.request);
         let place = match checks::place(&self.rules, &self.lookup, &header, moment) {
             Ok(Placement::At(place)) => place,
             Ok(Placement::After(topic)) => return self.make_topic(pending, topic, tried),
             Err(refusal) => return self.refuse(pending, refusal),
         };
+        if let Some(rejection) = self.misplaced(&pending.request, &place) {
+            return pending.answer(rejection);
+        }
         let envelope = Envelope {
             topic: &place.topic.topic_name,
             queue_id: place.queue_id,
@@ -290,6 +306,8 @@ impl SendProcessor {
             recall_handle.map(|due| self.timers.recall_handle(real_topic, due.at_ms, key));
         let row = waits.map(|waits| with_size(waits.row(key), messages.records.len()));
         let waiting = Waiting {
+            layout: waits.is_none().then(|| layout::number(&place.topic)),
+            is_traced: traces::is_on(&place.topic, &pending.request),
             pending,
             topic: Arc::clone(&messages.topic),
             queue_id: place.queue_id,
@@ -404,6 +422,12 @@ impl SendProcessor {
                 }
                 if let Some(due) = waiting.due {
                     self.timers.stored(due.at_ms);
+                }
+                if let Err(refusal) = self.check_in_time(&waiting) {
+                    return self.refuse(waiting.pending, refusal);
+                }
+                if waiting.is_traced {
+                    self.traces.sent(&waiting.pending, &stored.physical_offsets);
                 }
                 let answer = self.success(&mut waiting, &stored);
                 waiting.pending.answer(answer);

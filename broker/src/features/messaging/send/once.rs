@@ -95,6 +95,9 @@ impl SendProcessor {
         match (decided.step.messages.first(), &decided.duplicates) {
             (Some(new), _) => (waiting.count, waiting.bytes) = (new.count, new.records.len()),
             (None, Some(duplicates)) => {
+                if let Err(refusal) = self.check_in_time(&waiting) {
+                    return self.refuse(waiting.pending, refusal);
+                }
                 let response = self.name_copies(&waiting, duplicates, None);
                 return waiting.pending.answer(response);
             }

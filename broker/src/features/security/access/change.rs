@@ -69,7 +69,7 @@ impl AccessRules {
     }
 
     /// Replicates a change, and returns the counter of the version that has it.
-    pub(super) async fn apply(self: &Arc<Self>, change: Change) -> Result<u64, Refusal> {
+    pub(crate) async fn apply(self: &Arc<Self>, change: Change) -> Result<u64, Refusal> {
         // A task of its own keeps the lock until the outcome is known, even if the caller gives
         // up. The next change would otherwise be planned on outdated rows.
         let applied = spawn(Arc::clone(self).apply_locked(change)).await;

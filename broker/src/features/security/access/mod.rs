@@ -190,7 +190,7 @@ impl AccessRules {
     }
 
     /// Brings the rules up to date with the applied rows, and returns them.
-    async fn refresh(self: &Arc<Self>) -> Result<Arc<Rules>, Error> {
+    pub(crate) async fn refresh(self: &Arc<Self>) -> Result<Arc<Rules>, Error> {
         let applied = Version::read(&Applied(&self.group.store().state));
         if applied.as_ref() != Ok(self.current().version()) || self.failure.lock().is_some() {
             let this = Arc::clone(self);

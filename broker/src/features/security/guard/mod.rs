@@ -6,6 +6,7 @@
 
 mod decision;
 mod offset_queries;
+mod permissions;
 mod rejections;
 
 use std::net::IpAddr;
@@ -182,14 +183,26 @@ impl Guard {
 
     /// Whether a client that has registered with a heartbeat may still do something.
     pub(crate) fn allows(&self, principal: &Principal, action: Action, on: Resource<'_>) -> bool {
+        self.permits(principal, request::HEART_BEAT, action, on)
+    }
+
+    /// Whether a request of this code would be allowed. Nothing is logged.
+    pub(crate) fn permits(
+        &self,
+        principal: &Principal,
+        code: i32,
+        action: Action,
+        on: Resource<'_>,
+    ) -> bool {
         let Principal::Client(client) = principal else {
             return true;
         };
-        let checks = self.checks(&RemotingCommand::request(request::HEART_BEAT));
+        let checks = self.checks(&RemotingCommand::request(code));
         !self.is_enforcing() || self.decide(client, checks, action, || vec![on]).is_ok()
     }
 
-    fn enforce<'r>(
+    /// Checks one action of a request, and logs a rejection.
+    pub(crate) fn enforce<'r>(
         &self,
         principal: &Principal,
         request: &RemotingCommand,

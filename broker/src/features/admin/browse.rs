@@ -1,0 +1,55 @@
+//! Reads a queue for a tool (request 41031). A pull would need a permission on a consumer group,
+//! which a user who may query the topic's messages by key or ID need not have.
+
+use raftmq_proto::body::perm;
+use raftmq_proto::code::response;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::PullMessageRequestHeader;
+
+use super::Admin;
+use super::overview::respond;
+use crate::base::request::{Outcome, Refusal, header};
+use crate::queues;
+
+const MESSAGES_MAX: i32 = 32;
+/// A response ends with the message that reaches this size.
+const BYTES_MAX: usize = 256 * 1024;
+
+impl Admin {
+    pub(crate) async fn read_queue(&self, request: &RemotingCommand) -> Outcome {
+        let PullMessageRequestHeader {
+            topic,
+            queue_id,
+            queue_offset,
+            max_msg_nums,
+            ..
+        } = header(request)?;
+        let state = self.group.store().state.clone();
+        let config = state
+            .topic(&topic)
+            .ok_or_else(|| Refusal::no_topic(&topic))?;
+        if !perm::is_readable(config.perm) {
+            return Err(Refusal::new(
+                response::NO_PERMISSION,
+                format!("topic {topic} is not readable"),
+            ));
+        }
+        respond(move || {
+            let from = queue_offset
+                .max(0)
+                .cast_unsigned()
+                .max(state.queue_bounds(&topic, queue_id).min);
+            let count = max_msg_nums.clamp(1, MESSAGES_MAX).unsigned_abs() as usize;
+            let failed = |error: raftmq_store::Error| Refusal::error(error.to_string());
+            let mut body = Vec::new();
+            for unit in queues::units(&state, &topic, queue_id, from, count).map_err(failed)? {
+                if body.len() < BYTES_MAX {
+                    let record = queues::record(&state, &unit, [].iter()).map_err(failed)?;
+                    body.extend_from_slice(&record.unwrap_or_default());
+                }
+            }
+            Ok(body)
+        })
+        .await
+    }
+}

@@ -1,0 +1,131 @@
+//! Describes this broker group's metadata (request 41023).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftmq_proto::body::perm;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
+use raftmq_proto::table;
+use raftmq_scaling::inventory::{AFTER_FIELD, Inventory, Item};
+use raftmq_scaling::{Topic, layout};
+
+use super::{Scaling, failed, field, json};
+use crate::base::groups::is_ordered;
+use crate::base::names::is_of_type;
+use crate::base::request::{Outcome, Refusal};
+use crate::base::runtime::spawn_blocking;
+use crate::features::cluster::metadata_writer::FORBIDDEN;
+use crate::features::cluster::{lifecycle, permission, system};
+use crate::features::messaging::offsets::rows_with_prefix;
+use crate::features::messaging::send::checks::Lookup as _;
+
+impl Scaling {
+    pub(super) fn is_system_topic(&self, topic: &str) -> bool {
+        system::is_system_topic(&self.admin.names, topic)
+            || self.admin.topics.get().trace_topic.as_deref() == Some(topic)
+    }
+
+    /// The consumer groups of a topic that keep their offsets here, and the broadcasting ones.
+    pub(super) fn consumers(&self, topic: &str) -> (BTreeSet<String>, BTreeSet<String>) {
+        let mut all = self.admin.clients.registry().groups_of_topic(topic);
+        all.extend(
+            self.state()
+                .groups_of_topic(topic)
+                .iter()
+                .map(ToString::to_string),
+        );
+        all.extend(
+            topic
+                .strip_prefix(name::RETRY_TOPIC_PREFIX)
+                .map(str::to_owned),
+        );
+        all.retain(|it| !name::is_system_group(it) && self.state().group(it).is_some());
+        let registry = self.admin.clients.registry();
+        all.into_iter()
+            .partition(|it| !registry.is_broadcasting(it))
+    }
+
+    pub(super) fn topic(&self, name: &str) -> Option<Topic> {
+        // In this order, a resize that has just ended is not taken for a cancelled one.
+        let resize = lifecycle::resize(self.state(), name);
+        let config = self.state().topic(name)?;
+        let (consumers, _) = self.consumers(name);
+        let wants_order = |group: &String| {
+            self.sends.lookup.holds_locks(group)
+                || self
+                    .state()
+                    .group(group)
+                    .is_some_and(|it| is_ordered(&it, &config))
+        };
+        Some(Topic {
+            is_ordered: config.order
+                || is_of_type(&config, "FIFO")
+                || layout::number(&config) > 0
+                || resize.is_some()
+                || consumers.iter().any(wants_order),
+            resize: resize.map(|it| self.report(name, it, &consumers)),
+            config: Arc::unwrap_or_clone(config),
+            consumers,
+        })
+    }
+
+    /// Without the users.
+    pub(super) async fn inventory(self: &Arc<Self>) -> Result<Inventory, Refusal> {
+        let this = Arc::clone(self);
+        spawn_blocking(move || this.read_inventory())
+            .await
+            .map_err(failed)?
+    }
+
+    fn read_inventory(&self) -> Result<Inventory, Refusal> {
+        let permission =
+            permission::effective(&self.admin.group, self.admin.settings.configured_permission);
+        let mut all = Inventory {
+            is_writable: perm::is_writable(permission),
+            ..Inventory::default()
+        };
+        let mut add =
+            |kind: &str, name: &str, item| all.items.insert(format!("{kind}:{name}"), item);
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        for config in self.state().topics() {
+            let name = &config.topic_name;
+            if !self.is_system_topic(name)
+                && name::group_of(name).is_none()
+                && let Some(topic) = self.topic(name)
+            {
+                add("Topic", name, Item::Topic(topic.into()));
+            }
+        }
+        for group in self
+            .state()
+            .groups()
+            .iter()
+            .filter(|it| !name::is_system_group(&it.group_name))
+        {
+            add(
+                "Group",
+                &group.group_name,
+                Item::Group(Box::new((**group).clone())),
+            );
+        }
+        for (subject, rates) in rows_with_prefix(self.state(), table::QUOTAS, &[], |_| true)? {
+            add("Quota", &text(&subject), Item::Row(text(&rates)));
+        }
+        for mode in self.pops.modes()? {
+            add(
+                "Mode",
+                &format!("{}@{}", mode.topic, mode.consumer_group),
+                Item::Row(text(&mode.to_json())),
+            );
+        }
+        for (key, _) in self.state().kv_of(FORBIDDEN) {
+            add("ReadBan", &key, Item::Row(String::new()));
+        }
+        Ok(all)
+    }
+
+    pub(crate) async fn inventory_page(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        json(&self.inventory().await?.page(field(request, AFTER_FIELD)))
+    }
+}

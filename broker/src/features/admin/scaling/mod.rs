@@ -1,0 +1,150 @@
+//! Adds this broker group to a cluster, retires it, and resizes ordered topics. Drives
+//! [`raftmq_scaling`].
+
+mod copy;
+mod inventory;
+mod neighbors;
+mod remaining;
+mod resize;
+mod retire;
+mod users;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use raftmq_proto::command::Op;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
+use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status};
+use raftmq_store::State;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Admin;
+use crate::base::request::{Outcome, Refusal};
+use crate::config::NodeConfig;
+use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::lifecycle;
+use crate::features::cluster::metadata_writer::{Change, put_topic};
+use crate::features::messaging::pop::Pops;
+use crate::features::messaging::send::SendProcessor;
+use neighbors::Neighbors;
+
+pub(crate) struct Scaling {
+    admin: Arc<Admin>,
+    sends: Arc<SendProcessor>,
+    pops: Arc<Pops>,
+    neighbors: Neighbors,
+    copy_from: Option<String>,
+    copy_skip: String,
+    /// Held during a copy. It bounds the memory of inventories.
+    copying: tokio::sync::Mutex<()>,
+    /// Held from reading the retirement until its change is applied.
+    retiring: tokio::sync::Mutex<()>,
+    /// Why the resize of a topic made no progress in the last round.
+    errors: Mutex<BTreeMap<String, String>>,
+}
+
+impl Scaling {
+    pub(crate) fn new(
+        admin: Arc<Admin>,
+        sends: Arc<SendProcessor>,
+        pops: Arc<Pops>,
+        node: &NodeConfig,
+    ) -> Scaling {
+        Scaling {
+            neighbors: Neighbors::new(admin.names.clone(), node),
+            admin,
+            sends,
+            pops,
+            copy_from: node.copy_from.clone(),
+            copy_skip: node.copy_skip.clone(),
+            copying: tokio::sync::Mutex::default(),
+            retiring: tokio::sync::Mutex::default(),
+            errors: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> &State {
+        &self.admin.group.store().state
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.admin.group.clock().now_ms()
+    }
+
+    /// Read it before the state: a serving leader has applied all entries of earlier terms.
+    fn term(&self) -> Result<u64, Refusal> {
+        let role = *self.admin.group.role().borrow();
+        role.serving
+            .then_some(role.term)
+            .ok_or_else(|| Refusal::not_leader("no leader is ready"))
+    }
+
+    /// Changes the broker group's lifecycle.
+    async fn store(&self, term: u64, op: Op) -> Result<(), Refusal> {
+        let topic = self.state().topic(name::TRANS_HALF_TOPIC);
+        let topic = topic.ok_or_else(|| Refusal::busy("the system topics do not exist yet"))?;
+        let changes = [op, put_topic(&topic)].map(Change::Do).into();
+        self.admin.metadata.apply_in_term(term, changes).await
+    }
+
+    /// Handles `RAFT_SCALING_STATUS` (41026).
+    pub(crate) async fn status(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let query: Query = parse(&request.body.to_bytes())?;
+        let remaining = match &query.scope {
+            Some(scope) => self.remaining(scope).await?,
+            None => Vec::new(),
+        };
+        let mut topics = std::collections::BTreeSet::from_iter(query.topics);
+        topics.extend(lifecycle::resized_topics(self.state()));
+        let describe = |name: String| Some((name.clone(), self.topic(&name)?));
+        json(&Status {
+            broker_name: self.admin.names.broker.clone(),
+            cluster: self.admin.names.cluster.clone(),
+            feature_level: self.state().feature_level(),
+            now_ms: self.now_ms(),
+            retirement: lifecycle::retirement(self.state()),
+            remaining,
+            topics: topics.into_iter().filter_map(describe).collect(),
+        })
+    }
+}
+
+impl LeaderService for Scaling {
+    fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.join().await;
+            self.run_resizes().await;
+        })
+    }
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body)
+        .map_err(|error| Refusal::invalid(format!("malformed body: {error}")))
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, Refusal> {
+    serde_json::to_vec(value).map_err(failed)
+}
+
+fn json(value: &impl Serialize) -> Outcome {
+    Ok(RemotingCommand::success().with_body(encode(value)?))
+}
+
+fn failed(error: impl std::fmt::Display) -> Refusal {
+    Refusal::error(error.to_string())
+}
+
+fn field<'r>(request: &'r RemotingCommand, name: &str) -> &'r str {
+    request.ext_fields.get(name).unwrap_or_default()
+}
+
+fn unknown_action(action: &str) -> Refusal {
+    Refusal::invalid(format!(
+        "{ACTION_FIELD} = '{action:.32}' is not allowed: {BEGIN}, {FINISH} or {CANCEL}"
+    ))
+}

@@ -1,0 +1,154 @@
+//! The replicated state of a broker group that joins its cluster, retires, or resizes topics.
+//!
+//! It is in the KV tables, which are in memory. Invariant: each entry that changes it also rewrites
+//! a topic, so that members register again and [`Lifecycle::refresh`] runs before any later send is
+//! acknowledged.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::message::name;
+use raftmq_raft::Group;
+use raftmq_scaling::resize::Resize;
+use raftmq_scaling::retire::{Retirement, Stage};
+use raftmq_store::State;
+use serde::Serialize;
+use tokio::sync::Notify;
+
+use crate::base::request::Refusal;
+
+const GROUP: &str = "lifecycle";
+const JOINING: &str = "joining";
+const RETIREMENT: &str = "retirement";
+/// By topic.
+const RESIZES: &str = "resizes";
+/// Retired broker groups that a member remembers. The oldest is forgotten first.
+const RETIRED_MAX: usize = 256;
+
+pub(crate) struct Lifecycle {
+    group: Group,
+    /// Whether `copyMetadataFrom` is set.
+    copies: bool,
+    /// This member has seen a retirement or a resize. Until then, a request costs one atomic load.
+    is_used: AtomicBool,
+    /// There may be a resize.
+    pub(crate) resizing: Notify,
+    retired: Mutex<BTreeMap<String, Instant>>,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(group: Group, copies: bool) -> Lifecycle {
+        Lifecycle {
+            group,
+            copies,
+            is_used: false.into(),
+            resizing: Notify::new(),
+            retired: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> &State {
+        &self.group.store().state
+    }
+
+    /// Runs before the first request, and on the apply task after a change of topics.
+    pub(crate) fn refresh(&self) {
+        if retirement(self.state()).is_some() || !resized_topics(self.state()).is_empty() {
+            self.is_used.store(true, SeqCst);
+            self.resizing.notify_one();
+        }
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(SeqCst)
+    }
+
+    /// Whether the first leader has yet to create the system topics, and with them the mark.
+    pub(crate) fn is_about_to_join(&self) -> bool {
+        self.copies && self.state().topic(name::TRANS_HALF_TOPIC).is_none()
+    }
+
+    /// Whether the broker group still has to copy its metadata.
+    pub(crate) fn is_joining(&self) -> bool {
+        self.is_about_to_join() || self.state().kv(GROUP, JOINING).is_some()
+    }
+
+    pub(crate) fn stage(&self) -> Option<Stage> {
+        Some(self.is_used().then(|| retirement(self.state()))??.stage)
+    }
+
+    /// Whether the broker group must not be in any route.
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.is_joining() || self.stage() == Some(Stage::Retired)
+    }
+
+    /// To be checked before a client's message is proposed, and again before it is acknowledged.
+    pub(crate) fn check_unsealed(&self) -> Result<(), Refusal> {
+        match self.stage() >= Some(Stage::Sealed) {
+            true => Err(Refusal::busy(
+                "this broker group has retired; use another one",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn note_retired(&self, broker: &str) {
+        let mut retired = self.retired.lock();
+        if retired.len() >= RETIRED_MAX {
+            let oldest = retired.values().min().copied();
+            retired.retain(|_, at| Some(*at) > oldest);
+        }
+        retired.insert(broker.to_owned(), Instant::now());
+    }
+
+    pub(crate) fn retired_at(&self, broker: &str) -> Option<Instant> {
+        self.retired.lock().get(broker).copied()
+    }
+}
+
+pub(crate) fn retirement(state: &State) -> Option<Retirement> {
+    serde_json::from_slice(&state.kv(GROUP, RETIREMENT)?).ok()
+}
+
+pub(crate) fn resize(state: &State, topic: &str) -> Option<Resize> {
+    serde_json::from_slice(&state.kv(RESIZES, topic)?).ok()
+}
+
+pub(crate) fn resized_topics(state: &State) -> Vec<String> {
+    Vec::from_iter(state.kv_of(RESIZES).iter().map(|it| it.0.to_string()))
+}
+
+/// Where a resize holds a consumer group. Call it after reading the queue: a message beyond a cut
+/// is applied later than the cut.
+pub(crate) fn gate(state: &State, group: &str, topic: &str, queue_id: i32) -> Option<u64> {
+    resize(state, topic)?
+        .gate(group, queue_id)
+        .filter(|_| !name::is_system_group(group))
+}
+
+pub(crate) fn set_joining(is_joining: bool) -> Op {
+    set(GROUP, JOINING, is_joining.then_some(true))
+}
+
+pub(crate) fn set_retirement(value: Option<Retirement>) -> Op {
+    set(GROUP, RETIREMENT, value)
+}
+
+pub(crate) fn set_resize(topic: &str, value: Option<&Resize>) -> Op {
+    set(RESIZES, topic, value)
+}
+
+fn set(namespace: &str, key: &str, value: Option<impl Serialize>) -> Op {
+    let (namespace, key) = (namespace.to_owned(), key.to_owned());
+    match value.map(|it| serde_json::json!(it).to_string().into_bytes()) {
+        Some(value) => Op::PutKv(PutKv {
+            namespace,
+            key,
+            value,
+        }),
+        None => Op::DeleteKv(DeleteKv { namespace, key }),
+    }
+}

@@ -1,0 +1,191 @@
+//! Message traces for gRPC clients, which write none themselves.
+//!
+//! A request only queues an event. One task reads the messages and stores the entries in batches.
+//! Traces are best effort, as those of remoting clients are: no request waits or fails for one.
+
+mod entries;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use raftmq_pop::{Receipt, rows};
+use raftmq_proto::body::{TopicConfig, perm};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
+use raftmq_proto::message::record::RecordRef;
+use raftmq_proto::signature::RELAYED_FOR;
+use raftmq_proto::trace;
+use raftmq_raft::Group;
+use raftmq_remoting::log_limited;
+use tokio::sync::Notify;
+
+use crate::base::request::{PendingRequest, Refusal, is_from_front};
+use crate::base::runtime::spawn_blocking;
+use crate::config::running::Live;
+use crate::config::{SendSettings, TopicConfigs};
+use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter, refusal_of};
+use crate::queues;
+pub(crate) use entries::Consumed;
+use entries::{Batch, Event, What};
+
+/// Events that wait, of at most 0.5 KiB each. Further ones are dropped.
+const QUEUED_MAX: usize = 32_768;
+/// Events in one Raft entry.
+const BATCH_MAX: usize = 256;
+const GATHER: Duration = Duration::from_millis(100);
+const STORED_WITHIN: Duration = Duration::from_secs(3);
+
+pub(crate) struct Traces {
+    pub(crate) group: Group,
+    pub(crate) metadata: MetadataWriter,
+    pub(crate) addresses: Arc<Addresses>,
+    pub(crate) topics: TopicConfigs,
+    pub(crate) send: Live<SendSettings>,
+    pub(crate) queue: Queue,
+}
+
+#[derive(Default)]
+pub(crate) struct Queue {
+    events: Mutex<Vec<Event>>,
+    filled: Notify,
+    pub(crate) stored: AtomicU64,
+    pub(crate) dropped: AtomicU64,
+}
+
+pub(crate) fn is_on(topic: &TopicConfig, request: &RemotingCommand) -> bool {
+    topic
+        .attributes
+        .get(trace::ATTRIBUTE)
+        .is_some_and(|it| it == "true")
+        && is_from_front(request)
+}
+
+impl Traces {
+    pub(crate) fn sent(&self, send: &PendingRequest, positions: &[u64]) {
+        let took = send.arrived().elapsed();
+        self.push(
+            &send.request,
+            send.client(),
+            positions.iter().map(|at| What::Sent(*at, took)),
+        );
+    }
+
+    pub(crate) fn consumed(
+        &self,
+        request: &RemotingCommand,
+        client: SocketAddr,
+        (group, topic): (&str, &str),
+        messages: impl IntoIterator<Item = (Receipt, Consumed)>,
+    ) {
+        if self
+            .group
+            .store()
+            .state
+            .topic(topic)
+            .is_some_and(|it| is_on(&it, request))
+        {
+            let names = Arc::new((group.to_owned(), topic.to_owned()));
+            let what = |(receipt, how)| What::Consumed(Arc::clone(&names), receipt, how);
+            self.push(request, client, messages.into_iter().map(what));
+        }
+    }
+
+    fn push(&self, request: &RemotingCommand, client: SocketAddr, all: impl Iterator<Item = What>) {
+        let relayed = request
+            .ext_fields
+            .get(RELAYED_FOR)
+            .and_then(|it| it.parse().ok());
+        let (client, time_ms) = (
+            relayed.unwrap_or_else(|| client.ip()),
+            self.group.clock().now_ms(),
+        );
+        let mut events = self.queue.events.lock();
+        for what in all {
+            if events.len() < QUEUED_MAX {
+                events.push(Event {
+                    client,
+                    time_ms,
+                    what,
+                });
+            } else {
+                self.queue.dropped.fetch_add(1, Relaxed);
+            }
+        }
+        self.queue.filled.notify_one();
+    }
+
+    /// Stores the events, for as long as the member runs.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            self.queue.filled.notified().await;
+            tokio::time::sleep(GATHER).await;
+            let events = std::mem::take(&mut *self.queue.events.lock());
+            for events in events.chunks(BATCH_MAX) {
+                let stored = self.store(events.to_vec()).await.unwrap_or_else(|refusal| {
+                    log_limited!(warn, cause = refusal.remark, "message traces are dropped");
+                    0
+                });
+                self.queue.stored.fetch_add(stored, Relaxed);
+                self.queue
+                    .dropped
+                    .fetch_add(events.len() as u64 - stored, Relaxed);
+            }
+        }
+    }
+
+    /// Returns for how many events the message still existed.
+    async fn store(self: &Arc<Self>, events: Vec<Event>) -> Result<u64, Refusal> {
+        let topic = Arc::<str>::from(
+            self.topics
+                .get()
+                .trace_topic
+                .as_deref()
+                .unwrap_or(name::TRACE_TOPIC),
+        );
+        if self.group.store().state.topic(&topic).is_none() {
+            let missing = TopicConfig::new(&*topic, 1, perm::READ | perm::WRITE);
+            self.metadata
+                .apply(vec![Change::MissingTopic(missing)])
+                .await?;
+        }
+        let this = Arc::clone(self);
+        let batch = spawn_blocking(move || {
+            let mut batch = Batch::default();
+            for event in &events {
+                if let Some(Ok(record)) = this.message(&event.what).as_deref().map(RecordRef::parse)
+                {
+                    batch.add(event, &record, &this.send.get().region);
+                }
+            }
+            batch
+        });
+        let batch = batch.await.map_err(|_cancelled| Refusal::ending())?;
+        let records = batch.records(&topic, self.addresses.leader());
+        let (records, count) = records.map_err(|error| Refusal::illegal(error.to_string()))?;
+        if count > 0 {
+            let stored = self
+                .group
+                .propose(queues::batch(topic, 0, records, count), STORED_WITHIN)
+                .await;
+            stored.map_err(|error| refusal_of(&error))?;
+        }
+        Ok(batch.events)
+    }
+
+    fn message(&self, what: &What) -> Option<Bytes> {
+        let state = &self.group.store().state;
+        match what {
+            What::Sent(position, _) => queues::record_at(state, *position).ok(),
+            What::Consumed(names, receipt, _) => {
+                let (topic, queue_id) = rows::source(&names.0, &names.1, receipt.queue);
+                let units = queues::units(state, &topic, queue_id, receipt.offset, 1).ok()?;
+                queues::record(state, units.first()?, [].iter()).ok()?
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! The metrics of a broker group that joins, retires or resizes topics.
+
+use raftmq_metrics::Page;
+use raftmq_store::State;
+
+use crate::features::cluster::lifecycle::{Lifecycle, resize, resized_topics};
+
+pub(super) fn write_scaling(page: &mut Page, lifecycle: &Lifecycle, state: &State) {
+    let help = "Whether the broker group still has to copy its metadata.";
+    page.gauge("raftmq_group_joining", help, &[], lifecycle.is_joining());
+    let help = "0 in service, 1 draining, 2 sealed, 3 retired.";
+    let stage = lifecycle.stage().map_or(0, |it| it as u64 + 1);
+    page.gauge("raftmq_group_retirement_stage", help, &[], stage);
+    let topics = resized_topics(state);
+    page.gauge(
+        "raftmq_topics_resizing",
+        "Topics that are being resized.",
+        &[],
+        topics.len(),
+    );
+    let fenced = topics
+        .iter()
+        .filter_map(|it| resize(state, it))
+        .filter(|it| it.rejects(true, 0));
+    page.gauge(
+        "raftmq_topics_fenced",
+        "Topics whose resize rejects all sends.",
+        &[],
+        fenced.count(),
+    );
+}
