@@ -17,6 +17,7 @@ const FILES: &[(&str, &str)] = &files![
     "chart.js",
     "dialog.js",
     "dom.js",
+    "findings.js",
     "format.js",
     "route.js",
     "texts.js",
@@ -35,6 +36,7 @@ const FILES: &[(&str, &str)] = &files![
     "pages/quotas.js",
     "pages/regions.js",
     "pages/reset.js",
+    "pages/scaling.js",
     "pages/topic.js",
 ];
 
@@ -51,4 +53,45 @@ pub(crate) fn find(path: &str) -> Option<Response> {
         _ => "text/javascript; charset=utf-8",
     };
     Some(response(content_type, *content))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    fn sources(path: &Path) -> String {
+        match path.read_dir() {
+            Ok(entries) => entries.map(|it| sources(&it.unwrap().path())).collect(),
+            Err(_) => std::fs::read_to_string(path).unwrap(),
+        }
+    }
+
+    fn letters(text: &str) -> String {
+        text.chars().filter(char::is_ascii_alphabetic).collect()
+    }
+
+    /// A finding that is reworded would silently lose its translation.
+    #[test]
+    fn translated_findings_still_exist() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let directories = ["admin/src/command", "broker/src/features"];
+        let code = letters(&directories.map(|it| sources(&root.join(it))).concat());
+        let (_, table) = include_str!("../web/findings.js")
+            .split_once("FINDINGS = [")
+            .unwrap();
+        let texts = table
+            .split("];")
+            .next()
+            .unwrap()
+            .split('"')
+            .skip(1)
+            .step_by(2);
+        let parts = Vec::from_iter(
+            texts
+                .filter(|it| it.is_ascii())
+                .flat_map(|it| it.split("{}")),
+        );
+        let gone = Vec::from_iter(parts.iter().filter(|it| !code.contains(&letters(it))));
+        assert!(parts.len() > 100 && gone.is_empty(), "{gone:?}");
+    }
 }

@@ -4,6 +4,7 @@ import { query } from "./route.js";
 import { t } from "./texts.js";
 
 /** @typedef {{source: string, error: string}} Failure */
+/** @typedef {Record<"cluster" | "topic" | "group", string[]>} Rights */
 /** @typedef {{commands?: string[]}} Done */
 /** @typedef {{user: ?string, readOnly: boolean, canKill: boolean, version: string}} Session */
 /**
@@ -26,6 +27,7 @@ import { t } from "./texts.js";
  * @property {string} bornHost
  * @property {number} size
  * @property {?string} preview
+ * @property {boolean} [resent]
  */
 /**
  * @typedef {object} Messages

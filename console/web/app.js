@@ -19,13 +19,18 @@ import { badge, button, heading, notice } from "./widgets.js";
 
 /** @typedef {import("./view.js").Page} Page */
 
-/** @type {Array<{path: string, title: import("./texts.js").Key, icon: string, pages: Page[]}>} */
+/**
+ * `needs` is an action on the cluster.
+ * @type {Array<{path: string, title: import("./texts.js").Key, icon: string, pages: Page[],
+ *   needs?: string}>}
+ */
 const SECTIONS = [
   {
     path: "cluster",
     title: "cluster",
     icon: "M3 4h14v5H3zM3 11h14v5H3zM6 6.5h1M6 13.5h1",
     pages: [clusterPage],
+    needs: "List",
   },
   {
     path: "topics",
@@ -56,12 +61,14 @@ const SECTIONS = [
     title: "quotas",
     icon: "M4 16a7.5 7.5 0 1 1 12 0zM10 12l3-4",
     pages: [quotasPage],
+    needs: "List",
   },
   {
     path: "access",
     title: "access",
     icon: "M5 9h10v8H5zM7 9V6a3 3 0 0 1 6 0v3M10 12v2",
     pages: [accessPage, userPage],
+    needs: "Get",
   },
 ];
 const RETRY_MS = 3000;
@@ -71,13 +78,19 @@ let session = { user: null, readOnly: true, canKill: false, version: "" };
 /** @type {string[]} */
 const clusters = [];
 let view = new View(session, clusters, showLogin);
+/** @type {?import("./api.js").Rights} */
+let rights = null;
+
+function allowedSections() {
+  return SECTIONS.filter((it) => !it.needs || !rights || rights.cluster.includes(it.needs));
+}
 
 function section() {
-  return SECTIONS.find((it) => it.path === (view.path[0] ?? "cluster"));
+  return SECTIONS.find((it) => it.path === (view.path[0] ?? allowedSections()[0].path));
 }
 
 function drawFrame() {
-  const links = SECTIONS.map((it) =>
+  const links = allowedSections().map((it) =>
     h(
       "a",
       { href: href([it.path]), "aria-current": it === section() && "page" },
@@ -153,6 +166,9 @@ async function loadClusters() {
 
 async function start() {
   session = await get("session").catch(() => session);
+  rights = session.user ? await get("permissions").catch(() => null) : null;
+  const current = section();
+  if (current && !allowedSections().includes(current)) history.replaceState(null, "", "#/");
   show();
 }
 

@@ -86,3 +86,21 @@ export function toast(text, { commands = [] } = {}) {
   const expire = () => (note.matches(":hover") ? setTimeout(expire, 1000) : note.remove());
   setTimeout(expire, TOAST_MS);
 }
+
+/**
+ * Asks for the name of what is about to be destroyed.
+ * @param {{title: string, action: string, name: string, effect: string}} texts
+ * @param {() => Promise<unknown>} destroy
+ */
+export function confirmByName({ title, action, name, effect }, destroy) {
+  openDialog({
+    title,
+    content: [notice("warn", effect), field(t("typeNameToConfirm"), "name", { required: true })],
+    action,
+    danger: true,
+    async submit(values) {
+      if (values.name.trim() !== name) throw t("nameDiffers", name);
+      await destroy();
+    },
+  });
+}

@@ -1,6 +1,6 @@
 // A page that is being shown: it loads data, and is drawn again whenever some arrives.
 
-import { asApiError } from "./api.js";
+import { asApiError, get } from "./api.js";
 import { currentRoute, href } from "./route.js";
 
 /** @typedef {import("./dom.js").Child} Child */
@@ -61,6 +61,18 @@ export class View {
     this.#loaders.push(reload);
     reload();
     return loaded;
+  }
+
+  /**
+   * Loads the user's rights, and returns a test for a missing one. If the brokers cannot tell,
+   * nothing is disabled.
+   * @param {{topic?: string, group?: string}} [names]
+   * @returns {(on: keyof import("./api.js").Rights, action: string) => boolean}
+   */
+  rights(names) {
+    if (!this.session.user) return () => false;
+    const loaded = this.watch(() => get("permissions", names));
+    return (on, action) => !loaded.error && !loaded.data?.[on].includes(action);
   }
 
   reload() {

@@ -29,6 +29,13 @@ pub(super) struct Target {
     member: Option<u64>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Source {
+    from: String,
+    dry_run: bool,
+}
+
 pub(super) async fn history(account: &Account, period: Period) -> Result<Value> {
     account.monitor.history(period.seconds.unwrap_or(300)).await
 }
@@ -60,6 +67,30 @@ pub(super) async fn regions(brokers: &Brokers) -> Result<Value> {
         (None, Err(failure)) => Err(failure),
         (groups, _) => Ok(json!({"groups": groups})),
     }
+}
+
+pub(super) async fn scaling(brokers: &Brokers) -> Result<Value> {
+    match Line::new("scalingStatus").output(brokers).await {
+        (None, Err(failure)) => Err(failure),
+        (groups, _) => Ok(json!({"groups": groups})),
+    }
+}
+
+pub(super) async fn balance_leaders(brokers: &Brokers) -> Result<Value> {
+    let clusters = BTreeSet::from_iter(brokers.groups().await?.into_iter().map(|it| it.cluster));
+    let lines = clusters
+        .iter()
+        .map(|it| Line::new("balanceLeaders").with("clusterName", it))
+        .collect();
+    mqadmin::run(brokers, lines).await
+}
+
+pub(super) async fn sync_metadata(brokers: &Brokers, source: Source) -> Result<Value> {
+    let line = Line::new("syncMetadata")
+        .with("from", source.from)
+        .flag("dry-run", source.dry_run);
+    let (differences, outcome) = line.output(brokers).await;
+    outcome.map(|()| json!({"differences": differences}))
 }
 
 pub(super) async fn transfer_leader(brokers: &Brokers, target: Target) -> Result<Value> {

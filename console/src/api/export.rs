@@ -1,4 +1,4 @@
-//! Exports a consumer group's dead letters: completely, or not at all.
+//! Exports a topic's messages or a consumer group's dead letters: completely, or not at all.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use raftmq_proto::message::record::RecordRef;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::record::{detail, plain_body};
+use super::record::{Filter, detail, plain_body};
 use super::scan;
 use crate::brokers::Brokers;
 use crate::http::{Failure, Response, Result, response};
@@ -38,17 +38,44 @@ enum Format {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Export {
+    /// A consumer group, or a topic.
+    #[serde(alias = "topic")]
     group: String,
     format: Format,
     from: Option<i64>,
     to: Option<i64>,
+    #[serde(default)]
+    tag: String,
+    #[serde(default)]
+    body: String,
+    #[serde(default)]
+    key: String,
 }
 
 pub(super) async fn export(brokers: &Brokers, export: Export) -> Result<Response> {
     // This also keeps the name harmless in a header.
     name::check_group(&export.group).map_err(|it| Failure::invalid(it.to_string()))?;
-    let topic = name::dlq_topic(&export.group);
-    let queues = scan::queues(brokers, &topic, export.from, export.to).await?;
+    write(
+        brokers,
+        &name::dlq_topic(&export.group),
+        "dead-letters",
+        &export,
+    )
+    .await
+}
+
+pub(super) async fn messages(brokers: &Brokers, export: Export) -> Result<Response> {
+    name::check_topic(&export.group).map_err(|it| Failure::invalid(it.to_string()))?;
+    write(brokers, &export.group, "messages", &export).await
+}
+
+async fn write(brokers: &Brokers, topic: &str, kind: &str, export: &Export) -> Result<Response> {
+    let filter = Filter {
+        tag: &export.tag,
+        body: &export.body,
+        key: &export.key,
+    };
+    let queues = scan::queues(brokers, topic, export.from, export.to).await?;
     let (mut out, content_type, extension) = match export.format {
         // Without the byte order mark, Excel misreads UTF-8.
         Format::Csv => {
@@ -59,6 +86,9 @@ pub(super) async fn export(brokers: &Brokers, export: Export) -> Result<Response
     };
     for queue in queues.complete()?.into_iter().flat_map(|it| it.1) {
         let write = |record: &RecordRef<'_>| {
+            if !filter.matches(record) {
+                return Ok(());
+            }
             let message = detail(&queue.group.name, record);
             match export.format {
                 Format::Csv => write_row(&mut out, &message, plain_body(record).as_deref())?,
@@ -71,11 +101,11 @@ pub(super) async fn export(brokers: &Brokers, export: Export) -> Result<Response
             Ok(())
         };
         queue
-            .read(brokers, &topic, queue.unread.clone(), write)
+            .read(brokers, topic, queue.unread.clone(), write)
             .await?;
     }
     let file = format!(
-        "attachment; filename=\"dead-letters-{}.{extension}\"",
+        "attachment; filename=\"{kind}-{}.{extension}\"",
         export.group
     );
     let file = HeaderValue::try_from(file).map_err(Failure::upstream)?;

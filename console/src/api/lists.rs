@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftmq_proto::body::{GroupSummaries, GroupSummary, TopicSummaries, TopicSummary};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::permissions::VISIBLE_FIELD;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -64,7 +65,8 @@ impl ListQuery {
 }
 
 pub(super) async fn topics(brokers: &Brokers, query: ListQuery) -> Result<Value> {
-    let request = RemotingCommand::request(request::RAFT_TOPIC_SUMMARIES);
+    let request =
+        RemotingCommand::request(request::RAFT_TOPIC_SUMMARIES).with_field(VISIBLE_FIELD, "true");
     let all: Responses<TopicSummaries> = brokers.fetch_all(&request).await?;
     let mut rows = BTreeMap::<String, TopicSummary>::new();
     let topics = all.found.into_iter().flat_map(|(_, it)| it.topics);
@@ -91,7 +93,8 @@ pub(super) async fn consumers(
     only_with_dead_letters: bool,
 ) -> Result<Value> {
     type Row = (GroupSummary, BTreeSet<String>);
-    let request = RemotingCommand::request(request::RAFT_GROUP_SUMMARIES);
+    let request =
+        RemotingCommand::request(request::RAFT_GROUP_SUMMARIES).with_field(VISIBLE_FIELD, "true");
     let all: Responses<GroupSummaries> = brokers.fetch_all(&request).await?;
     let mut rows = BTreeMap::<String, Row>::new();
     for (_, mut found) in all.found {

@@ -12,12 +12,12 @@ use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::QueryMessageRequestHeader;
 use raftmq_proto::message::record::RecordRef;
-use raftmq_proto::message::{id, name, properties};
+use raftmq_proto::message::{id, name};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::record::{Summary, detail, plain_body, records};
+use super::record::{Summary, detail, has_key, plain_body, records};
 use super::topic::about;
 use crate::brokers::{BrokerGroup, Brokers, Responses, noted};
 use crate::http::{Failure, Result};
@@ -128,10 +128,7 @@ async fn by_key<T>(
     };
     let request = RemotingCommand::request(request::QUERY_MESSAGE).with_header(&header);
     // The index holds hashes, so it may return other messages too.
-    let has_key = |record: &&RecordRef<'_>| {
-        let mut keys = record.property(properties::KEYS).unwrap_or("").split(' ');
-        record.property(properties::UNIQ_KEY) == Some(key) || keys.any(|it| it == key)
-    };
+    let has_key = |record: &&RecordRef<'_>| has_key(record, key);
     let (groups, mut outcomes) = (brokers.groups().await?, Vec::new());
     let calls = Vec::from_iter(groups.iter().map(|group| brokers.call(group, &request)));
     let responses = join_all(calls).await;

@@ -7,10 +7,12 @@ mod cluster;
 mod consumer;
 mod dead_letters;
 mod export;
+mod groups;
 mod lists;
 mod messages;
 mod mqadmin;
 mod offsets;
+mod permissions;
 mod quotas;
 mod record;
 mod scan;
@@ -148,6 +150,9 @@ pub(crate) async fn handle(
             Method::GET if route == "dead-letters/export" => {
                 return export::export(&account.brokers, query(text)?).await;
             }
+            Method::GET if route == "messages/export" => {
+                return export::messages(&account.brokers, query(text)?).await;
+            }
             Method::GET => Box::pin(read(&account, route, text)).await,
             Method::POST => {
                 console.may_change(&account)?;
@@ -173,6 +178,8 @@ async fn read(account: &Account, route: &str, text: &str) -> Result<Value> {
         "cluster/doctor" => cluster::doctor(brokers).await,
         "cluster/links" => cluster::links(brokers).await,
         "cluster/regions" => cluster::regions(brokers).await,
+        "cluster/scaling" => cluster::scaling(brokers).await,
+        "permissions" => permissions::show(brokers, query(text)?).await,
         "topics" => lists::topics(brokers, query(text)?).await,
         "topic" => topic::show(brokers, query(text)?).await,
         "topic/producers" => topic::producers(brokers, query(text)?).await,
@@ -182,6 +189,7 @@ async fn read(account: &Account, route: &str, text: &str) -> Result<Value> {
         "consumer/reset-preview" => offsets::preview(brokers, query(text)?).await,
         "messages" => scan::page(brokers, query(text)?).await,
         "messages/search" => messages::search(brokers, query(text)?).await,
+        "messages/at" => scan::at(brokers, query(text)?).await,
         "messages/pending" => messages::pending(brokers, query(text)?).await,
         "message" => messages::show(brokers, query(text)?).await,
         "message/trace" => messages::trace(brokers, query(text)?).await,
@@ -200,11 +208,15 @@ async fn change(console: &Console, account: &Account, route: &str, body: &[u8]) 
         "cluster/kill-leader" => {
             cluster::kill_leader(&console.options, brokers, parse(body)?).await
         }
+        "cluster/balance-leaders" => cluster::balance_leaders(brokers).await,
+        "cluster/sync-metadata" => cluster::sync_metadata(brokers, parse(body)?).await,
         "topic/create" => topic::create(brokers, parse(body)?).await,
         "topic/update" => topic::update(brokers, parse(body)?).await,
         "topic/delete" => topic::delete(brokers, parse(body)?).await,
         "topic/purge" => topic::purge(brokers, parse(body)?).await,
         "topic/send" => topic::send(brokers, parse(body)?).await,
+        "consumer/create" => groups::create(brokers, parse(body)?).await,
+        "consumer/delete" => groups::delete(brokers, parse(body)?).await,
         "consumer/update" => consumer::update(brokers, parse(body)?).await,
         "consumer/reset" => offsets::reset(brokers, parse(body)?).await,
         "dead-letters/resend" => dead_letters::resend(brokers, parse(body)?).await,

@@ -16,17 +16,29 @@ use crate::http::{Failure, Result};
 pub(super) struct Line {
     name: &'static str,
     options: Vec<(&'static str, String)>,
+    flag: Option<&'static str>,
 }
 
 impl Line {
     pub(super) fn new(name: &'static str) -> Line {
         let options = Vec::new();
-        Line { name, options }
+        Line {
+            name,
+            options,
+            flag: None,
+        }
     }
 
     pub(super) fn with(mut self, option: &'static str, value: impl ToString) -> Line {
         self.options.push((option, value.to_string()));
         self
+    }
+
+    pub(super) fn flag(self, name: &'static str, is_set: bool) -> Line {
+        Line {
+            flag: is_set.then_some(name),
+            ..self
+        }
     }
 
     pub(super) fn with_some(self, option: &'static str, value: Option<impl ToString>) -> Line {
@@ -54,7 +66,8 @@ impl Line {
     fn arguments(&self) -> Vec<String> {
         let options = self.options.iter();
         let words = options.map(|(option, value)| format!("--{option}={value}"));
-        words.chain(["--json".to_owned()]).collect()
+        let flags = self.flag.into_iter().chain(["json"]);
+        words.chain(flags.map(|it| format!("--{it}"))).collect()
     }
 
     /// For a POSIX shell. A password becomes `-`, which reads it from standard input.
@@ -68,6 +81,7 @@ impl Line {
                 _ => format!(" --{option}='{}'", value.replace('\'', "'\\''")),
             };
         }
+        line.extend(self.flag.map(|it| format!(" --{it}")));
         line
     }
 }

@@ -22,7 +22,7 @@ const PREVIEW_BYTES: usize = 256;
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Summary {
-    broker: String,
+    pub(super) broker: String,
     #[serde(serialize_with = "as_text")]
     pub(super) position: u64,
     topic: String,
@@ -40,6 +40,9 @@ pub(super) struct Summary {
     size: usize,
     /// The start of the body; `None` if it is not text.
     preview: Option<String>,
+    /// Of a dead letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) resent: Option<bool>,
 }
 
 /// JavaScript's numbers have only 53 bits.
@@ -66,8 +69,43 @@ impl Summary {
             born_host: record.born_host().to_string(),
             size: body.as_deref().unwrap_or_else(|| record.body()).len(),
             preview: body.and_then(|body| preview(&body)),
+            resent: None,
         }
     }
+}
+
+/// Which messages a list or an export has. A blank part matches all.
+#[derive(Clone, Copy)]
+pub(super) struct Filter<'a> {
+    /// Tags, separated by `||` as in a subscription.
+    pub(super) tag: &'a str,
+    /// A part of the body, in the same case.
+    pub(super) body: &'a str,
+    /// One of the keys, or the message ID.
+    pub(super) key: &'a str,
+}
+
+impl Filter<'_> {
+    pub(super) fn is_blank(self) -> bool {
+        [self.tag, self.body, self.key]
+            .iter()
+            .all(|it| it.trim().is_empty())
+    }
+
+    pub(super) fn matches(self, record: &RecordRef<'_>) -> bool {
+        let (tags, body, key) = (self.tag.trim(), self.body.trim(), self.key.trim());
+        let is_tag = |tag: &str| record.property(properties::TAGS) == Some(tag.trim());
+        (matches!(tags, "" | "*") || tags.split("||").any(is_tag))
+            && (key.is_empty() || has_key(record, key))
+            && (body.is_empty()
+                || plain_body(record).is_some_and(|it| String::from_utf8_lossy(&it).contains(body)))
+    }
+}
+
+/// Whether `key` is one of a message's keys, or its ID.
+pub(super) fn has_key(record: &RecordRef<'_>, key: &str) -> bool {
+    let mut keys = record.property(properties::KEYS).unwrap_or("").split(' ');
+    record.property(properties::UNIQ_KEY) == Some(key) || keys.any(|it| it == key)
 }
 
 /// The summary, with the complete properties and body.

@@ -5,23 +5,26 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use raftmq_proto::body::{TopicConfig, TopicStatsTable};
+use raftmq_proto::body::{TopicConfig, TopicStatsTable, to_json};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PullMessageRequestHeader;
-use raftmq_proto::message::pull_sys_flag;
 use raftmq_proto::message::record::RecordRef;
+use raftmq_proto::message::{name, pull_sys_flag};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::record::{Summary, records};
+use super::record::{Filter, Summary, records};
 use super::topic::about;
 use crate::brokers::{BrokerGroup, Brokers, Responses};
 use crate::http::{Failure, Result};
 
 const PAGE_MESSAGES: usize = 50;
+/// A filtered page ends after this time, even if it is empty. Its cursor continues the search.
+const SEARCH_FOR: Duration = Duration::from_secs(3);
 const QUEUES_MAX: usize = 2048;
 const PULL_MESSAGES: u64 = 32;
 const REQUESTS_IN_FLIGHT: usize = 8;
@@ -41,6 +44,20 @@ pub(super) struct PageQuery {
     /// The `older` or `newer` of an earlier page.
     before: Option<String>,
     after: Option<String>,
+    #[serde(default)]
+    tag: String,
+    #[serde(default)]
+    body: String,
+    #[serde(default)]
+    key: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Place {
+    topic: String,
+    queue: u16,
+    offset: u64,
 }
 
 /// The part of a queue that is still to be read.
@@ -49,8 +66,8 @@ pub(super) struct Queue {
     pub(super) id: i32,
     pub(super) min_offset: u64,
     pub(super) unread: Range<u64>,
-    /// The messages just above `unread`, oldest first.
-    buffer: Vec<Summary>,
+    /// The messages just above `unread`, oldest first, and whether each passes the filter.
+    buffer: Vec<(Summary, bool)>,
 }
 
 pub(super) struct Page {
@@ -63,7 +80,10 @@ pub(super) struct Page {
 }
 
 pub(super) async fn page(brokers: &Brokers, query: PageQuery) -> Result<Value> {
-    let page = read_page(brokers, &query).await?;
+    let mut page = read_page(brokers, &query).await?;
+    if name::is_dlq_topic(query.topic.trim()) {
+        mark_resent(brokers, query.topic.trim(), &mut page.messages).await;
+    }
     Ok(json!({
         "messages": page.messages,
         "remaining": page.remaining,
@@ -71,6 +91,39 @@ pub(super) async fn page(brokers: &Brokers, query: PageQuery) -> Result<Value> {
         "newer": json!(page.newer).to_string(),
         "failures": page.failures,
     }))
+}
+
+/// The mark stays unknown for a broker group that fails, or is of an earlier version.
+async fn mark_resent(brokers: &Brokers, topic: &str, messages: &mut [Summary]) {
+    for group in brokers.known() {
+        let own = Vec::from_iter(messages.iter_mut().filter(|it| it.broker == group.name));
+        let request = about(request::RAFT_RESENT, topic)
+            .with_body(to_json(&Vec::from_iter(own.iter().map(|it| it.position))));
+        if !own.is_empty()
+            && let Ok(marked) = brokers.fetch::<Vec<u64>>(&group, &request).await
+        {
+            own.into_iter()
+                .for_each(|it| it.resent = Some(marked.contains(&it.position)));
+        }
+    }
+}
+
+/// The message at an offset of a queue, in each broker group that has one.
+pub(super) async fn at(brokers: &Brokers, place: Place) -> Result<Value> {
+    let (topic, mut messages) = (place.topic.trim(), Vec::new());
+    let Responses { found, failures } = queues(brokers, topic, None, None).await?;
+    for queue in Vec::from_iter(found.into_iter().flat_map(|it| it.1)) {
+        if queue.id == i32::from(place.queue) && queue.unread.contains(&place.offset) {
+            let push = |record: &RecordRef<'_>| {
+                messages.push(Summary::of(&queue.group.name, record));
+                Ok(())
+            };
+            queue
+                .read(brokers, topic, place.offset..place.offset + 1, push)
+                .await?;
+        }
+    }
+    Ok(json!({"messages": messages, "failures": failures}))
 }
 
 pub(super) async fn newest(brokers: &Brokers, topic: &str) -> Result<Page> {
@@ -95,20 +148,34 @@ async fn read_page(brokers: &Brokers, query: &PageQuery) -> Result<Page> {
         set_offset(&mut newer, queue, end);
     }
     let filled = queues.iter().filter(|it| !it.unread.is_empty()).count();
-    let chunk = (2 * PAGE_MESSAGES / filled.max(1)).clamp(2, PAGE_MESSAGES) as u64;
-    let mut messages = Vec::new();
-    while messages.len() < PAGE_MESSAGES {
+    let filter = Filter {
+        tag: &query.tag,
+        body: &query.body,
+        key: &query.key,
+    };
+    let chunk = match filter.is_blank() {
+        true => (2 * PAGE_MESSAGES / filled.max(1)).clamp(2, PAGE_MESSAGES) as u64,
+        false => PULL_MESSAGES,
+    };
+    let (mut messages, began) = (Vec::new(), Instant::now());
+    while messages.len() < PAGE_MESSAGES && (filter.is_blank() || began.elapsed() < SEARCH_FOR) {
         let mut fills = Vec::new();
         for queue in queues.iter_mut().filter(|it| it.buffer.is_empty()) {
-            fills.extend((!queue.unread.is_empty()).then(|| queue.fill(brokers, topic, chunk)));
+            fills.extend(
+                (!queue.unread.is_empty()).then(|| queue.fill(brokers, topic, chunk, filter)),
+            );
         }
         in_parallel(fills).await?;
-        let age = |it: &Queue| it.buffer.last().map(|it| (it.store_timestamp, it.position));
+        let age = |it: &Queue| {
+            it.buffer
+                .last()
+                .map(|(it, _)| (it.store_timestamp, it.position))
+        };
         let newest = queues.iter_mut().max_by_key(|it| age(it));
-        let Some(message) = newest.and_then(|it| it.buffer.pop()) else {
+        let Some((message, matches)) = newest.and_then(|it| it.buffer.pop()) else {
             break;
         };
-        messages.push(message);
+        messages.extend(matches.then_some(message));
     }
     let mut remaining = 0;
     for queue in &queues {
@@ -203,11 +270,20 @@ impl Queue {
     }
 
     /// Moves the newest `count` unread messages into the buffer.
-    async fn fill(&mut self, brokers: &Brokers, topic: &str, count: u64) -> Result<()> {
+    async fn fill(
+        &mut self,
+        brokers: &Brokers,
+        topic: &str,
+        count: u64,
+        filter: Filter<'_>,
+    ) -> Result<()> {
         let start = self.unread.end.saturating_sub(count).max(self.unread.start);
         let mut buffer = Vec::new();
         let push = |record: &RecordRef<'_>| {
-            buffer.push(Summary::of(&self.group.name, record));
+            buffer.push((
+                Summary::of(&self.group.name, record),
+                filter.matches(record),
+            ));
             Ok(())
         };
         self.read(brokers, topic, start..self.unread.end, push)
@@ -236,8 +312,16 @@ impl Queue {
                 expression_type: Some("TAG".to_owned()),
                 ..PullMessageRequestHeader::default()
             };
-            let pull = RemotingCommand::request(request::PULL_MESSAGE).with_header(&header);
-            let body = brokers.call(&self.group, &pull).await?.body.into_bytes();
+            let [read, pull] = [request::RAFT_READ_QUEUE, request::PULL_MESSAGE]
+                .map(|code| RemotingCommand::request(code).with_header(&header));
+            let response = match brokers.call(&self.group, &read).await {
+                // An earlier version.
+                Err(failure) if failure.text.contains("not supported") => {
+                    brokers.call(&self.group, &pull).await?
+                }
+                outcome => outcome?,
+            };
+            let body = response.body.into_bytes();
             let start = offsets.start;
             for record in records(&body)? {
                 if offsets.contains(&record.queue_offset()) {

@@ -37,6 +37,7 @@ pub(super) struct NewTopic {
 pub(super) struct Update {
     /// Empty removes it.
     reserve_time: Option<String>,
+    trace: Option<bool>,
     name: String,
     read_queue_nums: i32,
     write_queue_nums: i32,
@@ -105,7 +106,9 @@ pub(super) async fn producers(brokers: &Brokers, Named { name }: Named) -> Resul
     let request = RemotingCommand::request(request::GET_ALL_PRODUCER_INFO);
     let mut failures = newest.failures;
     let connected = brokers.fetch_all::<ProducerTableInfo>(&request).await;
-    let connected = noted(&mut failures, "producers", connected);
+    // Without a right on the cluster, the senders have only their addresses.
+    let connected = Some(connected).filter(|it| !it.as_ref().is_err_and(Failure::is_denied));
+    let connected = connected.and_then(|it| noted(&mut failures, "producers", it));
     let tables = connected.iter().flat_map(|it| &it.found);
     let mut by_address = BTreeMap::<&str, (&str, BTreeSet<&str>)>::new();
     for (group, clients) in tables.flat_map(|(_, table)| &table.data) {
@@ -164,7 +167,7 @@ pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
     let groups: Vec<_> = configs.iter().map(|it| it.0.clone()).collect();
     let change = about(request::UPDATE_AND_CREATE_TOPIC, &update.name);
     mqadmin::check(brokers, &groups, change).await?;
-    let attributes = match update.reserve_time.as_deref().map(str::trim) {
+    let retention = match update.reserve_time.as_deref().map(str::trim) {
         None => None,
         Some("") => Some(format!("-{RESERVE_TIME}")),
         Some(time) => {
@@ -174,14 +177,30 @@ pub(super) async fn update(brokers: &Brokers, update: Update) -> Result<Value> {
             Some(format!("+{RESERVE_TIME}={time}"))
         }
     };
+    let trace = update
+        .trace
+        .map(|it| format!("+{}={it}", raftmq_proto::trace::ATTRIBUTE));
+    let attributes = retention
+        .into_iter()
+        .chain(trace)
+        .reduce(|a, b| a + "," + &b);
+    let is_reshaped = configs.first().is_none_or(|(_, it)| {
+        (it.read_queue_nums, it.write_queue_nums)
+            != (update.read_queue_nums, update.write_queue_nums)
+    });
     let mut lines = Vec::new();
     for (group, config) in configs {
+        // The broker groups of a resized topic differ in their queues on purpose.
+        let (read, write) = match !is_reshaped && config.attributes.contains_key("queue.layout") {
+            true => (config.read_queue_nums, config.write_queue_nums),
+            false => (update.read_queue_nums, update.write_queue_nums),
+        };
         let has = |flag| (config.topic_sys_flag & flag != 0).then_some(true);
         let line = Line::new("updateTopic")
             .with_some("brokerAddr", group.addresses.first())
             .with("topic", &update.name)
-            .with("readQueueNums", update.read_queue_nums)
-            .with("writeQueueNums", update.write_queue_nums)
+            .with("readQueueNums", read)
+            .with("writeQueueNums", write)
             .with("perm", update.perm)
             .with_some("attributes", attributes.as_ref())
             .with_some("order", config.order.then_some(true))

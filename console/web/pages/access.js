@@ -53,6 +53,7 @@ const typeChoice = (chosen) =>
 
 /** @type {import("../view.js").Page} */
 export function accessPage(view) {
+  const canChange = mayGrant(view);
   /**
    * @type {import("../view.js").Loaded<import("../api.js").List<User> & {brokers:
    *   BrokerAccess[]}>}
@@ -64,7 +65,7 @@ export function accessPage(view) {
     const differ = new Set(brokers.map((it) => it.rulesDigest)).size > 1;
     return [
       heading(t("access"), {
-        actions: !view.session.readOnly && button(t("createUser"), createUser, "primary"),
+        actions: canChange() && button(t("createUser"), createUser, "primary"),
       }),
       open.length > 0 &&
         notice("warn", t("notEnforced"), [
@@ -96,7 +97,7 @@ export function userPage(view) {
   const name = view.path[1];
   /** @type {import("../view.js").Loaded<Rights>} */
   const rights = view.watch(() => get("user", { name }));
-  const canChange = !view.session.readOnly;
+  const canChange = mayGrant(view);
   /** @param {Entry} entry */
   const decision = ({ decision }) =>
     decision === "Allow" ? badge(t("allow"), "good") : badge(t("deny"), "bad");
@@ -109,7 +110,7 @@ export function userPage(view) {
   return () => [
     heading(name, {
       parent: [t("access"), href(["access"])],
-      actions: canChange && rights.data && actions(rights.data),
+      actions: canChange() && rights.data && actions(rights.data),
     }),
     whenLoaded(rights, ({ user, policies, failures }) => {
       const entries = policies.flatMap(({ policyType, entries }) =>
@@ -131,7 +132,7 @@ export function userPage(view) {
               { title: t("actions"), cell: (it) => it.actions.map((action) => badge(action)) },
               { title: t("sourceIps"), cell: (it) => it.sourceIps.join(", ") || t("anywhere") },
               { title: t("decision"), cell: decision },
-              canChange && {
+              canChange() && {
                 title: t("remove"),
                 style: "num",
                 // `deleteAcl` removes only custom entries.
@@ -252,4 +253,10 @@ function removePolicy(view, name, { resource }) {
       view.reload();
     },
   });
+}
+
+/** @param {import("../view.js").View} view */
+function mayGrant(view) {
+  const lacks = view.rights();
+  return () => !view.session.readOnly && !lacks("cluster", "Grant");
 }

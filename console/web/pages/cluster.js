@@ -2,6 +2,7 @@ import { get, post } from "../api.js";
 import { chart } from "../chart.js";
 import { choice, openDialog, toast } from "../dialog.js";
 import { h, inputOf } from "../dom.js";
+import { translated } from "../findings.js";
 import { count, duration, rate, time } from "../format.js";
 import { t } from "../texts.js";
 import {
@@ -18,6 +19,7 @@ import {
 } from "../widgets.js";
 import { linksCard } from "./links.js";
 import { regionsCard } from "./regions.js";
+import { scalingActions, scalingCard } from "./scaling.js";
 
 /**
  * @typedef {object} Member
@@ -78,13 +80,19 @@ export function clusterPage(view) {
   const doctor = view.watch(() => get("cluster/doctor"), 30_000);
   const links = view.watch(() => get("cluster/links"), 2000);
   const regions = view.watch(() => get("cluster/regions"), 2000);
+  const scaling = view.watch(() => get("cluster/scaling"), 5000);
+  const lacks = view.rights();
+  const names = () => status.data?.groups.map((it) => it.name) ?? [];
   const onchange = (/** @type {Event} */ event) => view.update({ seconds: inputOf(event).value });
   const option = (/** @type {number} */ value) =>
     h("option", { value, selected: value === seconds() }, t("last", duration(value * 1000)));
 
   return () => [
     heading(t("cluster"), {
-      actions: h("select", { "aria-label": t("period"), onchange }, PERIODS.map(option)),
+      actions: [
+        !view.session.readOnly && scalingActions(names(), lacks),
+        h("select", { "aria-label": t("period"), onchange }, PERIODS.map(option)),
+      ],
     }),
     whenLoaded(status, ({ nameserverError, groups }) => [
       nameserverError && notice("bad", t("nameserverUnreachable"), [nameserverError]),
@@ -92,8 +100,9 @@ export function clusterPage(view) {
       h(
         "div.stack",
         {},
-        groups.map((it) => groupCard(view, it, history.data, seconds())),
+        groups.map((it) => groupCard(view, it, history.data, seconds(), lacks("cluster", "Update"))),
       ),
+      scalingCard(scaling.data?.groups),
       regionsCard(regions.data?.groups),
       linksCard(links.data?.links),
       h(
@@ -128,17 +137,19 @@ function totals(groups) {
  * @param {Group} group
  * @param {History | undefined} history
  * @param {number} seconds
+ * @param {boolean} isDenied
  */
-function groupCard(view, group, history, seconds) {
+function groupCard(view, group, history, seconds, isDenied) {
   const isLed = group.leader !== null;
+  const isFixed = !isLed || isDenied;
   const title = [
     group.name,
     isLed ? badge(t("ledBy", `n${group.leader}`), "good") : badge(t("noLeader"), "bad"),
     group.term !== null && badge(t("term", group.term)),
   ];
   const actions = !view.session.readOnly && [
-    button(t("transferLeader"), () => transfer(group), "small", !isLed),
-    view.session.canKill && button(t("killLeader"), () => kill(group), "small.danger", !isLed),
+    button(t("transferLeader"), () => transfer(group), "small", isFixed),
+    view.session.canKill && button(t("killLeader"), () => kill(group), "small.danger", isFixed),
   ];
   /**
    * @param {import("../texts.js").Key} title
@@ -233,7 +244,7 @@ function timeline(groups) {
 /** @param {{findings: Array<{problem: string, remedy: string}>}} report */
 function findings({ findings }) {
   if (findings.length === 0) return notice("good", t("noFindings"));
-  return findings.map((it) => notice("warn", it.problem, [it.remedy]));
+  return findings.map((it) => notice("warn", translated(it.problem), [translated(it.remedy)]));
 }
 
 /** @param {Group} group */

@@ -1,5 +1,5 @@
 import { get, post } from "../api.js";
-import { checkbox, field, openDialog, toast } from "../dialog.js";
+import { checkbox, confirmByName, field, openDialog, toast } from "../dialog.js";
 import { h, patch } from "../dom.js";
 import { count, duration, rate } from "../format.js";
 import { href } from "../route.js";
@@ -70,6 +70,7 @@ export function consumerPage(view) {
   const name = view.path[1];
   /** @type {import("../view.js").Loaded<Group>} */
   const group = view.watch(() => get("consumer", { name }), 3000);
+  const lacks = view.rights({ group: name });
   /** @param {Group} data */
   const actions = ({ queues, config }) => {
     const topics = [...new Set(queues.map((it) => it.topic))];
@@ -78,12 +79,13 @@ export function consumerPage(view) {
     return [
       h("a.button", { href: href(["dead-letters", name]) }, t("deadLetters")),
       !view.session.readOnly && [
-        button(t("editSettings"), () => edit(view, name, config)),
+        button(t("editSettings"), () => edit(view, name, config), "", lacks("group", "Create")),
+        button(t("delete"), () => remove(name), "danger", lacks("group", "Delete")),
         button(
           t("resetOffsets"),
           () => resetOffsets(view, name, topics),
           "primary",
-          !topics.length,
+          !topics.length || lacks("group", "Update"),
         ),
       ],
     ];
@@ -236,5 +238,14 @@ function edit(view, name, config) {
       toast(t("saved"));
       view.reload();
     },
+  });
+}
+
+/** @param {string} name */
+function remove(name) {
+  const effect = t("deleteGroupEffect", name);
+  confirmByName({ title: t("deleteGroup"), action: t("delete"), name, effect }, async () => {
+    toast(t("groupDeleted"), await post("consumer/delete", { name }));
+    location.hash = href(["consumers"]);
   });
 }

@@ -1,24 +1,66 @@
 // The dead letters of one consumer group.
 
-import { get, post, request } from "../api.js";
-import { choice, openDialog, toast } from "../dialog.js";
+import { get, post } from "../api.js";
+import { openDialog, toast } from "../dialog.js";
 import { h, inputOf, submitted } from "../dom.js";
 import { count, text, time } from "../format.js";
-import { href, query } from "../route.js";
+import { href } from "../route.js";
 import { t } from "../texts.js";
 import { badge, button, card, empty, heading, incomplete, table, whenLoaded } from "../widgets.js";
-import { messageColumns, pageFooter, timeFields, timeRange } from "./message-table.js";
-import { download } from "./message.js";
+import {
+  asParams,
+  exportAll,
+  filterFields,
+  filterOf,
+  messageColumns,
+  pageFooter,
+} from "./message-table.js";
 import { purge } from "./topic.js";
 
 /** @typedef {import("../api.js").Summary} Summary */
 
+/** What the API resends in one request, and "Resend all" in one go. */
+const BATCH = 100;
+const RESEND_MAX = 50_000;
+
+/**
+ * @param {string} group
+ * @param {Summary[]} chosen
+ * @returns {Promise<Array<?string>>} The error of each; `null` for a success.
+ */
+async function resendEach(group, chosen) {
+  const messages = chosen.map(({ broker, position }) => ({ broker, position }));
+  const { results } = await post("dead-letters/resend", { group, messages });
+  return results.map((/** @type {{error: ?string}} */ it) => it.error);
+}
+
+/**
+ * The matching dead letters that were not resent, oldest first. They are listed before any is
+ * resent, so one that fails again is not resent in a loop.
+ * @param {import("../route.js").Params} params
+ */
+async function notResent(params) {
+  /** @type {Summary[]} */
+  const found = [];
+  for (let before, remaining = 1; remaining > 0; ) {
+    /** @type {import("../api.js").Messages} */
+    const page = await get("messages", { ...params, before });
+    if (page.failures.length || page.messages.some((it) => it.resent === undefined))
+      throw t("incomplete");
+    found.push(...page.messages.filter((it) => !it.resent));
+    if (found.length > RESEND_MAX) throw t("tooManyToResend", count(RESEND_MAX));
+    [before, remaining] = [page.older, page.remaining ?? 0];
+  }
+  return found.reverse();
+}
+
 /** @type {import("../view.js").Page} */
 export function deadLettersPage(view) {
   const group = view.path[1];
-  const { from, to, before } = view.params;
+  const [topic, filter, { before }] = [`%DLQ%${group}`, filterOf(view), view.params];
+  const lacks = view.rights({ topic, group });
   /** @type {import("../view.js").Loaded<import("../api.js").Messages>} */
-  const page = view.watch(() => get("messages", { topic: `%DLQ%${group}`, from, to, before }));
+  const page = view.watch(() => get("messages", { topic, ...filter, before }));
   /** @type {Set<Summary>} */
   const selected = new Set();
   /** @type {Map<Summary, ?string>} The error of each resend; `null` for a success. */
@@ -38,7 +80,7 @@ export function deadLettersPage(view) {
   };
   /** @param {Summary} message */
   const outcome = (message) => {
-    const error = outcomes.get(message);
+    const error = outcomes.has(message) || !message.resent ? outcomes.get(message) : null;
     return error !== undefined && badge(error ?? t("resent"), error ? "bad" : "good");
   };
   const resend = () =>
@@ -48,33 +90,40 @@ export function deadLettersPage(view) {
       action: t("resend"),
       async submit() {
         const chosen = [...selected];
-        const messages = chosen.map(({ broker, position }) => ({ broker, position }));
-        const { results } = await post("dead-letters/resend", { group, messages });
-        chosen.forEach((it, nth) => outcomes.set(it, results[nth].error));
+        const errors = await resendEach(group, chosen);
+        chosen.forEach((it, nth) => outcomes.set(it, errors[nth]));
         const resent = chosen.filter((it) => outcomes.get(it) === null);
         resent.forEach((it) => selected.delete(it));
         toast(t("resentCount", count(resent.length), count(chosen.length)));
         view.draw();
       },
     });
-  const exportAll = () =>
+  const resendAll = () =>
     openDialog({
-      title: t("export"),
-      content: [
-        h("p", {}, t("exportHint")),
-        choice(t("format"), "format", [
-          ["csv", "CSV"],
-          ["jsonl", "JSON Lines"],
-        ]),
-      ],
-      action: t("download"),
-      async submit({ format }) {
-        const response = await request(`dead-letters/export${query({ group, format, from, to })}`);
-        download(await response.blob(), `dead-letters-${group}.${format}`);
+      title: t("resendAll"),
+      content: h("p", {}, t("resendAllHint", group)),
+      action: t("resend"),
+      async submit() {
+        const all = await notResent({ topic, ...filter });
+        try {
+          for (let done = 0; done < all.length && view.isOpen; done += BATCH) {
+            toast(t("resentCount", count(done), count(all.length)));
+            const error = (await resendEach(group, all.slice(done, done + BATCH))).find(Boolean);
+            if (error) throw error;
+          }
+          if (view.isOpen) toast(t("resentCount", count(all.length), count(all.length)));
+        } finally {
+          selected.clear();
+          view.reload();
+        }
       },
     });
+  const save = () => exportAll("dead-letters", { group, ...filter });
+  const cannotResend = () => !page.data || lacks("group", "Sub") || lacks("topic", "Sub");
+  const cannotPurge = () => !page.data || lacks("topic", "Delete");
+  const whenEmpty = Object.values(filter).some(Boolean) ? "noMatch" : "noDeadLetters";
   const onsubmit = (/** @type {Event} */ event) => {
-    location.hash = href(view.path, timeRange(submitted(event)));
+    location.hash = href(view.path, asParams(submitted(event)));
   };
   const canChange = !view.session.readOnly;
 
@@ -82,14 +131,21 @@ export function deadLettersPage(view) {
     heading(group, {
       parent: [t("deadLetters"), href(["dead-letters"])],
       actions: [
-        button(t("export"), exportAll, "", !page.data?.messages.length),
-        canChange && button(t("purge"), () => purge(view, `%DLQ%${group}`), "danger", !page.data),
-        canChange &&
-          button(t("resendSelected", count(selected.size)), resend, "primary", !selected.size),
+        button(t("export"), save, "", !page.data?.messages.length),
+        canChange && [
+          button(t("purge"), () => purge(view, topic), "danger", cannotPurge()),
+          button(t("resendAll"), resendAll, "", cannotResend()),
+          button(
+            t("resendSelected", count(selected.size)),
+            resend,
+            "primary",
+            !selected.size || cannotResend(),
+          ),
+        ],
       ],
     }),
     card(null, [
-      h("form.toolbar", { onsubmit }, timeFields(view), h("button", {}, t("search"))),
+      h("form.toolbar", { onsubmit }, filterFields(view), h("button", {}, t("search"))),
       // The topic is created with the first dead letter.
       page.error?.status === 404
         ? empty(t("noDeadLetters"))
@@ -106,9 +162,9 @@ export function deadLettersPage(view) {
                   { title: t("originTopic"), style: "short", cell: (it) => text(it.originTopic) },
                   { title: t("attempts"), style: "num", cell: (it) => count(it.reconsumeTimes) },
                 ]),
-                outcomes.size > 0 && { title: t("state"), cell: outcome },
+                { title: t("state"), cell: outcome },
               ],
-              t("noDeadLetters"),
+              t(data.remaining ? "noMatchYet" : whenEmpty),
             ),
             pageFooter(view, data),
           ]),

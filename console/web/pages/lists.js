@@ -50,6 +50,7 @@ export function watchList(view, route) {
 export function topicsPage(view) {
   /** @type {LoadedList<Topic>} */
   const list = watchList(view, "topics");
+  const lacks = view.rights();
   const onchange = (/** @type {Event} */ event) =>
     view.update({ internal: inputOf(event).checked ? "true" : "", page: "" });
   /** @param {Topic} topic */
@@ -59,7 +60,9 @@ export function topicsPage(view) {
       : badge(messageType ?? t("anyType"), messageType ? "info" : "plain");
   return () => [
     heading(t("topics"), {
-      actions: !view.session.readOnly && button(t("createTopic"), () => create(view), "primary"),
+      actions:
+        !view.session.readOnly &&
+        button(t("createTopic"), () => create(view), "primary", lacks("topic", "Create")),
     }),
     pagedList(
       view,
@@ -76,16 +79,36 @@ export function topicsPage(view) {
           cell: (it) => rate(it.putTps),
         },
       ],
-      t("noTopics"),
+      t(lacks("cluster", "List") ? "nothingVisible" : "noTopics"),
       checkbox(t("showInternal"), { checked: !!view.params.internal, onchange }),
     ),
   ];
 }
 
+/** @type {(value: string) => [string, string]} */
+const same = (value) => [value, value];
+
+/** @param {View} view */
+function createGroup(view) {
+  openDialog({
+    title: t("createGroup"),
+    content: [
+      field(t("name"), "name", { required: true }),
+      choice(t("cluster"), "cluster", view.clusters.map(same)),
+      field(t("retryMaxTimes"), "retries", { type: "number", min: 0, value: 16, required: true }),
+      checkbox(t("consumeMessageOrderly"), { name: "orderly" }),
+    ],
+    action: t("create"),
+    async submit({ name, cluster, retries, orderly }) {
+      const settings = { retryMaxTimes: Number(retries), consumeMessageOrderly: !!orderly };
+      toast(t("groupCreated"), await post("consumer/create", { name, cluster, ...settings }));
+      location.hash = href(["consumers", name.trim()]);
+    },
+  });
+}
+
 /** @param {View} view */
 function create(view) {
-  /** @type {(value: string) => [string, string]} */
-  const same = (value) => [value, value];
   openDialog({
     title: t("createTopic"),
     content: [
@@ -135,8 +158,13 @@ function deadLettersColumn() {
 export function consumersPage(view) {
   /** @type {LoadedList<Group>} */
   const list = watchList(view, "consumers");
+  const lacks = view.rights();
   return () => [
-    heading(t("consumers")),
+    heading(t("consumers"), {
+      actions:
+        !view.session.readOnly &&
+        button(t("createGroup"), () => createGroup(view), "primary", lacks("group", "Create")),
+    }),
     pagedList(
       view,
       list,
@@ -152,7 +180,7 @@ export function consumersPage(view) {
         },
         deadLettersColumn(),
       ],
-      t("noGroups"),
+      t(lacks("cluster", "List") ? "nothingVisible" : "noGroups"),
     ),
   ];
 }

@@ -178,6 +178,7 @@ function trackTable(tracks) {
 function traceTable(traces) {
   /** @param {Trace} trace */
   const step = ({ type, status }) => {
+    if (status === "delivered") return badge(t("delivered"), "info");
     if (status !== "success")
       return badge(t(type === "Pub" ? "sendFailed" : "consumeFailed"), "bad");
     return badge(t(type === "Pub" ? "sent" : "consumed"), "good");

@@ -7,6 +7,7 @@ import { count, text, time } from "../format.js";
 import { href } from "../route.js";
 import { t } from "../texts.js";
 import {
+  button,
   card,
   empty,
   heading,
@@ -17,7 +18,15 @@ import {
   tabs,
   whenLoaded,
 } from "../widgets.js";
-import { messageColumns, messageHref, pageFooter, timeFields, timeRange } from "./message-table.js";
+import {
+  asParams,
+  exportAll,
+  filterFields,
+  filterOf,
+  messageColumns,
+  messageHref,
+  pageFooter,
+} from "./message-table.js";
 
 /** @typedef {import("../view.js").View} View */
 /** @typedef {import("../api.js").Messages} Messages */
@@ -41,6 +50,7 @@ const TAIL_ROWS = 200;
  */
 const MODES = [
   ["", "search", search],
+  ["offset", "byOffset", byOffset],
   ["tail", "liveTail", tail],
   ["timers", "timers", pending],
   ["transactions", "transactions", pending],
@@ -50,7 +60,7 @@ const MODES = [
 export function messagesPage(view) {
   const [mode, , start] = MODES.find(([it]) => it === view.path[1]) ?? MODES[0];
   const results = start(view);
-  const { topic, key } = view.params;
+  const { topic } = view.params;
   /** @type {string[]} */
   let suggestions = [];
   /** @param {string} search */
@@ -63,14 +73,17 @@ export function messagesPage(view) {
   suggest("");
   const oninput = (/** @type {Event} */ event) => suggest(inputOf(event).value);
   const onsubmit = (/** @type {Event} */ event) => {
-    const values = submitted(event);
-    const target = href(view.path, { topic: values.topic, key: values.key, ...timeRange(values) });
+    const target = href(view.path, asParams(submitted(event)));
     if (target === location.hash) view.reload();
     else location.hash = target;
   };
+  const save = () => exportAll("messages", { topic: topic.trim(), ...filterOf(view) });
+  /** @param {"queue" | "offset"} name */
+  const number = (name) =>
+    field(t(name), name, { type: "number", min: 0, required: true, value: view.params[name] });
   const placeholder = () => start === pending && t("allTopics");
   return () => [
-    heading(t("messages")),
+    heading(t("messages"), { actions: !mode && button(t("export"), save, "", !topic) }),
     tabs(
       MODES.map(([it, title]) => [
         t(title),
@@ -93,7 +106,8 @@ export function messagesPage(view) {
           { id: "topics" },
           suggestions.map((value) => h("option", { value })),
         ),
-        !mode && [field(t("keyOrId"), "key", { value: key }), timeFields(view)],
+        !mode && filterFields(view),
+        start === byOffset && [number("queue"), number("offset")],
         h("button.primary", {}, t(mode ? "show" : "search")),
       ),
       results(),
@@ -118,21 +132,32 @@ function messageTable(messages, whenEmpty) {
 
 /** @param {View} view */
 function search(view) {
-  const { topic, key, from, to, before } = view.params;
+  const { topic, key, tag, body, from, to, before } = view.params;
   if (!topic && !key) return () => empty(t("searchHint"));
+  const whenEmpty = key || tag || body || from || to ? "noMatch" : "noMessages";
   /** @type {import("../view.js").Loaded<Messages>} */
   const found = view.watch(() =>
-    key
+    key && !tag && !body
       ? get("messages/search", { topic, key, from, to })
-      : get("messages", { topic, from, to, before }),
+      : get("messages", { topic, ...filterOf(view), before }),
   );
   return () =>
     whenLoaded(found, (page) => [
       incomplete(page.failures),
       page.truncated && notice("info", t("moreMatches")),
-      messageTable(page.messages, t(key || from || to ? "noMatch" : "noMessages")),
+      messageTable(page.messages, t(page.remaining ? "noMatchYet" : whenEmpty)),
       pageFooter(view, page),
     ]);
+}
+
+/** @param {View} view */
+function byOffset(view) {
+  const { topic, queue, offset } = view.params;
+  if (!topic || !queue || !offset) return () => empty(t("offsetHint"));
+  /** @type {import("../view.js").Loaded<Messages>} */
+  const found = view.watch(() => get("messages/at", { topic, queue, offset }));
+  return () =>
+    whenLoaded(found, (it) => [incomplete(it.failures), messageTable(it.messages, t("noMatch"))]);
 }
 
 /** @param {View} view */

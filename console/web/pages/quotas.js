@@ -40,7 +40,8 @@ export function quotasPage(view) {
   const loaded = view.watch(() => get("quotas"), 3000);
   /** @type {import("../view.js").Loaded<{clusters: string[]}>} */
   const names = view.watch(() => get("clusters"));
-  const canChange = !view.session.readOnly;
+  const lacks = view.rights();
+  const canChange = () => !view.session.readOnly && !lacks("cluster", "Update");
   const add = () => edit(view, names.data?.clusters ?? []);
   /** @returns {Column[]} */
   const columns = () => [
@@ -53,11 +54,14 @@ export function quotasPage(view) {
       cell: (it) => count(it.delayedSends + it.delayedReceives),
     },
     { title: t("quotaRejected"), style: "num", cell: (it) => count(it.rejectedSends) },
-    { title: "", cell: (it) => canChange && button(t("edit"), () => edit(view, [it.cluster], it)) },
+    {
+      title: "",
+      cell: (it) => canChange() && button(t("edit"), () => edit(view, [it.cluster], it)),
+    },
   ];
   return () => [
     heading(t("quotas"), {
-      actions: canChange && names.data && button(t("addQuota"), add, "primary"),
+      actions: canChange() && names.data && button(t("addQuota"), add, "primary"),
     }),
     whenLoaded(loaded, ({ quotas, failure }) => [
       failure && notice("warn", failure),

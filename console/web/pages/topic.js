@@ -1,5 +1,5 @@
 import { get, post } from "../api.js";
-import { choice, field, openDialog, toast } from "../dialog.js";
+import { checkbox, choice, confirmByName, field, openDialog, toast } from "../dialog.js";
 import { h } from "../dom.js";
 import { count, rate, text, time } from "../format.js";
 import { href } from "../route.js";
@@ -10,7 +10,6 @@ import {
   heading,
   incomplete,
   link,
-  notice,
   stats,
   sum,
   table,
@@ -87,14 +86,20 @@ export function topicPage(view) {
   const topic = view.watch(() => get("topic", { name }), 3000);
   /** @type {import("../view.js").Loaded<{producers: Producer[], failures: Failure[]}>} */
   const producers = view.watch(() => get("topic/producers", { name }));
+  const lacks = view.rights({ topic: name });
   /** @param {Topic} data */
   const actions = (data) => [
     h("a.button", { href: href(["messages"], { topic: name }) }, t("browseMessages")),
     !view.session.readOnly && [
-      button(t("edit"), () => edit(view, name, data.brokers[0].config)),
-      button(t("purge"), () => purge(view, name), "danger"),
-      button(t("delete"), () => remove(name, data), "danger"),
-      button(t("sendMessage"), () => send(view, name), "primary"),
+      button(
+        t("edit"),
+        () => edit(view, name, data.brokers[0].config),
+        "",
+        lacks("topic", "Create"),
+      ),
+      button(t("purge"), () => purge(view, name), "danger", lacks("topic", "Delete")),
+      button(t("delete"), () => remove(name, data), "danger", lacks("topic", "Delete")),
+      button(t("sendMessage"), () => send(view, name), "primary", lacks("topic", "Pub")),
     ],
   ];
   const senders = () =>
@@ -167,10 +172,12 @@ export function topicPage(view) {
  */
 function edit(view, name, config) {
   const number = { type: "number", min: 0, required: true };
+  const isTraced = config.attributes["trace.grpc"] === "true";
+  const hint = config.attributes["message.type"] === "FIFO" ? t("resizeHint") : undefined;
   openDialog({
     title: t("editTopic"),
     content: [
-      field(t("writeQueues"), "write", { ...number, value: config.writeQueueNums }),
+      field(t("writeQueues"), "write", { ...number, value: config.writeQueueNums }, hint),
       field(
         t("readQueues"),
         "read",
@@ -179,9 +186,10 @@ function edit(view, name, config) {
       ),
       choice(t("permission"), "perm", permissions(), String(config.perm & 6)),
       field(t("retention"), "keep", { value: retention(config) }, t("retentionHint")),
+      checkbox(t("traceGrpc"), { name: "trace", checked: isTraced }),
     ],
     action: t("save"),
-    async submit({ read, write, perm, keep }) {
+    async submit({ read, write, perm, keep, trace }) {
       toast(
         t("saved"),
         await post("topic/update", {
@@ -190,6 +198,7 @@ function edit(view, name, config) {
           writeQueueNums: Number(write),
           perm: Number(perm) | (config.perm & INHERIT),
           reserveTime: keep === retention(config) ? undefined : keep,
+          trace: !!trace === isTraced ? undefined : !!trace,
         }),
       );
       view.reload();
@@ -203,19 +212,10 @@ function edit(view, name, config) {
  */
 function remove(name, { queues, consumers }) {
   const messages = count(sum(queues, (it) => it.messages));
-  openDialog({
-    title: t("deleteTopic"),
-    content: [
-      notice("warn", t("deleteTopicEffect", name, messages, count(consumers.length))),
-      field(t("typeNameToConfirm"), "name", { required: true }),
-    ],
-    action: t("delete"),
-    danger: true,
-    async submit(values) {
-      if (values.name.trim() !== name) throw t("nameDiffers", name);
-      toast(t("topicDeleted"), await post("topic/delete", { name }));
-      location.hash = href(["topics"]);
-    },
+  const effect = t("deleteTopicEffect", name, messages, count(consumers.length));
+  confirmByName({ title: t("deleteTopic"), action: t("delete"), name, effect }, async () => {
+    toast(t("topicDeleted"), await post("topic/delete", { name }));
+    location.hash = href(["topics"]);
   });
 }
 
@@ -224,20 +224,25 @@ function remove(name, { queues, consumers }) {
  * @param {string} name
  */
 export function purge(view, name) {
-  openDialog({
-    title: t("purge"),
-    content: [
-      notice("warn", t("purgeEffect", name)),
-      field(t("typeNameToConfirm"), "name", { required: true }),
-    ],
-    action: t("purge"),
-    danger: true,
-    async submit(values) {
-      if (values.name.trim() !== name) throw t("nameDiffers", name);
-      toast(t("purged"), await post("topic/purge", { name }));
-      view.reload();
-    },
+  const effect = t("purgeEffect", name);
+  confirmByName({ title: t("purge"), action: t("purge"), name, effect }, async () => {
+    toast(t("purged"), await post("topic/purge", { name }));
+    view.reload();
   });
+}
+
+/**
+ * Lines of `name=value`.
+ * @param {string} lines
+ */
+function parseProperties(lines) {
+  const properties = new Map();
+  for (const line of lines.split("\n").filter((it) => it.trim())) {
+    const [, name, value] = /^\s*([^=\s][^=]*?)\s*=\s*(\S.*?)\s*$/.exec(line) ?? [];
+    if (!name || properties.has(name)) throw t("badProperty", line);
+    properties.set(name, value);
+  }
+  return Object.fromEntries(properties);
 }
 
 /**
@@ -250,16 +255,18 @@ function send(view, topic) {
     content: [
       field(t("body"), "body", { rows: 6, required: true, spellcheck: "false" }),
       h("div.columns", {}, field(t("tag"), "tag"), field(t("keys"), "keys", {}, t("keysHint"))),
+      field(t("properties"), "properties", { rows: 2, spellcheck: "false" }, t("propertiesHint")),
       field(t("delaySeconds"), "delay", { type: "number", min: 0 }),
     ],
     action: t("send"),
-    async submit({ body, tag, keys, delay }) {
+    async submit({ body, tag, keys, delay, properties }) {
       const sent = await post("topic/send", {
         topic,
         body,
         tag,
         keys,
         delaySeconds: Number(delay),
+        properties: parseProperties(properties),
       });
       toast([
         `${t("sent")} `,

@@ -19,6 +19,7 @@ def access(ctx):
         scene.api.rejects(401, "", "cluster/kill-leader", {"broker": GROUP})
         with browse(scene.url, ctx.work) as browser:
             manage(browser, cluster.admin)
+            team(browser, scene)
             limited_user(browser, scene)
         read_only(ctx, cluster)
         unknown_to_the_nameserver(scene)
@@ -58,6 +59,68 @@ def manage(browser, admin):
     browser.row("viewer", "Normal", "Enabled")
     browser.shot("access")
     browser.press("Log out")
+
+
+def team(browser, scene):
+    """A user with rights to one topic and to its own consumer groups."""
+    cluster, everywhere = scene.cluster, ("-c", "RaftCluster")
+    cluster.mqadmin("createUser", *everywhere, "-u", "team", "-p", PASSWORD)
+    rights = {"Topic:ours": "Get,Pub,Create", "Group:ours*,Topic:%DLQ%ours*": "All"}
+    for names, actions in rights.items():
+        entry = ("-r", names, "-a", actions, "-d", "Allow")
+        cluster.mqadmin("createAcl", *everywhere, "-s", "User:team", *entry)
+    scene.add_group("theirs")
+    ids = [scene.send("ours", f"order {n}".encode(), TAGS=f"t{n % 2}") for n in range(120)]
+    log_in(browser, "team", PASSWORD)
+    browser.row("ours", "120")
+    shown = browser.page.locator("body").inner_text()
+    check(not any(it in shown for it in ("secret", "Quotas", "denied")), f"the page has {shown}")
+    browser.follow("ours")
+    browser.submit("Send message", {"Body": "by hand", "Properties": " a = b=c\n\n"}, "Send")
+    check(browser.main.get_by_role("button", name="Delete").is_disabled(), "Delete is offered")
+    browser.shot("team")
+    api = Api(scene.url)
+    api.post("login", username="team", password=PASSWORD)
+    [sent] = api.get("messages", topic="ours", body="by hand")["messages"]
+    message = api.get("message", broker=sent["broker"], position=sent["position"])
+    check(message["properties"]["a"] == "b=c", f"it has {message['properties']}")
+    update = {"name": "ours", "readQueueNums": 4, "writeQueueNums": 4, "perm": 6}
+    api.post("topic/update", **update, trace=True)
+    api.rejects(403, "no permission", "topic/update", {**update, "reserveTime": "1s"})
+    browser.open("messages/offset?topic=ours&queue=0&offset=7")
+    browser.row("order 7")
+    browser.open("messages?topic=ours")
+    browser.fill({"Tag": "t1", "Body contains": "order 2"})
+    browser.press("Search")
+    browser.row("order 21")
+    browser.shot("filters")
+    with browser.page.expect_download() as download:
+        browser.submit("Export", {"Format": "JSON Lines"}, "Download")
+    check(download.value.path().read_text().count("\n") == 5, "the export ignores the filter")
+    own_group(browser, scene, api, ids)
+    browser.press("Log out")
+    browser.open("access")
+    cluster.mqadmin("deleteTopic", *everywhere, "-t", "ours")
+
+
+def own_group(browser, scene, api, ids):
+    browser.open("consumers")
+    browser.submit("Create consumer group", {"Name": "ours-g"}, "Create")
+    check([it["name"] for it in api.get("consumers")["rows"]] == ["ours-g"], "it sees others")
+    for offset_id in ids:
+        scene.give_up("ours-g", offset_id)
+    for search, result in (("?body=order 11", "11 of 11"), ("", "109 of 109")):
+        browser.open(f"dead-letters/ours-g{search}")
+        browser.page.reload()
+        browser.submit("Resend all", {}, "Resend")
+        browser.sees(result)
+    browser.page.reload()
+    browser.row("order 119", "Resent")
+    browser.submit("Purge", {"Type the name": "%DLQ%ours-g"}, "Purge")
+    browser.sees("No dead letters")
+    browser.open("consumers/ours-g")
+    browser.submit("Delete", {"Type the name": "ours-g"}, "Delete")
+    check(not api.get("consumers")["rows"], "the consumer group still exists")
 
 
 def limited_user(browser, scene):

@@ -38,7 +38,7 @@ def pages(ctx):
                 consumers(browser, scene, consumer)
                 dead_letters(browser, scene, consumer)
                 consumer.finish()
-            language_and_theme(browser)
+            language_and_theme(browser, scene)
             links(browser, cluster)
             quotas(browser, scene)
             failover(browser)
@@ -221,7 +221,7 @@ def dead_letters(browser, scene, consumer):
     check(stored == 2, "the resend went to the original topic, and so to other groups")
 
 
-def language_and_theme(browser):
+def language_and_theme(browser, scene):
     browser.open("topics")
     browser.press("中文")
     browser.press("深色")
@@ -231,6 +231,10 @@ def language_and_theme(browser):
     scheme = browser.page.locator("html").evaluate("it => getComputedStyle(it).colorScheme")
     check(scheme == "dark", f"the color scheme is {scheme}")
     browser.shot("topics-zh-dark")
+    scene.add_group("gone")
+    scene.commit("gone", "refunds", 0, 0)
+    browser.open("cluster")
+    browser.sees("条消息等待消费组 gone", "启动其消费者")
     browser.press("浅色")
     browser.press("English")
 
