@@ -162,8 +162,13 @@ func (c command) consume(ctx context.Context, got ...*primitive.MessageExt) (con
 		return consumer.ConsumeSuccess, err
 	}
 	attempt := int(got[0].ReconsumeTimes) + 1
-	say("got", "client", c["client"], "body", string(got[0].Body), "attempt", attempt)
-	if failures, _ := strconv.Atoi(got[0].GetProperty("failures")); attempt <= failures {
+	failures, _ := strconv.Atoi(got[0].GetProperty("failures"))
+	say("got", "client", c["client"], "body", string(got[0].Body), "attempt", attempt,
+		"p.failures", failures)
+	if attempt <= failures {
+		if c["orderly"] != "" {
+			return consumer.SuspendCurrentQueueAMoment, nil
+		}
 		return consumer.ConsumeRetryLater, nil
 	}
 	return consumer.ConsumeSuccess, nil
