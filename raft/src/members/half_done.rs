@@ -21,7 +21,12 @@ pub(crate) async fn finish_changes(members: Arc<Members>, mut role: watch::Recei
         sleep(LOOK_EVERY).await;
         let membership = members.membership();
         let half_done = membership.get_joint_config().len() > 1;
-        if half_done
+        // A former voter can be elected if it does not know that its removal is committed. In a
+        // standby region, it would lead without being in any route.
+        let is_removed = !membership
+            .voter_ids()
+            .any(|id| id == members.options.self_id);
+        if (half_done || is_removed)
             && role.borrow().serving
             && let Ok(_lock) = members.change_lock.try_lock()
             && let Some(voters) = membership.get_joint_config().last()

@@ -76,14 +76,15 @@ impl Census {
         })
     }
 
-    /// Whether this member is a voter, all voters responded, and those without a loss are no
-    /// quorum.
+    /// Whether this member is a voter, all voters responded, and those without a loss cannot
+    /// elect a leader: they are no quorum, or lack even the entry that makes them voters.
     pub(super) fn needs_salvage(&self) -> bool {
         let intact = self.replies.iter().filter(|(_, reply)| !reply.recovering);
+        let has_candidate = intact.clone().any(|(_, reply)| reply.last.is_some());
         let intact = intact.map(|(id, _)| *id).collect();
         self.configs.iter().any(|set| set.contains(&self.self_id))
             && self.other_voters().all(|id| self.replies.contains_key(&id))
-            && !is_quorum(&self.configs, &intact)
+            && !(has_candidate && is_quorum(&self.configs, &intact))
     }
 
     /// Whether the membership is older than the leader that this member follows. A wiped member

@@ -125,6 +125,8 @@ fn seeds_with_partial_faults_stay_fixed() {
         "17935",
         // The first candidate lost its log, and the others could not form a group after voting.
         "20224 --link",
+        // The first leader lost power, and the others had no entry to be candidates with.
+        "21109 --link",
     ];
     replay(&seeds, &[]);
 }
@@ -140,10 +142,11 @@ fn seeds_with_takeovers_stay_fixed() {
 
 /// The old region kept the leadership after a switchover, and so left the routes without a leader.
 /// A switchover that was reversed during joint consensus moved the leadership back and forth.
+/// After a power loss, a member of the new standby was elected, and kept the leadership.
 #[test]
 fn seeds_with_switchovers_stay_fixed() {
     replay(&["126"], &["--regions", "--pop", "--dedup"]);
-    replay(&["1606"], &["--regions"]);
+    replay(&["1606", "13401"], &["--regions"]);
 }
 
 fn replay(seeds: &[&str], options: &[&str]) {
