@@ -114,7 +114,10 @@ impl Simulation {
                 Some(_) => BATCH_MAX,
                 None => self.random.range(1, 8) as usize,
             },
-            invisible_ms: *self.random.pick(&INVISIBLE_MS),
+            // On a slow network, short times expire before the ack, and the backlog hardly shrinks.
+            invisible_ms: *self
+                .random
+                .pick(&INVISIBLE_MS[self.healed.map_or(0, |_| 3)..]),
             attempt_id: self.consumers.pops,
             is_orderly: group == ORDERED,
             looks_ahead: true,

@@ -137,7 +137,11 @@ impl Simulation {
         // A restored member that has not heard its witness yet takes itself for intact.
         member.recovering = group.recovering() && (member.recovering || member.restored)
             || member.recovering && os::now() < self.calm_until;
-        let marks = group.watermarks();
+        let mut marks = group.watermarks();
+        // A Raft core that stops reports a commit index whose entries it no longer appends.
+        if life.stopping {
+            marks.committed = marks.committed.min(marks.last);
+        }
         let log = &life.store.log;
         let role = *group.role().borrow();
         let applied = &mut life.applied;

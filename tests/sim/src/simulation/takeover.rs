@@ -22,9 +22,12 @@ const WITHIN: Nanos = 120 * SECOND;
 #[derive(Default)]
 pub(super) struct Takeovers {
     has_wiped: bool,
+    /// Members that have been the only voter, after a takeover by a minority.
+    sole_voters: [bool; REGION_MEMBERS],
     /// Whether the loss may exceed `standbyLagMax`, for a reason that its promise excludes.
     pub(super) is_unlimited: bool,
     repaired_at: Nanos,
+    repairs: u32,
 }
 
 impl Simulation {
@@ -56,7 +59,9 @@ impl Simulation {
             true => Duration::from_nanos(self.random.range(2 * SECOND, 5 * SECOND)),
             false => Duration::from_secs(60),
         };
-        let target = region(if self.random.percent(85) { operator } else { 0 });
+        // If a repair has not helped, the runbook says to try the other region.
+        let is_own = self.random.percent(85) && self.takeovers.repairs.is_multiple_of(2);
+        let target = region(if is_own { operator } else { 0 });
         self.note(format_args!("n{operator} takes over for {target}"));
         let options = GroupOptions {
             region: target.to_owned(),
@@ -73,9 +78,13 @@ impl Simulation {
         });
     }
 
-    /// Only once: two losses could take both copies of an acknowledged send.
+    /// Only once: two losses could take both copies of an acknowledged send. A sole voter may have
+    /// the only one.
     pub(super) fn wipe_once(&mut self, id: usize) -> Check {
-        if id >= REGION_MEMBERS || std::mem::replace(&mut self.takeovers.has_wiped, true) {
+        if id >= REGION_MEMBERS
+            || self.takeovers.sole_voters[id]
+            || std::mem::replace(&mut self.takeovers.has_wiped, true)
+        {
             return Ok(());
         }
         self.takeovers.is_unlimited = true;
@@ -97,7 +106,15 @@ impl Simulation {
             return Ok(());
         };
         let store = &life.store;
-        let generation = life.group.as_ref().map(|it| it.region_status().generation);
+        let status = life.group.as_ref().map(|it| it.region_status());
+        let voters = status
+            .iter()
+            .flat_map(|it| &it.members)
+            .filter(|it| it.is_voter);
+        if voters.map(|it| it.id).eq([id as u64]) {
+            self.takeovers.sole_voters[id] = true;
+        }
+        let generation = status.map(|it| it.generation);
         self.forks
             .check(id, &store.log, generation.zip(store.state.applied()))?;
         let Some(group) = &life.group else {
@@ -143,6 +160,7 @@ impl Simulation {
                 self.takeovers.is_unlimited = true;
                 self.count("repeated-takeovers");
                 self.take_over(OPERATORS[0], true);
+                self.takeovers.repairs += 1;
             }
             return Ok(());
         };
