@@ -26,6 +26,8 @@ pub(super) struct Send<'a> {
     pub(super) amount: Amount,
     /// Its share of the limits while it waits, in bytes.
     pub(super) weight: usize,
+    /// The same while only its rejection waits.
+    pub(super) rejected_weight: usize,
 }
 
 pub(super) enum Decision {
@@ -121,7 +123,7 @@ impl<T> Delays<T> {
         }
         if passes {
             ledger.charge(&names, Direction::Send, send.amount, [0; 2], now);
-        } else if !self.fits(&account, false, send.weight) {
+        } else if !self.fits(&account, false, send.rejected_weight) {
             return Decision::Reject(account);
         }
         Decision::Wait(Ticket {
@@ -129,7 +131,11 @@ impl<T> Delays<T> {
             until: now + if passes { wait } else { DELAY_MAX },
             account,
             lane: passes.then(lane),
-            weight: send.weight,
+            weight: if passes {
+                send.weight
+            } else {
+                send.rejected_weight
+            },
         })
     }
 

@@ -10,7 +10,7 @@ use raftmq_remoting::weight;
 
 use super::delays::{DELAY_MAX, Decision, Send};
 use super::{Inner, Quotas};
-use crate::base::request::{PendingRequest, Refusal};
+use crate::base::request::{PendingRequest, Refusal, is_from_front};
 
 const OVERHEAD: usize = 1024;
 /// A forwarded send also takes one of its follower's `raftForwardMax` places.
@@ -35,7 +35,7 @@ fn rejection(account: &str) -> Refusal {
 
 impl Quotas {
     /// `None` if the send waits; [`release_sends`](Self::release_sends) then hands it on.
-    pub(crate) fn admit_send(&self, pending: PendingRequest) -> Option<Released> {
+    pub(crate) fn admit_send(&self, mut pending: PendingRequest) -> Option<Released> {
         let request = &pending.request;
         let header = SendMessageRequestHeader::decode_for_code(request.code, &request.ext_fields);
         let Some(header) = header.ok().filter(|it| !is_exempt(&it.topic)) else {
@@ -54,17 +54,26 @@ impl Quotas {
         } else {
             OVERHEAD
         };
+        // A follower or a gRPC front keeps its copy of the request until the response.
+        let is_only_copy = !pending.is_forwarded() && !is_from_front(request);
+        let weight = weight(request) + overhead;
         let send = Send {
             user: pending.principal.user(),
             topic: &header.topic,
             amount: [count as u64, bytes as u64],
-            weight: weight(request) + overhead,
+            weight,
+            rejected_weight: if is_only_copy { OVERHEAD } else { weight },
         };
         let Inner { ledger, delays } = &mut *self.inner.lock();
         match delays.decide(ledger, &send, Instant::now()) {
             Decision::Pass => Some((pending, None)),
             Decision::Reject(account) => Some((pending, Some(rejection(&account)))),
             Decision::Wait(ticket) => {
+                if is_only_copy && ticket.rejected_by().is_some() {
+                    let request = &mut pending.request;
+                    (request.body, request.ext_fields, request.remark) = Default::default();
+                    pending.hold(|_| None);
+                }
                 if delays.hold(ticket, Box::new(pending)) {
                     self.due.notify_one();
                 }

@@ -20,6 +20,7 @@ struct World {
     waiting: [u64; 2],
     stored: [Vec<u64>; 2],
     rejected: [u64; 2],
+    rejected_weight_max: u64,
 }
 
 impl World {
@@ -32,6 +33,7 @@ impl World {
             waiting: [0; 2],
             stored: Default::default(),
             rejected: [0; 2],
+            rejected_weight_max: u64::MAX,
         }
     }
 
@@ -77,6 +79,7 @@ impl World {
             topic: "T",
             amount: [1, size],
             weight: size as usize,
+            rejected_weight: size.min(self.rejected_weight_max) as usize,
         };
         match self.delays.decide(&mut self.ledger, &send, self.now) {
             Decision::Pass => self.stored[user].push(self.sent),
@@ -130,4 +133,13 @@ fn a_message_above_the_rate_passes_and_waiting_bytes_are_bounded() {
     world.run(9000, [100, 1], 4 << 20);
     assert_eq!(world.stored.map(|it| it.len()), [3, 0]);
     assert!(world.waiting[0] <= 4);
+}
+
+#[test]
+fn rejections_without_their_bodies_slow_down_a_flood_of_large_sends() {
+    let mut world = World::new();
+    world.rejected_weight_max = 1024;
+    world.limit(&[("User:a", Some(10), None)]);
+    world.run(5000, [4096, 0], 64 << 10);
+    assert!((1..=5 * 4096).contains(&world.rejected[0]));
 }
