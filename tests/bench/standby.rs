@@ -31,6 +31,8 @@ pub(crate) fn table(round_trip: Duration, time: Duration) -> Result<String> {
     cluster.create_topic(TOPIC, SENDERS)?;
     let (_, alone, _) = run(&mut cluster, time, |_| Ok(Duration::ZERO))?;
     standby::add(&mut cluster, &proxies, round_trip)?;
+    // A new member reports no lag once it has the log, and may follow it only seconds later.
+    pause(time.min(Duration::from_secs(4)));
     let (rate, cost, lags) = run(&mut cluster, time, standby::lag)?;
     cluster.passed()?;
     Ok(format!(
