@@ -17,6 +17,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use raftmq_tests::ports::free_port;
 use raftmq_tests::process::Process;
+use raftmq_tests::wait::wait_ok;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -48,6 +49,13 @@ impl Echo {
             Ok(address)
         };
         let followers = [start(&[])?, start(&[])?];
+        // The leader connects only once, and drops its client if that fails.
+        for follower in &followers {
+            let (within, step) = (Duration::from_secs(30), Duration::from_millis(10));
+            wait_ok("an echo follower", within, step, || {
+                Ok(std::net::TcpStream::connect(follower)?)
+            })?;
+        }
         let address = start(&followers)?;
         Ok(Echo {
             address,
@@ -228,6 +236,10 @@ impl EchoClient {
                 waiting.send(()).ok();
             }
         }
+        // Waiting and later callers fail, instead of waiting forever.
+        let mut state = self.state.lock().await;
+        state.0.shutdown().await.ok();
+        state.1.clear();
     }
 
     async fn send(&self, frame: &[u8]) -> Result<()> {
