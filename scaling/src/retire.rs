@@ -62,6 +62,8 @@ pub enum Kind {
     Lag,
     /// Messages of a topic with a broadcasting group, whose offsets no broker knows.
     Broadcast,
+    /// All messages, for a consumer group that is offline and has no offsets: it may keep its own.
+    Unverified,
     /// Messages of a topic without a consumer group.
     Unread,
     /// Likewise, of a dead-letter topic.
@@ -129,6 +131,11 @@ impl fmt::Display for Remainder {
                 f,
                 "{count} message(s) of {topic}, unverified for the broadcasting group {group}: \
                  check consumerStatus, then --abandon Group:{group}"
+            ),
+            Kind::Unverified => write!(
+                f,
+                "{count} message(s), unverified for the consumer group {group}, which is offline \
+                 and has no offsets: start it, delete it, or --abandon Group:{group}"
             ),
             Kind::Unread => write!(
                 f,

@@ -368,7 +368,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RAFT_RETIRE                         => row(Update, cluster, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.scaling.retire(r)))),
         RAFT_RESIZE_TOPIC                   => row(Update, cluster, ConfirmedLeader(Never),
-            Later(|d, r| Box::pin(d.scaling.resize(r)))),
+            For(|d, r, by| Box::pin(d.scaling.resize(r, by)))),
         RAFT_FORGET_GROUP                   => row(Update, cluster, Here,
             Now(|d, r| d.scaling.forget(&r.request))),
 

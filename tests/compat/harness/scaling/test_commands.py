@@ -13,7 +13,9 @@ ALL = f"-c {CLUSTER}"
 RETIRE = "retireBrokerGroup -g a -w 0 --timeoutSeconds 0"
 RESIZE = f"resizeTopic {ALL} -t shop-fifo --pauseSeconds 0 --timeoutSeconds"
 SEND, PULL, COMMIT, SEND_BACK, END_TRANSACTION, RECALL, POP = 10, 11, 15, 36, 37, 370, 200050
+RESIZE_TOPIC = 41028
 SHOP = remoting.Login(USER, PASSWORD)
+OPS = remoting.Login("ops", PASSWORD)
 WRONG_INNER = 'innerClientAuthenticationCredentials={"accessKey":"x","secretKey":"not a user"}'
 
 
@@ -55,6 +57,7 @@ def commands(ctx):
         join(fleet)
         sync(ctx, fleet)
         fleet.mqadmin(RETIRE, fails="topic shop-fifo is ordered")
+        resize_permissions(fleet)
         resize(fleet)
         fleet.mqadmin(RETIRE, fails="topic shop-lone is writable in no other")
         fleet.mqadmin(f"deleteTopic {ALL} -t shop-lone")
@@ -99,6 +102,20 @@ def sync(ctx, fleet):
         api.post("cluster/sync-metadata", **{"from": "a", "dryRun": False})
     check("msgId" in send(fleet, "c", "shop-all"), "the extra policy has stayed")
     check(len(differences(fleet)) == 2, f"left: {differences(fleet)}")
+
+
+def resize_permissions(fleet):
+    """A resize creates its topic and consumer groups, so it needs `Create` on them."""
+    fleet.mqadmin(f"createUser {ALL} -u ops -p", PASSWORD)
+    order = {"layout": {"number": 1, "queues": {"a": 1}}, "consumers": [{"groupName": "new"}]}
+    request = (RESIZE_TOPIC, {"action": "begin", "topic": "new"}, json.dumps(order).encode())
+    for grant, lacks in ((f"Cluster:{CLUSTER} -a Update", "Topic"), ("Topic:* -a Create", "Group")):
+        fleet.mqadmin(f"createAcl {ALL} -s User:ops -d Allow -r {grant}")
+        try:
+            said = remoting.exchange(fleet.address("a"), *request, 30, OPS)
+        except remoting.RemoteError as error:
+            said = str(error)
+        check(f"{lacks}:new" in said, f"a resize without Create on the {lacks}: {said}")
 
 
 def resize(fleet):
@@ -150,6 +167,10 @@ def remainders(fleet):
     commit(fleet, "b", "shop-idle", 0)
     blocks("lag")
     commit(fleet, "a", "shop-idle", 1)
+    # An offline broadcasting group leaves nothing but its name.
+    fleet.mqadmin(f"updateSubGroup {ALL} -g shop-offline")
+    blocks("unverified")
+    fleet.mqadmin(f"deleteSubGroup {ALL} -g shop-offline")
 
     timer = send(fleet, "a", "shop-all", TIMER_DELAY_SEC=3600, UNIQ_KEY="T")
     blocks("timers")

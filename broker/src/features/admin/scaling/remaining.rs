@@ -4,7 +4,7 @@
 //! to queues, to dead letters. Invariant: they are counted in that order, so none that moves
 //! meanwhile is missed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -56,8 +56,36 @@ impl Scaling {
                 tokio::task::coop::consume_budget().await;
             }
         }
+        items.extend(self.unverified(scope).await);
         items.truncate(ITEMS_MAX);
         Ok(items)
+    }
+
+    /// The consumer groups whose topics no broker group knows, such as offline broadcasting ones.
+    async fn unverified(&self, scope: &Scope) -> Vec<Remainder> {
+        let mut known = BTreeSet::from_iter(scope.consumers.values().flatten().cloned());
+        let mut stored = 0;
+        for config in self.state().topics() {
+            let topic = &config.topic_name;
+            if !name::is_retry_topic(topic) {
+                let (consumers, broadcasting) = self.consumers(topic);
+                known.extend(consumers.into_iter().chain(broadcasting));
+            }
+            if !self.is_system_topic(topic) {
+                stored += retire::backlog(&self.queues(topic), |_| None);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        let groups = self.state().groups();
+        let names = groups.iter().map(|it| it.group_name.clone());
+        names
+            .filter(|it| !name::is_system_group(it) && !known.contains(it))
+            .map(|group| Remainder {
+                group,
+                ..Remainder::new(Kind::Unverified, stored)
+            })
+            .filter(|it| scope.waits_for(it))
+            .collect()
     }
 
     async fn remaining_in(&self, topic: &str, scope: &Scope) -> Result<Vec<Remainder>, Refusal> {

@@ -22,7 +22,9 @@ use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status};
 use super::copy::zero_offsets;
 use super::neighbors::Directory;
 use super::{Scaling, encode, field, parse, unknown_action};
+use crate::base::access::{Action, Resource};
 use crate::base::limits::check_length;
+use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal};
 use crate::features::cluster::lifecycle::{self, resized_topics, set_resize};
 use crate::features::cluster::metadata_writer::{Change, put_topic, require_level};
@@ -87,13 +89,14 @@ impl Scaling {
     }
 
     /// A success does not say that anything has changed: the status does.
-    pub(crate) async fn resize(&self, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn resize(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         require_level(self.state(), FEATURE_LEVEL_SCALING, "a resize")?;
         let (term, topic) = (self.term()?, field(request, "topic"));
         match (field(request, ACTION_FIELD), self.read(topic)) {
             (BEGIN, _) => {
-                self.prepare(term, topic, parse(&request.body.to_bytes())?)
-                    .await?
+                let order = parse(&request.body.to_bytes())?;
+                self.check_may_create(request, by, topic, &order)?;
+                self.prepare(term, topic, order).await?
             }
             (action @ (CANCEL | FINISH), Some((config, it)))
                 if action == FINISH || it.stage == Stage::Prepared =>
@@ -105,6 +108,30 @@ impl Scaling {
             (other, _) => return Err(unknown_action(other)),
         }
         Ok(RemotingCommand::success())
+    }
+
+    /// A resize does the work of `updateTopic` and `updateSubGroup`, so it needs their permission.
+    fn check_may_create(
+        &self,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+        topic: &str,
+        order: &Order,
+    ) -> Result<(), Refusal> {
+        let guard = &self.admin.clients.guard;
+        if !guard.is_on() {
+            return Ok(());
+        }
+        guard.enforce(by.principal, request, Action::Create, || {
+            let groups = order
+                .consumers
+                .iter()
+                .map(|it| Resource::Group((&it.group_name).into()));
+            [Resource::Topic(topic.into())]
+                .into_iter()
+                .chain(groups)
+                .collect()
+        })
     }
 
     fn check_order(

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use raftmq_proto::link;
 use raftmq_proto::message::pull_sys_flag;
 use raftmq_proto::message::record::RecordRef;
 
@@ -26,13 +25,7 @@ impl PullProcessor {
             pull.header.queue_id,
         )?;
         // These keep their own offsets, so they would never be released.
-        let is_link = pull
-            .pending
-            .request
-            .ext_fields
-            .get(link::PULL_FIELD)
-            .is_some();
-        if is_link || self.clients.registry().is_broadcasting(&pull.group) {
+        if pull.is_link() || self.clients.registry().is_broadcasting(&pull.group) {
             return None;
         }
         let from = u64::try_from(pull.header.queue_offset).unwrap_or(0);

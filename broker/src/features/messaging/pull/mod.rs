@@ -74,6 +74,13 @@ pub(crate) struct Pull {
     turn: Option<Box<Turn>>,
 }
 
+impl Pull {
+    fn is_link(&self) -> bool {
+        let fields = &self.pending.request.ext_fields;
+        fields.get(link::PULL_FIELD).is_some()
+    }
+}
+
 /// Checks, holds and answers pulls.
 pub(crate) struct PullProcessor {
     pub(crate) group: Group,

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use raftmq_proto::link;
 use raftmq_proto::message::pull_sys_flag;
 use raftmq_proto::message::record::RecordRef;
 
@@ -33,13 +32,7 @@ impl PullProcessor {
             Admission::Unlimited => {}
             Admission::Now(turn) => {
                 // A link reads its last message again, and would never get past it.
-                let is_link = pull
-                    .pending
-                    .request
-                    .ext_fields
-                    .get(link::PULL_FIELD)
-                    .is_some();
-                shorten(reading, turn.count() + usize::from(is_link), pull);
+                shorten(reading, turn.count() + usize::from(pull.is_link()), pull);
                 turn.used(reading.records.len(), bytes(reading));
             }
             Admission::Later(_) if is_deposed || until <= Instant::now() => {
