@@ -263,6 +263,10 @@ codes! {
         RAFT_READ_QUEUE = 41_031,
         /// RaftMQ only: which of some dead letters were resent.
         RAFT_RESENT = 41_032,
+        /// RaftMQ only: what a member knows of the archive and the continuous backup.
+        RAFT_ARCHIVE_STATUS = 41_033,
+        /// RaftMQ only: makes a broker group forget its archive.
+        RAFT_DETACH_ARCHIVE = 41_034,
         DELETE_TOPIC_IN_BROKER_LIST = 5002,
         DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
     }

@@ -13,6 +13,7 @@
 #![cfg_attr(not(test), warn(clippy::indexing_slicing))]
 
 pub mod address;
+pub mod archive;
 pub mod body;
 pub mod code;
 pub mod command;

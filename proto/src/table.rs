@@ -61,6 +61,14 @@ tables! {
     QUOTAS = 13 "quotas";
     /// Dead letters that were resent. Key: physical offset, then topic. The value is empty.
     RESENT = 14 "resent";
+    /// Settings, topics and queues of the archive; see [`crate::archive`].
+    ARCHIVE = 15 "archive";
+    /// Where each archived range of a queue is.
+    ARCHIVE_CHUNKS = 16 "archiveChunks";
+    /// The archive's objects.
+    ARCHIVE_PACKS = 17 "archivePacks";
+    /// Objects without live chunks, which wait for their deletion.
+    ARCHIVE_DEAD = 18 "archiveDead";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -75,6 +83,9 @@ pub const FEATURE_LEVEL: &[u8] = b"featureLevel";
 
 /// Key in [`GROUP`] of the leader's `brokerName`, under which all members are registered.
 pub const BROKER_NAME: &[u8] = b"brokerName";
+
+/// Key in [`GROUP`] of the random ID that tells this log from any other.
+pub const LOG_ID: &[u8] = b"logId";
 
 /// Key in [`GROUP`] of the `brokerPermission` that overrides the members' config files, one byte.
 pub const BROKER_PERMISSION: &[u8] = b"brokerPermission";
@@ -99,7 +110,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 9 | packed writes to [`DEDUP`], and regions in the membership; an older member would drop both |
 /// | 10 | operation 11, and [`QUOTAS`]; an older leader would not enforce them |
 /// | 11 | retirements and resizes; an older leader would accept sends and deliver out of order |
-pub const FEATURE_LEVEL_NEWEST: u32 = 11;
+/// | 12 | [`ARCHIVE`]; an older leader would trim messages that are not archived yet |
+pub const FEATURE_LEVEL_NEWEST: u32 = 12;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -124,6 +136,8 @@ pub const FEATURE_LEVEL_EXPIRY: u32 = 10;
 pub const FEATURE_LEVEL_QUOTAS: u32 = 10;
 /// The level from which the group may retire, and resize topics.
 pub const FEATURE_LEVEL_SCALING: u32 = 11;
+/// The level from which the group may have an archive and a continuous backup.
+pub const FEATURE_LEVEL_ARCHIVE: u32 = 12;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

@@ -5,8 +5,9 @@ use raftmq_store::Store;
 
 use crate::proposer::{ProposeError, ProposerHandle};
 
-/// Trims the log up to `position`, but keeps every record that a row still refers to. Every trim
-/// comes through here. A trim that is cut short is noted, for the broker to relocate the records.
+/// Trims the log up to `position`, but keeps every record that a row still refers to or that waits
+/// for the archive. Every trim comes through here. A trim that rows cut short is noted, for the
+/// broker to relocate their records.
 pub(crate) async fn trim(
     store: &Store,
     proposer: &ProposerHandle,
@@ -16,14 +17,17 @@ pub(crate) async fn trim(
     // Taken before the rows are read: rows of entries that are applied later refer to no record
     // before this position.
     let applied = state.applied_position();
-    let needed = crate::blocking::spawn_blocking(move || state.oldest_needed()).await;
-    let needed = match needed {
+    let needed = move || -> raftmq_store::Result<_> {
+        Ok((state.oldest_needed()?, state.archive_barrier()?))
+    };
+    let (needed, unarchived) = match crate::blocking::spawn_blocking(needed).await {
         Ok(Ok(needed)) => needed,
         Ok(Err(error)) => return Err(ProposeError::Poisoned(error.to_string())),
         Err(_) => return Err(ProposeError::Closed),
     };
     // The log is removed by whole segments, and the state has to remember the terms of all entries
     // that stay.
+    let position = position.min(unarchived.unwrap_or(u64::MAX));
     let wanted = store.log.segment_start(position.min(applied));
     let position = store
         .log

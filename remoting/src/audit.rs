@@ -19,13 +19,14 @@ const BODY_SHOWN_MAX: usize = 500;
 const FIELD_SHOWN_MAX: usize = 255;
 
 /// Parts of the names of settings and header fields whose values are secret, in lower case.
-const SECRET_WORDS: [&str; 6] = [
+const SECRET_WORDS: [&str; 7] = [
     "password",
     "secret",
     "signature",
     "securitytoken",
     "credentials",
     "initauthentication",
+    "archiveaccesskey",
 ];
 
 /// Whether `text` is or contains the name of a secret, in any letter case.
@@ -97,7 +98,10 @@ fn body(request: &RemotingCommand) -> String {
         request::UPDATE_BROKER_CONFIG | request::UPDATE_NAMESRV_CONFIG => {
             let entries = properties_file::parse(front).entries.into_iter();
             let line = |entry: properties_file::Entry| {
-                let is_secret = mentions_secret(&entry.key) || mentions_secret(&entry.value);
+                // A URL may have a password before its host, or a token in its query.
+                let is_secret = mentions_secret(&entry.key)
+                    || mentions_secret(&entry.value)
+                    || (entry.value.contains("://") && entry.value.contains(['@', '?']));
                 let value = if is_secret { "***" } else { &entry.value };
                 format!("{}={value}\n", entry.key)
             };

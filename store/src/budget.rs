@@ -30,7 +30,7 @@ pub enum WriteClass {
     Delivery,
     /// Consumer offsets, topics and other state without messages.
     Metadata,
-    /// Pending records are copied to the end of the log.
+    /// What a trim waits for: copies of pending records, and the rows of an upload to the archive.
     Relocation,
     /// A trim, a recall, a rollback, or the feature level that enables relocation.
     Reclaim,
@@ -61,6 +61,8 @@ pub struct Budget {
     pub deferred_trim: u64,
     /// Disk usage is close to `diskSpaceWarningLevelRatio`.
     pub near_warning: bool,
+    /// Upper bound of the rows that record one segment's upload; 0 without an archive.
+    pub archive_bytes: u64,
 }
 
 impl Budget {
@@ -78,6 +80,7 @@ impl Budget {
             pending_changes: 0,
             deferred_trim: 0,
             near_warning: false,
+            archive_bytes: 0,
         }
     }
 
@@ -87,7 +90,7 @@ impl Budget {
         // a run of segments that hold only pending records grows while it is relocated, and so
         // does the state database until it is compacted.
         let growth = (self.pending_bytes / 4).min(self.smallest_disk() / 16);
-        let relocation = self.pending_bytes.min(self.segment_bytes) + growth;
+        let relocation = self.pending_bytes.min(self.segment_bytes) + growth + self.archive_bytes;
         match class {
             WriteClass::Pending | WriteClass::Send => SEND_RESERVE + relocation,
             // A backlog of due messages could use up the space before it is known to be needed.

@@ -11,6 +11,7 @@ use raftmq_proto::{address, properties_file, table};
 use raftmq_store::inspect::Marks;
 
 use super::advertised::advertised;
+use super::archive::{self, ArchiveConfig};
 pub use super::environment::Environment;
 use super::grpc::grpc;
 use super::keys;
@@ -142,6 +143,8 @@ fn check(
         keep: count(values, "logKeepFiles", 1, 1000),
     };
     let metrics = metrics(values, listen.bind)?;
+    let (location, bucket) = archive::connection(values)?;
+    let cache_bytes = archive::cache_bytes(values);
     let permission = changeable.send.permission;
     let running = LiveSettings::new(changeable, values.clone());
     let node = NodeConfig {
@@ -162,6 +165,12 @@ fn check(
         raft,
         store,
         retention: Live::new(&running, |settings| &settings.retention),
+        archive: ArchiveConfig {
+            location,
+            bucket,
+            cache_bytes,
+            options: Live::new(&running, |settings| &settings.archive),
+        },
         nameservers,
         topics: Live::new(&running, |settings| &settings.topics),
         send: Live::new(&running, |settings| &settings.send),
@@ -190,6 +199,7 @@ fn stored_group(root: &Path) -> Option<String> {
 pub(super) fn changeable(values: &mut Values) -> Result<Changeable, ConfigError> {
     let send = send(values);
     segment_bytes(values, send.body_max)?;
+    let retention = retention(values);
     Ok(Changeable {
         advertised: advertised(values)?,
         send,
@@ -199,7 +209,8 @@ pub(super) fn changeable(values: &mut Values) -> Result<Changeable, ConfigError>
             max: count(values, "maxMsgsNumBatch", 1, 1000),
             unique_max: count(values, "defaultQueryMaxNum", 1, 1000),
         },
-        retention: retention(values),
+        archive: archive::options(values, retention.options.reserved)?,
+        retention,
         transactions: transactions(values),
     })
 }

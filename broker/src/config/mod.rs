@@ -6,6 +6,7 @@
 pub mod access;
 pub mod advertised;
 pub mod agreement;
+pub mod archive;
 pub mod checked;
 pub mod cli;
 mod conf_file;
@@ -105,6 +106,8 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// What stays in the commit log.
     pub retention: Live<RetentionSettings>,
+    /// What goes to object storage, and where.
+    pub archive: archive::ArchiveConfig,
     /// The nameservers to register with.
     pub nameservers: NameserverConfig,
     /// Which topics and groups exist by themselves, and which may be made by a request.

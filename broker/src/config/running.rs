@@ -48,6 +48,8 @@ pub struct Changeable {
     pub query: QuerySettings,
     /// What stays in the commit log.
     pub retention: RetentionSettings,
+    /// What the leader does with the archive.
+    pub archive: raftmq_archive::Options,
     /// When transactions are checked, and given up.
     pub transactions: TransactionSettings,
 }
@@ -228,6 +230,9 @@ impl LiveSettings {
     fn validate(&self, request: &[u8]) -> Result<(Values, Changeable, Settings), ChangeError> {
         let mut values = self.texts.lock().values.clone();
         let names = take(&mut values, request)?;
+        if let Some(text) = super::archive::without_effect(&values, &names) {
+            return Err(ChangeError::Invalid(text));
+        }
         let state = checked::changeable(&mut values);
         let state = state.map_err(|error| ChangeError::Invalid(error.to_string()))?;
         if let Some(mistake) = values.take_mistake() {

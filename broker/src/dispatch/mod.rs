@@ -33,6 +33,7 @@ use crate::config::tls::TlsConfig;
 use crate::features::admin::Admin;
 use crate::features::admin::scaling::Scaling;
 use crate::features::clients::Clients;
+use crate::features::messaging::archive::Archive;
 use crate::features::messaging::links::Links;
 use crate::features::messaging::locks::Locks;
 use crate::features::messaging::offsets::{Offsets, mark_progress, mark_rewind};
@@ -64,6 +65,7 @@ pub(crate) struct Dispatch {
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) stalled: Arc<StalledConsumers>,
     pub(crate) admin: Arc<Admin>,
+    pub(crate) archive: Arc<Archive>,
     pub(crate) links: Arc<Links>,
     pub(crate) scaling: Arc<Scaling>,
     pub(crate) timers: Arc<Timers>,
@@ -191,7 +193,8 @@ impl Dispatch {
     ) {
         let dispatch = Arc::clone(self);
         self.runtime.spawn(async move {
-            if let Err(refusal) = dispatch.check_record(&pending, record) {
+            let loaded = records::load(&dispatch, &pending.request).await;
+            if let Err(refusal) = loaded.and_then(|()| dispatch.check_record(&pending, record)) {
                 return pending.refuse(refusal);
             }
             if is_confirmed && dispatch.group.confirm_leadership().await.is_err() {
@@ -248,7 +251,8 @@ impl Dispatch {
     pub(crate) fn view_on_follower(self: &Arc<Self>, pending: PendingRequest, row: Row) {
         let dispatch = Arc::clone(self);
         self.runtime.spawn(async move {
-            let allowed = dispatch.check_record(&pending, row.record);
+            let loaded = records::load(&dispatch, &pending.request).await;
+            let allowed = loaded.and_then(|()| dispatch.check_record(&pending, row.record));
             match allowed.and_then(|()| dispatch.admin.view_message(&pending)) {
                 Ok(response) => pending.answer(response),
                 Err(_) => dispatch.ask_leader(pending, row, false),

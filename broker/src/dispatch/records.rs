@@ -2,6 +2,7 @@
 //! the message's, whichever one the request names.
 
 use bytes::Bytes;
+use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::EndTransactionRequestHeader;
 use raftmq_proto::message::id::parse_offset_message_id;
@@ -13,10 +14,28 @@ use crate::queues;
 
 pub(crate) type FindRecord = fn(&Dispatch, &RemotingCommand) -> Result<Bytes, Refusal>;
 
+/// Fetches the message that a request refers to, if it is archived. The sender is authenticated by
+/// now, and its permission depends on that message.
+pub(super) async fn load(dispatch: &Dispatch, request: &RemotingCommand) -> Result<(), Refusal> {
+    let field = |name| request.ext_fields.get(name).unwrap_or_default();
+    let position = match request.code {
+        request::CONSUMER_SEND_MSG_BACK | request::VIEW_MESSAGE_BY_ID => {
+            field("offset").parse().ok()
+        }
+        request::CONSUME_MESSAGE_DIRECTLY => {
+            parse_offset_message_id(field("msgId")).ok().map(|it| it.1)
+        }
+        _ => None,
+    };
+    match position {
+        Some(position) => Box::pin(dispatch.pulls.history.load(position)).await,
+        None => Ok(()),
+    }
+}
+
 /// Only a position that a queue points to counts: bytes within a body can look like a record.
 fn at(dispatch: &Dispatch, position: Option<u64>, given: &str) -> Result<Bytes, Refusal> {
-    let state = &dispatch.group.store().state;
-    let record = position.and_then(|position| queues::message_at(state, position));
+    let record = position.and_then(|position| dispatch.pulls.history.message_at(position));
     record.ok_or_else(|| Refusal::error(format!("can not find message by the offset, {given:.80}")))
 }
 

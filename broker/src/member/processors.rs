@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use raftmq_archive::{Reader, Storage, Threads};
 use raftmq_raft::Group;
 use tokio::task::JoinHandle;
 
@@ -27,6 +28,7 @@ use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
+use crate::features::messaging::archive::Archive;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::links::Links;
@@ -51,7 +53,7 @@ use crate::features::messaging::unique_key::UniqueKeys;
 use crate::features::security::access::AccessRules;
 use crate::features::security::guard::Guard;
 use crate::listeners::remoting;
-use crate::queues::Readers;
+use crate::queues::{History, Readers};
 
 /// The processors of a member.
 pub(crate) struct Processors {
@@ -140,6 +142,19 @@ impl Processors {
             send: node.send.clone(),
             queue: traces::Queue::default(),
         });
+        let storage = Storage {
+            state: Arc::clone(&group.store().state),
+            log: group.store().log.clone(),
+            bucket: node.archive.bucket.clone(),
+            threads: Threads::Pool,
+        };
+        let history = History(Reader::new(storage, node.archive.cache_bytes));
+        let archive = Arc::new(Archive::new(
+            group.clone(),
+            names.clone(),
+            node.archive.options.clone(),
+            Arc::clone(&history.0),
+        ));
         let pops = Arc::new(Pops::new(
             Arc::clone(&subscriptions),
             node.pull.clone(),
@@ -147,6 +162,7 @@ impl Processors {
             Arc::clone(&stats),
             Arc::clone(&addresses),
             Arc::clone(&traces),
+            history.clone(),
         ));
         let pulls = Arc::new(PullProcessor {
             group: group.clone(),
@@ -157,12 +173,17 @@ impl Processors {
             stats: Arc::clone(&stats),
             holds: Mutex::new(HoldTable::new(node.pull.get().held_max)),
             readers: Readers::new(runtime.clone()),
+            history: history.clone(),
             recent_bytes,
             addresses: Arc::clone(&addresses),
             has_endpoint: node.endpoint.is_some(),
             runtime: runtime.clone(),
         });
-        let retention = Arc::new(Retention::new(group.clone(), node.retention.clone()));
+        let retention = Arc::new(Retention::new(
+            group.clone(),
+            node.retention.clone(),
+            Arc::clone(&archive),
+        ));
         let registered = Arc::new(KnownTopics::new(node.nameservers.addresses.len()));
         if node.raft.vote_despite_loss {
             registered.confirm_name();
@@ -191,6 +212,7 @@ impl Processors {
             group: group.clone(),
             metadata: metadata.clone(),
             pops: Arc::clone(&pops),
+            history: history.clone(),
             reserved: reserved.clone(),
             expired: 0.into(),
             purged: 0.into(),
@@ -274,6 +296,7 @@ impl Processors {
                 quotas,
                 lifecycle: Arc::new(Lifecycle::new(group.clone(), node.copy_from.is_some())),
                 traces,
+                history,
                 runtime: runtime.clone(),
                 waiting: Mutex::default(),
                 dispatch: Weak::<Dispatch>::clone(dispatch),
@@ -299,6 +322,7 @@ impl Processors {
                 offsets: Arc::clone(&offsets),
                 stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls))),
                 admin,
+                archive,
                 links,
                 timers: Arc::clone(&timers),
                 transactions: Arc::clone(&transactions),

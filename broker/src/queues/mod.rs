@@ -1,14 +1,17 @@
-//! The features' only access to messages: reading them from the store, and appending them.
+//! The features' only access to messages: reading them from the store or the archive, and
+//! appending them.
 
 mod append;
 mod copy;
+mod history;
 mod read;
 mod readers;
 
 pub(crate) use append::batch;
 pub(crate) use copy::MessageCopy;
+pub(crate) use history::{History, Place, bounds, next_stored, oldest_position, slow_bucket};
 pub(crate) use read::{
-    NotReady, copy_of_record, earliest_store_time, is_expired, message_at, now, offset_by_time,
-    pending_record, record, record_at, records, store_time_at, units,
+    NotReady, copy_of_record, earliest_store_time, now, offset_by_time, pending_record, record,
+    record_at, records, store_time_at, units,
 };
 pub(crate) use readers::Readers;

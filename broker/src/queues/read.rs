@@ -34,7 +34,7 @@ fn waiting<T>(read: impl Fn() -> T) -> T {
     clippy::disallowed_methods,
     reason = "the pure cores call back for records, so their callers cannot await"
 )]
-fn off_the_event_loop<T>(read: impl FnOnce() -> T) -> T {
+pub(super) fn off_the_event_loop<T>(read: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(read),
         _ => read(),
@@ -105,7 +105,7 @@ pub(crate) fn pending_record(state: &State, row: &PendingRow) -> Result<Bytes> {
 
 /// The message at a physical offset, if the unit of its queue points there. Otherwise a client
 /// could write bytes into a message's body that look like a record at that place.
-pub(crate) fn message_at(state: &State, physical_offset: u64) -> Option<Bytes> {
+pub(super) fn message_at(state: &State, physical_offset: u64) -> Option<Bytes> {
     let bytes = copy_of_record(state, physical_offset).ok()?;
     let record = RecordRef::parse(&bytes).ok()?;
     let (topic, queue_id) = (record.topic(), record.queue_id());
@@ -114,17 +114,21 @@ pub(crate) fn message_at(state: &State, physical_offset: u64) -> Option<Bytes> {
     is_there.then_some(bytes)
 }
 
-/// Whether its topic's retention or a purge has removed a record that the log still has.
-pub(crate) fn is_expired(state: &State, record: &RecordRef<'_>) -> bool {
-    record.queue_offset() < waiting(|| state.queue_bounds(record.topic(), record.queue_id())).min
+/// As [`record_at`], unless its topic's retention or a purge has removed the record.
+pub(super) fn unexpired_record_at(state: &State, physical_offset: u64) -> Option<Bytes> {
+    let bytes = record_at(state, physical_offset).ok()?;
+    let record = RecordRef::parse(&bytes).ok()?;
+    let bounds = waiting(|| state.queue_bounds(record.topic(), record.queue_id()));
+    (record.queue_offset() >= bounds.min).then_some(bytes)
 }
 
 /// When the message at a queue offset was stored; `None` if there is none or it is unreadable.
 pub(crate) fn store_time_at(state: &State, topic: &str, queue_id: i32, offset: u64) -> Option<i64> {
-    waiting(|| state.store_time_at(topic, queue_id, offset)).ok()?
+    let in_log = waiting(|| state.store_time_at(topic, queue_id, offset)).ok()?;
+    in_log.or_else(|| super::history::store_time_at(state, topic, queue_id, offset))
 }
 
-/// See [`State::offset_by_time`].
+/// See [`State::offset_by_time`]. It ignores the archive.
 pub(crate) fn offset_by_time(
     state: &State,
     topic: &str,

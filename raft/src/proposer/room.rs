@@ -55,6 +55,9 @@ fn classify_step(step: &Step) -> WriteClass {
     let deleted = rows().find(|write| write.value.is_none());
     let put = rows().find(|write| write.value.is_some());
     if step.messages.is_empty() {
+        if permits_trim(&step.writes) {
+            return WriteClass::Relocation;
+        }
         let raises_level = matches!(&*step.writes, [write]
             if write.table == u32::from(table::GROUP) && write.key == table::FEATURE_LEVEL);
         return match raises_level || (deleted.is_some() && put.is_none()) {
@@ -70,4 +73,12 @@ fn classify_step(step: &Step) -> WriteClass {
         // Includes the commit of a delayed half message, which turns it into a timer.
         (Some(_), _) => WriteClass::Delivery,
     }
+}
+
+/// Whether rows can move the archive's barrier. Consumer offsets must not use up their space, or a
+/// full disk would stay full after the bucket has returned.
+fn permits_trim(writes: &[Write]) -> bool {
+    let is_upload = |it: &Write| it.table == u32::from(table::ARCHIVE_CHUNKS) && it.value.is_some();
+    let is_resident = |it: &Write| it.table == u32::from(table::ARCHIVE);
+    writes.iter().any(is_upload) || (!writes.is_empty() && writes.iter().all(is_resident))
 }

@@ -12,7 +12,7 @@ use raftmq_proto::body::{self, SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::command::{Command, OffsetRow, Op, Step, Write};
 use raftmq_proto::message::record::{RECORD_MIN, RecordRef};
 use raftmq_proto::message::{properties, sys_flag, tags_code};
-use raftmq_proto::{dedup, table};
+use raftmq_proto::{archive, dedup, table};
 
 use crate::budget::PENDING_OVERHEAD;
 use crate::entry::{EntryKind, LogId, StoredEntry, u32_at};
@@ -400,6 +400,9 @@ impl Call<'_> {
             }
             return;
         }
+        if *table == table::ARCHIVE {
+            return self.tables.write_archive(key, *value);
+        }
         match value {
             Some(value) => self.tables.rows.put(*table, key, value, *is_new),
             None => self.tables.rows.delete(*table, key),
@@ -488,6 +491,7 @@ impl Call<'_> {
             }
             Op::DeleteTopic(delete) => {
                 tables.drop_messages(&delete.topic);
+                tables.write_archive(&archive::topic_key(&delete.topic), None);
                 if let Some((name, _)) = tables.topics.remove_entry(&*delete.topic) {
                     tables.topic_changed(name, term, time_ms);
                     self.changes.topics = true;
@@ -567,6 +571,7 @@ impl Call<'_> {
                 let topic = Arc::from(expire.topic);
                 for (queue_id, min) in expire.minimums {
                     tables.raise_min(&topic, queue_id, min);
+                    tables.expire_archived(&topic, queue_id, min);
                 }
             }
             Op::Step(step) => return self.step(&step, &[]),

@@ -23,6 +23,11 @@ pub struct StateCheckpoint {
 }
 
 impl State {
+    /// The directory of the database.
+    pub fn dir(&self) -> &Path {
+        &self.inner.path
+    }
+
     /// Persists the state, and makes a copy of its database in `dir`, which must not exist yet
     /// (its parent must). On the same file system it costs next to nothing: files are linked.
     ///

@@ -11,6 +11,7 @@
 //! `ConsumerOffsetManager`, `KVConfigManager`.
 
 mod apply;
+mod archive;
 mod block;
 mod checkpoint;
 mod database;
@@ -53,6 +54,7 @@ use tables::Tables;
 use trim::Sweep;
 
 pub use apply::{Applied, ApplyObserver, Arrival};
+pub use archive::{Archived, Unarchived};
 pub use checkpoint::StateCheckpoint;
 pub use dedup::{DEDUP_KEY_BYTES, DedupUsage};
 pub use digest::StateDigest;

@@ -233,6 +233,14 @@ fn load(db: &DB, path: &Path) -> Result<Tables> {
         let time = db.get(&time).map_err(|error| failure(path, error))?;
         let time = time.and_then(|time| time.first_chunk().copied());
         tables.timer_time_ms = time.map_or(0, i64::from_be_bytes);
+        let first = rows::row(table::ARCHIVE, &[]);
+        for row in db.iterator(IteratorMode::From(&first, rocksdb::Direction::Forward)) {
+            let (key, value) = row.map_err(|error| failure(path, error))?;
+            let Some(key) = key.strip_prefix(&*first) else {
+                break;
+            };
+            tables.archive.insert(key.into(), value);
+        }
         tables.dedup.link_loaded();
         let swept = tables.meta.swept;
         for queues in tables.queues.values_mut() {

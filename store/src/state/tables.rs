@@ -10,7 +10,7 @@ use raftmq_proto::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
 use super::queue::{BLOCK_UNITS, Queue, QueueBounds};
 use super::rows::{Meta, TermEnd};
 use super::table::Rows;
-use super::{State, dedup};
+use super::{State, archive, dedup};
 
 pub(crate) type Offsets = BTreeMap<i32, i64>;
 pub(crate) type Namespace = BTreeMap<Arc<str>, Arc<[u8]>>;
@@ -38,6 +38,7 @@ pub(crate) struct Tables {
     /// Rows of the replicated tables.
     pub(super) rows: Rows,
     pub(super) dedup: dedup::Index,
+    pub(super) archive: archive::Resident,
     /// The group's feature level, which says what the log may contain. A copy of its row in
     /// [`table::GROUP`](raftmq_proto::table::GROUP).
     pub(crate) feature_level: u32,

@@ -13,14 +13,12 @@ use raftmq_proto::header::{
     GetConsumerStatusRequestHeader,
 };
 use raftmq_proto::message::id::parse_offset_message_id;
-use raftmq_proto::message::record::RecordRef;
 use raftmq_remoting::{ClientError, Session};
 
 use super::Admin;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::clients::registry::Client;
 use crate::features::cluster::peers::{self, Peers};
-use crate::queues;
 
 /// How long a consumer may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,10 +51,7 @@ impl Admin {
             Refusal::error(text)
         })?;
         let state = &self.group.store().state;
-        let record = queues::record_at(state, offset).ok();
-        let is_kept = |it: RecordRef<'_>| !queues::is_expired(state, &it);
-        let record = record.filter(|record| RecordRef::parse(record).is_ok_and(is_kept));
-        let record = record.ok_or_else(|| {
+        let record = self.pulls.history.record_at(offset).ok_or_else(|| {
             Refusal::error(format!("can not find message by the offset, {offset}"))
         })?;
         let mut question = RemotingCommand::request(request.code);

@@ -9,7 +9,7 @@ use raftmq_proto::header::PullMessageRequestHeader;
 use super::Admin;
 use super::overview::respond;
 use crate::base::request::{Outcome, Refusal, header};
-use crate::queues;
+use crate::queues::{self, Place};
 
 const MESSAGES_MAX: i32 = 32;
 /// A response ends with the message that reaches this size.
@@ -34,14 +34,31 @@ impl Admin {
                 format!("topic {topic} is not readable"),
             ));
         }
+        let count = max_msg_nums.clamp(1, MESSAGES_MAX).unsigned_abs() as usize;
+        let from = queues::next_stored(
+            &state,
+            &topic,
+            queue_id,
+            queue_offset.max(0).cast_unsigned(),
+        );
+        let place = self
+            .pulls
+            .history
+            .fetch(&topic, queue_id, from, false)
+            .await;
+        let place = place.map_err(|error| Refusal::error(error.to_string()))?;
+        let place = place.ok_or_else(queues::slow_bucket)?;
         respond(move || {
-            let from = queue_offset
-                .max(0)
-                .cast_unsigned()
-                .max(state.queue_bounds(&topic, queue_id).min);
-            let count = max_msg_nums.clamp(1, MESSAGES_MAX).unsigned_abs() as usize;
             let failed = |error: raftmq_store::Error| Refusal::error(error.to_string());
             let mut body = Vec::new();
+            if let Place::Chunk(chunk) = place {
+                for unit in chunk.units(from, count) {
+                    if body.len() < BYTES_MAX {
+                        body.extend(chunk.record_at(unit.physical_offset).unwrap_or_default());
+                    }
+                }
+                return Ok(body);
+            }
             for unit in queues::units(&state, &topic, queue_id, from, count).map_err(failed)? {
                 if body.len() < BYTES_MAX {
                     let record = queues::record(&state, &unit, [].iter()).map_err(failed)?;

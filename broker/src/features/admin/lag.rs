@@ -93,7 +93,7 @@ impl Admin {
                     offset.and_then(|at| queues::store_time_at(state, topic, queue_id, at));
                 stored.unwrap_or(-1)
             };
-            let bounds = state.queue_bounds(topic, queue_id);
+            let bounds = queues::bounds(state, topic, queue_id);
             let known = self.offsets.known(group, topic, queue_id);
             let next = known.and_then(|next| u64::try_from(next).ok()).unwrap_or(0);
             let first = stored(Some(bounds.min));
@@ -128,7 +128,7 @@ impl Admin {
                 continue;
             }
             for (queue_id, offset) in self.offsets_in(&group, topic) {
-                if offset >= wire(state.queue_bounds(topic, queue_id).min) {
+                if offset >= wire(queues::bounds(state, topic, queue_id).min) {
                     let known = lowest.entry(queue_id).or_insert(offset);
                     *known = offset.min(*known);
                 }

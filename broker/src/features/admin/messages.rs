@@ -1,6 +1,7 @@
 //! Messages found by key (request 12) and by physical offset (33). RocketMQ: `QueryMessageProcessor`.
 
 use bytes::Bytes;
+use raftmq_archive::{Matches, Query};
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
@@ -19,6 +20,7 @@ use crate::queues;
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 /// Maximum size of the records in one answer, far below the 16 MiB of a frame. The first record is sent whatever its size.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
+const PARTIAL: &str = "only a part of the archive was searched; narrow the time range";
 
 impl Admin {
     /// Answers `QUERY_MESSAGE` (12). The index is read from the disk, so this does not run on the connection's task.
@@ -31,26 +33,59 @@ impl Admin {
             (false, Err(_)) => 0,
         };
         let store = self.group.store().clone();
-        let find = move || find(&store.state, &header, max);
+        let wanted = header.clone();
+        let find = move || find(&store.state, &wanted, max);
         let found = crate::base::runtime::spawn_blocking(find).await;
         let (records, found) = found
             .map_err(|error| Refusal::error(error.to_string()))?
             .map_err(|error| Refusal::error(error.to_string()))?;
-        let records: Vec<Bytes> = records
-            .into_iter()
+        let archived = self.query_archive(header, unique, max, &records).await?;
+        let remark = archived.is_partial.then(|| PARTIAL.to_owned());
+        let records: Vec<Bytes> = (archived.records.into_iter().chain(records))
             .map(|record| self.stored_here(record))
             .collect();
         if records.is_empty() {
             let mut answer = RemotingCommand::failure(
                 response::QUERY_NOT_FOUND,
-                "can not find message, maybe time range not correct",
+                remark
+                    .as_deref()
+                    .unwrap_or("can not find message, maybe time range not correct"),
             );
             answer = answer.with_header(&QueryMessageResponseHeader::default());
             return Ok(answer);
         }
-        Ok(RemotingCommand::success()
+        Ok(RemotingCommand::response(response::SUCCESS, remark)
             .with_header(&found)
             .with_body(records))
+    }
+
+    /// The archived matches that fit in addition to those of the log.
+    async fn query_archive(
+        &self,
+        header: QueryMessageRequestHeader,
+        unique: bool,
+        max: usize,
+        in_log: &[Bytes],
+    ) -> Result<Matches, Refusal> {
+        let (state, bytes) = (&self.group.store().state, in_log.iter().map(Bytes::len));
+        let bytes_max = ANSWER_BYTES_MAX.saturating_sub(bytes.sum());
+        // A unique key that the log has must not depend on the bucket.
+        let is_done = in_log.len() >= max || bytes_max == 0 || (unique && !in_log.is_empty());
+        if is_done || !state.has_archive() {
+            return Ok(Matches::default());
+        }
+        let first = in_log.first().and_then(|it| RecordRef::parse(it).ok());
+        let query = Query {
+            topic: header.topic,
+            key: header.key,
+            times: header.begin_timestamp..=header.end_timestamp,
+            // After the log was searched, so that a trim in between hides nothing.
+            below: (state.log_start()).min(first.map_or(u64::MAX, |it| it.physical_offset())),
+            max: max - in_log.len(),
+            bytes_max,
+            is_oldest_first: unique && header.begin_timestamp > 0,
+        };
+        Box::pin(self.pulls.history.query(&query)).await
     }
 
     /// A record whose store host is the address that nameservers give for the leader. Tools take a message with another store
@@ -77,11 +112,8 @@ impl Admin {
     fn record(&self, pending: &PendingRequest) -> Result<Result<Bytes, i64>, Refusal> {
         let header: ViewMessageRequestHeader = pending.header()?;
         let offset = u64::try_from(header.offset).ok();
-        let record =
-            offset.and_then(|offset| queues::record_at(&self.group.store().state, offset).ok());
-        let is_kept = |it: RecordRef<'_>| !queues::is_expired(&self.group.store().state, &it);
-        let whole = record.filter(|record| RecordRef::parse(record).is_ok_and(is_kept));
-        Ok(whole.ok_or(header.offset))
+        let record = offset.and_then(|offset| self.pulls.history.record_at(offset));
+        Ok(record.ok_or(header.offset))
     }
 }
 

@@ -128,6 +128,11 @@ impl Admin {
                 if next < queue.max {
                     summary.lag += queue.max - next;
                     let units = queues::units(state, &topic, queue_id, next, 1).unwrap_or_default();
+                    if units.is_empty()
+                        && let Some(archived) = queues::store_time_at(state, &topic, queue_id, next)
+                    {
+                        summary.lag_ms = summary.lag_ms.max(now_ms - archived);
+                    }
                     let candidates = units.into_iter().chain(first);
                     first = candidates.min_by_key(|unit| unit.physical_offset);
                 }
@@ -169,7 +174,7 @@ pub(super) async fn respond(
 fn queue_bounds(state: &State, topic: &str) -> Vec<QueueBounds> {
     let queues = state.topic(topic).map_or(0, |it| it.read_queue_nums);
     (0..queues)
-        .map(|id| state.queue_bounds(topic, id))
+        .map(|id| queues::bounds(state, topic, id))
         .collect()
 }
 

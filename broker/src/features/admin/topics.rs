@@ -114,7 +114,12 @@ impl Admin {
             self.group.store().state.topic(&new.topic_name),
             &self.clients.guard,
         );
-        let kept = |it: &TopicConfig| retention::of(it).unwrap_or(Duration::MAX);
+        let archive = raftmq_archive::rows::settings(&self.group.store().state);
+        let archive = archive.map_err(|error| Refusal::error(error.to_string()))?;
+        let kept = |it: &TopicConfig| match &archive {
+            Some(archive) => archive.retention(it),
+            None => retention::of(it).unwrap_or(Duration::MAX),
+        };
         if !guard.is_on() || old.is_none_or(|old| kept(&old) <= kept(new)) {
             return Ok(());
         }
@@ -302,7 +307,7 @@ impl Admin {
         };
         let queues = topic.read_queue_nums.max(topic.write_queue_nums);
         let row = |queue_id| {
-            let bounds = state.queue_bounds(&header.topic, queue_id);
+            let bounds = queues::bounds(state, &header.topic, queue_id);
             let last = bounds.max.checked_sub(1);
             let stored =
                 last.and_then(|last| queues::store_time_at(state, &header.topic, queue_id, last));

@@ -9,25 +9,20 @@ use raftmq_proto::header::{
 use raftmq_raft::Group;
 use raftmq_store::state::Boundary;
 
-use crate::base::request::{Outcome, PendingRequest, Refusal, wire};
-use crate::queues;
+use crate::base::request::{Outcome, PendingRequest, header, wire};
+use crate::queues::{self, History};
 
 /// Answers `SEARCH_OFFSET_BY_TIMESTAMP` (29).
-pub(crate) fn search_offset(group: &Group, pending: &PendingRequest) -> Outcome {
-    let header: SearchOffsetRequestHeader = pending.header()?;
+pub(crate) async fn search_offset(history: &History, request: &RemotingCommand) -> Outcome {
+    let header: SearchOffsetRequestHeader = header(request)?;
     let boundary = match header.boundary_type.as_deref() {
         Some(text) if text.eq_ignore_ascii_case("upper") => Boundary::Upper,
         _ => Boundary::Lower,
     };
-    let state = &group.store().state;
-    let offset = queues::offset_by_time(
-        state,
-        &header.topic,
-        header.queue_id,
-        header.timestamp,
-        boundary,
-    )
-    .map_err(|error| Refusal::error(error.to_string()))?;
+    let (topic, queue_id) = (&header.topic, header.queue_id);
+    let offset = history
+        .search(topic, queue_id, header.timestamp, boundary)
+        .await?;
     Ok(
         RemotingCommand::success().with_header(&SearchOffsetResponseHeader {
             offset: wire(offset),
@@ -47,7 +42,7 @@ pub(crate) fn max_offset(group: &Group, pending: &PendingRequest) -> Outcome {
 pub(crate) fn min_offset(group: &Group, pending: &PendingRequest) -> Outcome {
     let header: GetMinOffsetRequestHeader = pending.header()?;
     let state = &group.store().state;
-    let offset = wire(state.queue_bounds(&header.topic, header.queue_id).min);
+    let offset = wire(queues::bounds(state, &header.topic, header.queue_id).min);
     Ok(RemotingCommand::success().with_header(&GetMinOffsetResponseHeader { offset }))
 }
 
@@ -55,7 +50,7 @@ pub(crate) fn min_offset(group: &Group, pending: &PendingRequest) -> Outcome {
 pub(crate) fn earliest_store_time(group: &Group, pending: &PendingRequest) -> Outcome {
     let header: GetEarliestMsgStoretimeRequestHeader = pending.header()?;
     let state = &group.store().state;
-    let min = state.queue_bounds(&header.topic, header.queue_id).min;
+    let min = queues::bounds(state, &header.topic, header.queue_id).min;
     let timestamp = queues::store_time_at(state, &header.topic, header.queue_id, min).unwrap_or(-1);
     Ok(
         RemotingCommand::success()

@@ -26,7 +26,7 @@ use crate::config::running::Live;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter, require_level};
 use crate::features::messaging::pop::Pops;
-use crate::queues;
+use crate::queues::{self, History};
 
 const TICK: Duration = Duration::from_secs(1);
 /// A topic is checked ten times within its retention time, and at least this often.
@@ -37,6 +37,7 @@ pub(crate) struct Expiry {
     pub(crate) group: Group,
     pub(crate) metadata: MetadataWriter,
     pub(crate) pops: Arc<Pops>,
+    pub(crate) history: History,
     /// `fileReservedTime`.
     pub(crate) reserved: Live<Duration>,
     /// Messages that this member has removed as the leader.
@@ -58,10 +59,11 @@ impl Expiry {
         ) else {
             return Ok(());
         };
-        if time > reserved {
+        if time > reserved && !self.has_archive() {
             let hours = reserved.as_secs() / 3600;
             return Err(rejected(&format!(
-                "at most fileReservedTime, which is {hours} h"
+                "at most fileReservedTime, which is {hours} h, until the broker group has an \
+                 archive (archiveUrl)"
             )));
         }
         require_level(
@@ -71,24 +73,51 @@ impl Expiry {
         )
     }
 
+    fn has_archive(&self) -> bool {
+        raftmq_archive::rows::settings(&self.group.store().state).is_ok_and(|it| it.is_some())
+    }
+
     /// Removes a topic's messages, or those stored before a time, and returns their number.
     pub(crate) async fn purge(&self, topic: &str, before_ms: Option<i64>) -> Result<u64, Refusal> {
         let state = &self.group.store().state;
         require_level(state, FEATURE_LEVEL_EXPIRY, "purgeTopic")?;
         let config = state.topic(topic).ok_or_else(|| Refusal::no_topic(topic))?;
-        let count = self.remove(config, before_ms).await?;
+        let (term, mut archived) = (self.term(), BTreeMap::new());
+        for id in 0..=state.last_queue_id(topic).unwrap_or(-1) {
+            let bounds = queues::bounds(state, topic, id);
+            if state.archived(topic, id).is_some() {
+                let min = match before_ms {
+                    Some(time) => {
+                        self.history
+                            .search(topic, id, time, Boundary::Lower)
+                            .await?
+                    }
+                    None => bounds.max,
+                };
+                archived.insert(id, min);
+            }
+        }
+        let count = self.remove(term, config, before_ms, archived).await?;
         self.purged.fetch_add(count, Relaxed);
         Ok(count)
     }
 
+    fn term(&self) -> u64 {
+        self.group.role().borrow().term
+    }
+
+    /// `archived` has the minimums that were searched in the archive too. Without one, a queue
+    /// loses archived messages only together with a local one: the archive expires its own chunks.
     async fn remove(
         &self,
+        term: u64,
         config: Arc<TopicConfig>,
         before_ms: Option<i64>,
+        archived: BTreeMap<i32, u64>,
     ) -> Result<u64, Refusal> {
-        let (term, state) = (self.group.role().borrow().term, &self.group.store().state);
+        let state = &self.group.store().state;
         let (own, topic) = (Arc::clone(state), config.topic_name.clone());
-        let found = spawn_blocking(move || find(&own, topic, before_ms)).await;
+        let found = spawn_blocking(move || find(&own, topic, before_ms, &archived)).await;
         let found = found.map_err(|_ended| Refusal::ending())?;
         let (expire, count) = found.map_err(|error| Refusal::error(error.to_string()))?;
         let Some((&queue_id, &min)) = expire.minimums.first_key_value() else {
@@ -96,7 +125,7 @@ impl Expiry {
         };
         let change = Change::IfUnchanged(Arc::clone(&config), Op::Expire(expire));
         self.metadata.apply_in_term(term, vec![change]).await?;
-        if state.queue_bounds(&config.topic_name, queue_id).min < min {
+        if queues::bounds(state, &config.topic_name, queue_id).min < min {
             return Err(Refusal::busy(
                 "the topic was changed meanwhile; nothing was done, try again",
             ));
@@ -108,7 +137,13 @@ impl Expiry {
     async fn expire(&self, config: Arc<TopicConfig>, time: Duration) {
         let age_ms = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let before_ms = self.group.clock().now_ms().saturating_sub(age_ms);
-        match self.remove(Arc::clone(&config), Some(before_ms)).await {
+        let removed = self.remove(
+            self.term(),
+            Arc::clone(&config),
+            Some(before_ms),
+            BTreeMap::new(),
+        );
+        match removed.await {
             Ok(count) => drop(self.expired.fetch_add(count, Relaxed)),
             Err(Refusal { remark, .. }) => {
                 let topic = &config.topic_name;
@@ -132,7 +167,8 @@ impl Expiry {
                 format!("the {RESERVE_TIME} of {names} has no effect: {why}"),
             ))
         };
-        let is_long = |topic: &TopicConfig| retention::of(topic) > Some(reserved);
+        let has_archive = self.has_archive();
+        let is_long = |topic: &TopicConfig| !has_archive && retention::of(topic) > Some(reserved);
         let inert = warning(
             "reserveTimeInert",
             "it is not enforced",
@@ -152,24 +188,43 @@ fn find(
     state: &State,
     topic: String,
     before_ms: Option<i64>,
+    archived: &BTreeMap<i32, u64>,
 ) -> raftmq_store::Result<(Expire, u64)> {
     let (mut minimums, mut count) = (BTreeMap::new(), 0);
     // A topic that was shrunk has messages beyond its configured queues.
     for id in 0..=state.last_queue_id(&topic).unwrap_or(-1) {
         let bounds = state.queue_bounds(&topic, id);
-        let min = match before_ms {
-            None => bounds.max,
-            Some(time) if queues::store_time_at(state, &topic, id, bounds.min) >= Some(time) => {
-                continue;
-            }
-            Some(time) => queues::offset_by_time(state, &topic, id, time, Boundary::Lower)?,
+        let min = match (archived.get(&id), before_ms) {
+            (Some(min), _) => *min,
+            (None, None) => bounds.max,
+            (None, Some(time)) => match first_young(state, &topic, id, bounds.min, time)? {
+                Some(min) => min,
+                None => continue,
+            },
         };
-        if min > bounds.min {
+        let old = queues::bounds(state, &topic, id).min;
+        if min > old {
             minimums.insert(id, min);
-            count += min - bounds.min;
+            count += min - old;
         }
     }
     Ok((Expire { topic, minimums }, count))
+}
+
+/// The log's first offset that was stored at or after a time, if the log has an older one.
+fn first_young(
+    state: &State,
+    topic: &str,
+    queue_id: i32,
+    min: u64,
+    time_ms: i64,
+) -> raftmq_store::Result<Option<u64>> {
+    if queues::store_time_at(state, topic, queue_id, min) >= Some(time_ms) {
+        return Ok(None);
+    }
+    let first = queues::offset_by_time(state, topic, queue_id, time_ms, Boundary::Lower)?;
+    // The search also passes messages that are trimmed meanwhile, which may be young and archived.
+    Ok((first > state.queue_bounds(topic, queue_id).min).then_some(first))
 }
 
 impl LeaderService for Expiry {

@@ -1,5 +1,6 @@
 //! Sending, consuming and keeping messages.
 
+pub(crate) mod archive;
 pub(crate) mod bounds;
 pub(crate) mod dedup;
 pub(crate) mod expiry;

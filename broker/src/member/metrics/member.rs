@@ -12,6 +12,7 @@ use raftmq_remoting::Server;
 use raftmq_store::durations::BOUNDS_US;
 use raftmq_store::{DurationCounts, State};
 
+use super::archive::write_archive;
 use super::checks;
 use super::dedup::write_dedup;
 use super::links::write_links;
@@ -115,6 +116,7 @@ impl MemberFigures {
             &dispatch.group.store().state,
         );
         write_regions(page, &dispatch.group);
+        write_archive(page, &dispatch.archive, dispatch.group.serves());
         write_security(page, &dispatch);
         if dispatch.group.serves() {
             write_lag(page, &dispatch.group, &dispatch.pops);
@@ -533,7 +535,7 @@ fn lags(state: &State) -> Vec<Lag> {
         let name: Arc<str> = group.group_name.as_str().into();
         let mut topics: HashMap<Arc<str>, Lag> = HashMap::new();
         for (topic, queue_id, offset) in state.offsets_of_group(&name) {
-            let bounds = state.queue_bounds(&topic, queue_id);
+            let bounds = queues::bounds(state, &topic, queue_id);
             // What was trimmed can not be consumed any more.
             let next = u64::try_from(offset).unwrap_or(0).max(bounds.min);
             let lag = topics.entry(Arc::clone(&topic)).or_insert_with(|| Lag {

@@ -89,6 +89,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[UPDATE_AND_CREATE_TOPIC], topic.clone(), Each(&[(T, "Create")]));
     add(&[UPDATE_AND_CREATE_TOPIC_LIST], create_topics(["X", "Y"], 1),
         Each(&[(T, "Create"), ("Topic:Y", "Create")]));
+    add(&[RAFT_DETACH_ARCHIVE], with(&[]), Each(&[(C, "Delete")]));
     add(&[DELETE_TOPIC_IN_BROKER, RAFT_PURGE_TOPIC], topic, Each(&[(T, "Delete")]));
     add(&[DELETE_TOPIC_IN_BROKER_LIST], json(r#"{"topicList":["X","Y"]}"#),
         Each(&[(T, "Delete"), ("Topic:Y", "Delete")]));
@@ -107,6 +108,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
           GET_BROKER_RUNTIME_INFO, GET_ALL_CONSUMER_OFFSET, GET_ALL_DELAY_OFFSET, GET_TIMER_METRICS,
           GET_SYSTEM_TOPIC_LIST_FROM_BROKER, GET_ALL_MESSAGE_REQUEST_MODE, RAFT_MEMBER_STATUS,
           RAFT_REGION_STATUS, RAFT_LIST_QUOTAS, RAFT_INVENTORY, RAFT_SCALING_STATUS,
+          RAFT_ARCHIVE_STATUS,
           RAFT_SECURITY_STATUS, RAFT_TOPIC_SUMMARIES, RAFT_GROUP_SUMMARIES, RAFT_LINK_STATUS],
         with(&[]), Each(&[(C, "Get,List")]));
     add(&[UPDATE_BROKER_CONFIG, CLEAN_EXPIRED_CONSUMEQUEUE, CLEAN_UNUSED_TOPIC, RAFT_UPDATE_QUOTA,

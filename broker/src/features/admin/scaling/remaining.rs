@@ -16,6 +16,7 @@ use raftmq_store::State;
 use super::{Scaling, failed};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
+use crate::queues;
 
 /// Counting the rows of a table stops here.
 const ROWS_MAX: usize = 100_000;
@@ -25,7 +26,7 @@ impl Scaling {
     /// The stored offsets of each queue, including those that the topic no longer lists.
     pub(super) fn queues(&self, topic: &str) -> Vec<Range<u64>> {
         let ids = 0..=self.state().last_queue_id(topic).unwrap_or(-1);
-        ids.map(|id| self.state().queue_bounds(topic, id))
+        ids.map(|id| queues::bounds(self.state(), topic, id))
             .map(|it| it.min..it.max)
             .collect()
     }

@@ -19,7 +19,7 @@ use super::{LeaderService, Leadership};
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Key in [`table::GROUP`] of the log's ID. Written once and never changed.
-const LOG_ID: &[u8] = b"logId";
+const LOG_ID: &[u8] = table::LOG_ID;
 
 /// Stores the leader's `brokerName` and the log's ID in the group's state, where all members find
 /// it.

@@ -22,6 +22,10 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
+    pub(crate) fn term(&self) -> u64 {
+        self.term
+    }
+
     /// Has a step applied in this term or not at all.
     ///
     /// Waits for the outcome however long it takes: a service that gave up waiting and decided anew could do the same twice.

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
 use raftmq_proto::body::{MessageQueue, ResetOffsetBody};
 use raftmq_proto::code::response;
 use raftmq_proto::command::{Op, SaveOffsets, Step, Write};
@@ -33,7 +34,10 @@ use crate::base::runtime::spawn;
 use crate::features::clients::Clients;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
-use crate::queues;
+use crate::queues::{self, History};
+
+/// Queues whose offsets are searched concurrently: each may need a request to the archive.
+const QUEUES_AT_ONCE: usize = 16;
 
 /// How long a change may take.
 const DONE_WITHIN: Duration = Duration::from_secs(4);
@@ -116,6 +120,7 @@ impl Offsets {
         self: &Arc<Self>,
         request: &RemotingCommand,
         clients: &Clients,
+        history: &History,
     ) -> Outcome {
         let header: ResetOffsetRequestHeader = header(request)?;
         let state = &self.group.store().state;
@@ -139,11 +144,16 @@ impl Offsets {
             }
         };
         let mut offsets = Vec::new();
-        for queue_id in queues {
-            let offset = self.offset_meant(&header, queue_id)?;
+        let meant = queues
+            .clone()
+            .map(|id| self.offset_meant(&header, id, history));
+        let mut meant = stream::iter(meant)
+            .buffered(QUEUES_AT_ONCE)
+            .zip(stream::iter(queues));
+        while let Some((offset, queue_id)) = meant.next().await {
             offsets.push((
                 OffsetKey::new(&header.group, &header.topic, queue_id),
-                offset,
+                offset?,
             ));
         }
         let body = ResetOffsetBody {
@@ -163,13 +173,14 @@ impl Offsets {
     }
 
     /// The offset of a queue that a request for a reset asks for.
-    fn offset_meant(
+    async fn offset_meant(
         &self,
         header: &ResetOffsetRequestHeader,
         queue_id: i32,
+        history: &History,
     ) -> Result<i64, Refusal> {
         let state = &self.group.store().state;
-        let bounds = state.queue_bounds(&header.topic, queue_id);
+        let bounds = queues::bounds(state, &header.topic, queue_id);
         let wire = |offset: u64| i64::try_from(offset).unwrap_or(i64::MAX);
         let (min, max) = (wire(bounds.min), wire(bounds.max));
         // The request names either an offset in one queue, or a time.
@@ -187,9 +198,8 @@ impl Offsets {
         let at_time = match header.timestamp {
             AT_THE_END => max,
             time => {
-                let offset =
-                    queues::offset_by_time(state, &header.topic, queue_id, time, Boundary::Lower);
-                wire(offset.map_err(|error| Refusal::error(error.to_string()))?)
+                let offset = history.search(&header.topic, queue_id, time, Boundary::Lower);
+                wire(offset.await?)
             }
         };
         let known = self.known(&header.group, &header.topic, queue_id);

@@ -116,7 +116,10 @@ impl Owner {
 
     fn copy(&self, queue: i32, offset: u64, topic: &Arc<str>) -> Result<Messages, Refusal> {
         let position = self.stored().position(queue, offset);
-        let bytes = position.and_then(|at| queues::copy_of_record(self.pops.state(), at).ok());
+        let bytes = match position {
+            Some(at) => queues::copy_of_record(self.pops.state(), at).ok(),
+            None => self.stored().read(queue, offset),
+        };
         let record = bytes.as_deref().and_then(|it| RecordRef::parse(it).ok());
         let record = record.ok_or_else(|| Refusal::error("the message cannot be read"))?;
         let mut copy = MessageCopy::new(record, Arc::clone(topic), 0);

@@ -51,6 +51,7 @@ use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::traces::Traces;
+use crate::queues::History;
 pub(crate) use assignment::mode_key;
 use job::Job;
 use owner::Owner;
@@ -77,6 +78,7 @@ pub(crate) struct Pops {
     stats: Arc<Stats>,
     addresses: Arc<Addresses>,
     traces: Arc<Traces>,
+    history: History,
     /// `None` unless this member leads.
     owners: RwLock<Option<Owners>>,
     poll_bytes: Semaphore,
@@ -109,6 +111,7 @@ impl Pops {
         stats: Arc<Stats>,
         addresses: Arc<Addresses>,
         traces: Arc<Traces>,
+        history: History,
     ) -> Pops {
         Pops {
             group: subscriptions.group.clone(),
@@ -118,6 +121,7 @@ impl Pops {
             stats,
             addresses,
             traces,
+            history,
             owners: RwLock::default(),
             poll_bytes: Semaphore::new(POLL_BYTES_MAX),
             counts: Counts::default(),
@@ -337,6 +341,21 @@ impl Pops {
         }
     }
 
+    /// Wakes the owners that wait for the archive.
+    async fn watch_archive(&self) {
+        let mut arrivals = self.history.arrivals();
+        while arrivals.changed().await.is_ok() {
+            self.with_mailboxes(|them| {
+                let waiting = them
+                    .all()
+                    .filter(|it| it.awaits_archive.swap(false, SeqCst));
+                waiting.for_each(|it| it.wake.notify_one());
+            });
+            // Bounds the walks over all subscriptions.
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+
     /// Tells the owners whose open messages retention has deleted.
     async fn watch_trims(&self) {
         let mut known = 0;
@@ -398,7 +417,8 @@ impl LeaderService for Pops {
                 tokio::join!(
                     self.watch_deletions(),
                     self.watch_offsets(),
-                    self.watch_trims()
+                    self.watch_trims(),
+                    self.watch_archive()
                 )
             };
             tokio::join!(watchers, owners, self.load_all());

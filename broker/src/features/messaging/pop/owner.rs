@@ -135,6 +135,8 @@ impl Owner {
     pub(super) fn stored(&self) -> Stored<'_> {
         Stored {
             state: self.pops.state(),
+            history: &self.pops.history,
+            awaits_archive: &self.mailbox.awaits_archive,
             group: &self.group,
             topic: &self.topic,
             filter: None,

@@ -1,5 +1,6 @@
 //! Keeps a subscription's cursors in line with the group's offsets, resets and the log's start.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use bytes::Bytes;
@@ -104,13 +105,20 @@ impl Owner {
     pub(super) fn follow_others(&mut self, core: &mut Subscription) {
         self.started = None;
         self.reported.clear();
-        let (group, topic) = (&*self.group, &*self.topic);
+        let (group, topic, state) = (&*self.group, &*self.topic, self.pops.state());
+        let open = core.progress().filter(|it| it.1.open > 0);
+        let oldest_open: BTreeMap<_, _> = open.map(|(id, it)| (id, it.offset)).collect();
         for id in core.queue_ids().collect::<Vec<_>>() {
             let (min, max) = self.stored().bounds(id);
             let offsets = &self.pops.offsets;
             offsets.follow_reset(&self.group, &self.topic, id);
             core.skip_to(id, self.saved(id).unwrap_or(0).min(max));
-            let count = core.skip_to(id, min);
+            let mut count = core.skip_to(id, min);
+            // An open message may also be in a gap between the archive's chunks.
+            if let Some(offset) = oldest_open.get(&id).filter(|_| state.has_archive()) {
+                let next = |it: &str, id| queues::next_stored(state, it, id, *offset);
+                count += core.skip_to(id, self.stored().with(id, next));
+            }
             if count > 0 {
                 self.pops.counts.trimmed.fetch_add(count as u64, Relaxed);
                 log_limited!(

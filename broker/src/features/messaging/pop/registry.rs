@@ -20,6 +20,8 @@ pub(super) struct Mailbox {
     pub(super) is_stale: AtomicBool,
     /// Only held polls are interested in new messages.
     pub(super) has_polls: AtomicBool,
+    /// The owner has missed an archived message, and wants a round when a fetch ends.
+    pub(super) awaits_archive: AtomicBool,
     /// The log position of the oldest open message. Only a trim beyond it is of interest.
     pub(super) oldest_position: AtomicU64,
     pub(super) open: AtomicU64,
@@ -34,6 +36,7 @@ impl Mailbox {
             wake: Notify::new(),
             is_stale: AtomicBool::new(true),
             has_polls: AtomicBool::new(false),
+            awaits_archive: AtomicBool::new(false),
             oldest_position: AtomicU64::new(u64::MAX),
             open: AtomicU64::new(0),
             acked_ahead: AtomicU64::new(0),

@@ -1,6 +1,10 @@
 //! The applied queues of a subscription, through one consumer's filter.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
 use bytes::Bytes;
+use raftmq_archive::pack::Chunk;
 use raftmq_pop::rows::{self, RETRY_QUEUES};
 use raftmq_pop::{Message, Scan, Source};
 use raftmq_proto::message::properties;
@@ -11,7 +15,7 @@ use raftmq_store::state::Unit;
 
 use super::job::Filter;
 use crate::features::cluster::lifecycle;
-use crate::queues;
+use crate::queues::{self, History, Place};
 
 /// Units that one scan examines.
 const EXAMINED_MAX: usize = 1024;
@@ -20,6 +24,9 @@ const WORK_MAX: usize = 4 * 1024 * 1024;
 
 pub(super) struct Stored<'a> {
     pub(super) state: &'a State,
+    pub(super) history: &'a History,
+    /// Set to have the owner woken when a fetch from the archive ends.
+    pub(super) awaits_archive: &'a AtomicBool,
     pub(super) group: &'a str,
     pub(super) topic: &'a str,
     /// `None` passes every message.
@@ -42,7 +49,7 @@ impl Stored<'_> {
 
     /// The offset of a queue's first message, and the one after its last.
     pub(super) fn bounds(&self, queue: i32) -> (u64, u64) {
-        let bounds = self.with(queue, |topic, id| self.state.queue_bounds(topic, id));
+        let bounds = self.with(queue, |topic, id| queues::bounds(self.state, topic, id));
         (bounds.min, bounds.max)
     }
 
@@ -51,6 +58,24 @@ impl Stored<'_> {
             queues::units(self.state, topic, id, from, max)
         });
         units.map_err(|error| error.to_string())
+    }
+
+    /// Where a message is; `None` while it is being fetched. The owner never waits for that.
+    fn place(
+        &self,
+        queue: i32,
+        offset: u64,
+        count: Option<usize>,
+    ) -> Result<Option<Place>, String> {
+        self.with(queue, |topic, id| {
+            if let Some(place) = self.history.cached(topic, id, offset, count.unwrap_or(0)) {
+                return Ok(Some(place));
+            }
+            // Before the fetch can end.
+            self.awaits_archive.store(true, SeqCst);
+            let place = self.history.poll(topic, id, offset, count.is_some());
+            place.map_err(|error| error.to_string())
+        })
     }
 
     /// Where a message is in the log.
@@ -64,6 +89,7 @@ impl Stored<'_> {
         queue: i32,
         unit: &Unit,
         next: &[Unit],
+        chunk: Option<&Chunk>,
         work: &mut usize,
     ) -> Result<Selected, String> {
         let filter = self.filter.filter(|_| queue < RETRY_QUEUES);
@@ -71,8 +97,11 @@ impl Stored<'_> {
         if !passes(&unit) {
             return Ok(None);
         }
-        let bytes = queues::record(self.state, unit, next.iter().filter(passes));
-        let bytes = bytes.map_err(|error| error.to_string())?;
+        let bytes = match chunk {
+            Some(chunk) => chunk.record_at(unit.physical_offset),
+            None => queues::record(self.state, unit, next.iter().filter(passes))
+                .map_err(|error| error.to_string())?,
+        };
         let bytes = bytes.ok_or("the message was trimmed")?;
         let record = RecordRef::parse(&bytes).map_err(|error| error.to_string())?;
         let is_wanted = match filter {
@@ -104,14 +133,25 @@ impl Stored<'_> {
         let (mut examined, mut work) = (0, 0);
         while examined < EXAMINED_MAX {
             // Most messages match, so the first read takes no more than needed.
-            let units = self.units(queue, scan.next, if examined == 0 { max } else { 256 })?;
+            let count = if examined == 0 { max } else { 256 };
+            let (units, chunk): (_, Option<Arc<Chunk>>) =
+                match self.place(queue, scan.next, Some(max))? {
+                    None => break,
+                    Some(Place::Log) => (self.units(queue, scan.next, count)?, None),
+                    Some(Place::Chunk(it)) => (it.units(scan.next, count).to_vec(), Some(it)),
+                    Some(Place::Gap(next)) => {
+                        scan.next = next;
+                        continue;
+                    }
+                };
             if units.is_empty() {
                 break;
             }
             examined += units.len();
             for (nth, unit) in units.iter().enumerate() {
                 let next = &units[nth + 1..];
-                if let Some((key, record)) = self.select(queue, unit, next, &mut work)? {
+                let selected = self.select(queue, unit, next, chunk.as_deref(), &mut work)?;
+                if let Some((key, record)) = selected {
                     let offset = scan.next;
                     scan.messages.push(Message {
                         offset,
@@ -128,8 +168,11 @@ impl Stored<'_> {
         Ok(())
     }
 
-    /// The record at an offset. It may have been trimmed, or wait for its repair.
+    /// The record at an offset. It may have been trimmed, or wait for its repair or the archive.
     pub(super) fn read(&self, queue: i32, offset: u64) -> Option<Bytes> {
+        if let Place::Chunk(chunk) = self.place(queue, offset, None).ok()?? {
+            return chunk.record_at(chunk.units(offset, 1).first()?.physical_offset);
+        }
         let (min, max) = self.bounds(queue);
         let units = (min..max)
             .contains(&offset)

@@ -23,6 +23,7 @@ impl PullProcessor {
     /// send the consumer back.
     pub(super) fn answer(self: &Arc<Self>, mut pull: Pull, outcome: Result<Reading, String>) {
         let reading = match outcome {
+            Ok(reading) if reading.status == Status::Archived => return self.await_archive(pull),
             Ok(reading) => reading,
             Err(error) => {
                 let (topic, queue_id) = (&pull.topic, pull.header.queue_id);
@@ -61,7 +62,7 @@ impl PullProcessor {
         });
     }
 
-    fn reply(self: &Arc<Self>, mut pull: Pull, mut reading: Reading) {
+    pub(super) fn reply(self: &Arc<Self>, mut pull: Pull, mut reading: Reading) {
         if let Some(until) = self.stop_at_cut(&pull, &mut reading) {
             return self.hold_from(pull, u64::MAX, until);
         }

@@ -130,7 +130,7 @@ impl PullProcessor {
     }
 
     /// Applies what has changed while a pull waited. `None` if that has answered it.
-    fn check_again(self: &Arc<Self>, mut pull: Pull) -> Option<Pull> {
+    pub(super) fn check_again(self: &Arc<Self>, mut pull: Pull) -> Option<Pull> {
         // The next pull waits for fresh rules, whereas an error would pause the consumer for 3 s.
         if self.clients.guard.is_outdated() {
             let offset = pull.header.queue_offset;

@@ -3,10 +3,12 @@
 //! ```text
 //! request ─▶ checks ─▶ read ─▶ answer
 //!                        ├ not in memory ─▶ read once more, on a thread of `Readers` ─▶ answer
+//!                        ├ archived ─▶ wait for its chunk, then read that ─▶ answer
 //!                        └ nothing there ─▶ HoldTable ─(arrival, timeout, change of leader)─▶ read once more ─▶ answer
 //! ```
 
 mod answer;
+mod archived;
 pub(crate) mod checks;
 pub(crate) mod farewell;
 mod gate;
@@ -43,7 +45,7 @@ use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::quota::Turn;
 use crate::features::messaging::subscriptions::Subscriptions;
-use crate::queues::{self, Readers};
+use crate::queues::{self, History, Readers};
 use checks::{Allowed, PullContext, PullRefusal};
 use hold::HoldTable;
 pub(crate) use long_polling::{HOLD_MAX_MS, Waker};
@@ -91,6 +93,7 @@ pub(crate) struct PullProcessor {
     pub(crate) stats: Arc<Stats>,
     pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
     pub(crate) readers: Readers,
+    pub(crate) history: History,
     pub(crate) recent_bytes: u64,
     pub(crate) addresses: Arc<Addresses>,
     /// Whether there is a leader endpoint: broker 0 is then an address that only a leader with a quorum has.
@@ -107,7 +110,7 @@ struct AppliedQueue<'a> {
 
 impl Queue for AppliedQueue<'_> {
     fn bounds(&self) -> (u64, u64) {
-        let bounds = self.state.queue_bounds(self.topic, self.queue_id);
+        let bounds = queues::bounds(self.state, self.topic, self.queue_id);
         (bounds.min, bounds.max)
     }
 
@@ -339,6 +342,15 @@ impl PullProcessor {
     }
 
     fn read(&self, pull: &Pull) -> Result<Reading, String> {
+        let (limits, queue_id) = (self.limits(pull), pull.header.queue_id);
+        let place = match u64::try_from(limits.offset) {
+            Ok(offset) => (self.history).cached(&pull.topic, queue_id, offset, limits.messages_max),
+            Err(_) => Some(queues::Place::Log),
+        };
+        self.read_at(pull, place, limits)
+    }
+
+    fn limits<'a>(&self, pull: &'a Pull) -> ReadLimits<'a> {
         let Pull {
             header, allowed, ..
         } = pull;
@@ -359,23 +371,14 @@ impl PullProcessor {
         } else {
             ((config.messages_max, config.bytes_max), config.examine_max)
         };
-        let wish = ReadLimits {
+        ReadLimits {
             offset: header.queue_offset,
             filter: &allowed.filter,
             expression: allowed.expression.as_ref(),
             messages_max: wanted.min(messages_max),
             bytes_max: of_client.unwrap_or(usize::MAX).min(bytes_max),
             examine_max,
-        };
-        let state = &self.group.store().state;
-        read::read(
-            &AppliedQueue {
-                state,
-                topic: &header.topic,
-                queue_id: header.queue_id,
-            },
-            wish,
-        )
+        }
     }
 
     /// Writes the group's subscription into a pull that is about to be forwarded: the leader may not have had a heartbeat of the

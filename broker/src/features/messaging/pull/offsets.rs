@@ -14,6 +14,7 @@ use raftmq_raft::QuorumState;
 
 use super::{Pull, PullProcessor, Role};
 use crate::base::request::Refusal;
+use crate::queues;
 
 /// How long the leader may take to save an offset that came with a pull.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -105,7 +106,7 @@ impl PullProcessor {
                 return processor.resume(pull);
             }
             let (topic, queue_id) = (&pull.topic, pull.header.queue_id);
-            let bounds = processor.group.store().state.queue_bounds(topic, queue_id);
+            let bounds = queues::bounds(&processor.group.store().state, topic, queue_id);
             let header = PullMessageResponseHeader {
                 suggest_which_broker_id: MASTER_ID,
                 next_begin_offset: offset,

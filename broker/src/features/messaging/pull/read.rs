@@ -67,6 +67,8 @@ pub(crate) enum Status {
     OffsetOverflowOne,
     OffsetTooSmall,
     NoMessageInQueue,
+    /// The message is in the archive, and not in memory yet.
+    Archived,
 }
 
 impl Status {
@@ -81,6 +83,7 @@ impl Status {
             Status::OffsetOverflowOne => "OFFSET_OVERFLOW_ONE",
             Status::OffsetTooSmall => "OFFSET_TOO_SMALL",
             Status::NoMessageInQueue => "NO_MESSAGE_IN_QUEUE",
+            Status::Archived => "WAITING_FOR_ARCHIVE",
         }
     }
 
@@ -88,7 +91,7 @@ impl Status {
     pub(crate) fn code(self, offset: i64) -> i32 {
         match self {
             Status::Found => response::SUCCESS,
-            Status::NoMatchedMessage | Status::MessageWasRemoving => {
+            Status::NoMatchedMessage | Status::MessageWasRemoving | Status::Archived => {
                 response::PULL_RETRY_IMMEDIATELY
             }
             Status::OffsetFoundNull | Status::OffsetOverflowOne => response::PULL_NOT_FOUND,
@@ -113,7 +116,7 @@ impl Status {
     pub(crate) fn needs_leader(self) -> bool {
         !matches!(
             self,
-            Status::Found | Status::NoMatchedMessage | Status::OffsetOverflowOne
+            Status::Found | Status::NoMatchedMessage | Status::OffsetOverflowOne | Status::Archived
         )
     }
 
@@ -130,7 +133,9 @@ impl Status {
             Status::NoMatchedMessage | Status::OffsetTooSmall => {
                 (response::PULL_RETRY_IMMEDIATELY, reading.next)
             }
-            Status::MessageWasRemoving => (response::PULL_RETRY_IMMEDIATELY, same),
+            Status::MessageWasRemoving | Status::Archived => {
+                (response::PULL_RETRY_IMMEDIATELY, same)
+            }
             Status::OffsetFoundNull
             | Status::OffsetOverflowOne
             | Status::OffsetOverflowBadly
@@ -155,21 +160,28 @@ pub(crate) struct Reading {
     pub(crate) end: u64,
 }
 
+impl Reading {
+    /// One without messages.
+    pub(crate) fn empty(status: Status, next: u64, (min, max): (u64, u64)) -> Reading {
+        Reading {
+            status,
+            next,
+            min,
+            max,
+            records: Vec::new(),
+            is_mapped: true,
+            end: 0,
+        }
+    }
+}
+
 /// Reads a queue.
 ///
 /// # Errors
 /// What the store says when it cannot read the queue back.
 pub(crate) fn read(queue: &impl Queue, wish: ReadLimits<'_>) -> Result<Reading, String> {
     let (min, max) = queue.bounds();
-    let nothing = |status, next| Reading {
-        status,
-        next,
-        min,
-        max,
-        records: Vec::new(),
-        is_mapped: true,
-        end: 0,
-    };
+    let nothing = |status, next| Reading::empty(status, next, (min, max));
     if max == 0 {
         return Ok(nothing(Status::NoMessageInQueue, 0));
     }

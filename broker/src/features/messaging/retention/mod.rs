@@ -17,6 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftmq_proto::table;
 use raftmq_raft::{Group, is_future};
+use raftmq_store::budget::WriteClass;
 use raftmq_store::disk::DiskSpace;
 use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
 use raftmq_store::{CommitLog, SegmentInfo, Store};
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::base::time::{local_hour, next_tick};
 use crate::config::retention::RetentionSettings;
 use crate::config::running::Live;
+use crate::features::messaging::archive::Archive;
 
 /// Rounds that an operator's request lasts (RocketMQ: `MAX_MANUAL_DELETE_FILE_TIMES`).
 const MANUAL_ROUNDS: u32 = 20;
@@ -38,6 +40,7 @@ const NO_HOUR: u8 = u8::MAX;
 pub(crate) struct Retention {
     group: Group,
     config: Live<RetentionSettings>,
+    archive: Arc<Archive>,
     manual_rounds: AtomicU32,
     last: Mutex<Option<LastTrim>>,
     /// Whether the last look found that space is needed and no segment may go, which is logged once.
@@ -60,7 +63,11 @@ pub(crate) struct LastTrim {
 }
 
 impl Retention {
-    pub(crate) fn new(group: Group, config: Live<RetentionSettings>) -> Retention {
+    pub(crate) fn new(
+        group: Group,
+        config: Live<RetentionSettings>,
+        archive: Arc<Archive>,
+    ) -> Retention {
         group
             .store()
             .log
@@ -68,6 +75,7 @@ impl Retention {
         Retention {
             group,
             config,
+            archive,
             manual_rounds: AtomicU32::new(0),
             last: Mutex::new(None),
             nothing_to_trim: Mutex::new(false),
@@ -149,12 +157,13 @@ impl Retention {
         // Nothing expires until group time is known.
         let now_ms = self.group.clock().agreed_ms().unwrap_or(0);
         let manual = leads && self.manual_rounds() > 0;
+        let unarchived = store.state.archive_barrier()?.unwrap_or(u64::MAX);
         let round = Round {
             now_ms,
             hour: if leads { local_hour(now_ms) } else { NO_HOUR },
             is_manual: manual,
             log_start: store.state.log_start(),
-            keep_from: u64::MAX,
+            keep_from: unarchived,
         };
         let is_purged = store.log.min_position() >= round.log_start;
         // Listed before the disks are measured: a purge in between must not cause a longer trim.
@@ -170,9 +179,11 @@ impl Retention {
         let options = self.options();
         let wants_room = retention::wants_room(&disks, &options);
         let near_warning = retention::is_near_warning(&disks, &options);
-        store
-            .log
-            .update_budget(|budget| budget.near_warning = near_warning);
+        let archive_bytes = archive_bytes(store);
+        store.log.update_budget(|budget| {
+            budget.near_warning = near_warning;
+            budget.archive_bytes = archive_bytes;
+        });
         let mut trim = retention::plan(&segments, &round, &disks, &options);
         let keep_from = store.state.oldest_needed()?.unwrap_or(u64::MAX);
         let is_pinned = trim
@@ -184,7 +195,9 @@ impl Retention {
         // The leader also reports an obstacle to a trim that a quorum of followers needs.
         let is_urgent = (is_pinned && wants_room) || (leads && store.log.quorum_full());
         self.report_pinned(Some(keep_from).filter(|at| is_urgent && *at != u64::MAX));
-        self.tell_whether_full(full_text(store, &disks, &options));
+        let is_held = segments.iter().find(|it| it.start > round.log_start);
+        let is_held = is_held.is_some_and(|second| unarchived < second.start);
+        self.tell_whether_full(full_text(store, &disks, &options), is_held);
         // Between the two thresholds, forced cleaning still has its turn before the disk is full.
         let at_last_resort = RetentionOptions {
             used_max: if options.may_force {
@@ -271,9 +284,25 @@ impl Retention {
         *self.last.lock() = Some(LastTrim { at_ms, trim });
     }
 
-    fn tell_whether_full(&self, why: Option<Arc<str>>) {
+    /// `is_held`: the oldest segment waits for the archive.
+    fn tell_whether_full(&self, why: Option<Arc<str>>, is_held: bool) {
         let log = &self.group.store().log;
-        log.set_full(match (why, self.pinned()) {
+        let held = is_held.then(|| {
+            let why = self.archive.obstacle();
+            format!(
+                "the oldest segment is not in the archive yet: {}; archiveDropWhenFull=true trims \
+                 it anyway",
+                why.as_deref().unwrap_or("its upload is pending")
+            )
+        });
+        // A small disk is full at its reserve, below the warning ratio.
+        let at_reserve = || {
+            let budget = log.budget();
+            let is_full = !budget.fits_locally(WriteClass::Send, log.end_position());
+            is_full.then(|| Arc::from("the disk of the commit log is full"))
+        };
+        let why = why.or_else(|| held.as_ref().and_then(|_| at_reserve()));
+        log.set_full(match (why, held.or_else(|| self.pinned())) {
             (Some(why), Some(pinned)) => Some(format!("{why}; {pinned}").into()),
             (why, _) => why,
         });
@@ -326,6 +355,14 @@ fn ages(log: &CommitLog, now_ms: i64) -> raftmq_store::Result<Vec<SegmentAge>> {
         first_ms: segment.time_ms.filter(|time| !is_future(*time, now_ms)),
     };
     Ok(log.segments()?.into_iter().map(age).collect())
+}
+
+/// An upper bound of the rows that one segment's upload adds to the log.
+fn archive_bytes(store: &Store) -> u64 {
+    match store.state.archived_queues() {
+        0 => 0,
+        queues => 256 * queues + store.log.budget().segment_bytes / 2048,
+    }
 }
 
 /// Why sends are refused, if a disk is fuller than `diskSpaceWarningLevelRatio`.

@@ -20,7 +20,6 @@ use super::checks::{self, Lookup, group_not_exist};
 use crate::base::request::{Outcome, Refusal, header};
 use crate::features::cluster::metadata_writer::{Change, put_topic, refusal_of};
 use crate::features::messaging::timers::due::Due;
-use crate::queues;
 use crate::queues::MessageCopy;
 
 /// How long storing the message may take. Stock consumers wait 5 s.
@@ -58,7 +57,7 @@ impl SendProcessor {
             return Ok(RemotingCommand::success());
         }
         let bytes = u64::try_from(header.offset).ok();
-        let bytes = bytes.and_then(|offset| queues::message_at(&self.group.store().state, offset));
+        let bytes = bytes.and_then(|offset| self.history.message_at(offset));
         let record = bytes.as_deref().map(RecordRef::parse);
         let Some(Ok(record)) = record else {
             let text = format!("look message by offset failed, {}", header.offset);

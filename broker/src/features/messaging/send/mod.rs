@@ -78,6 +78,7 @@ pub(crate) struct SendProcessor {
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) traces: Arc<Traces>,
+    pub(crate) history: queues::History,
     pub(crate) runtime: Runtime,
     pub(crate) waiting: Mutex<WaitingTable<Waiting>>,
     /// Forwards sends when another member leads. Weak, because the dispatch holds this processor.

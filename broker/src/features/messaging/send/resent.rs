@@ -10,10 +10,11 @@ use super::SendProcessor;
 use crate::base::limits::check_length;
 use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::spawn_blocking;
+use crate::queues;
 
 /// Enough for a thousand positions.
 const QUERY_BYTES_MAX: usize = 32 * 1024;
-/// Marks of trimmed records that each new one deletes, so the log's size bounds the table.
+/// Marks of trimmed records that each new one deletes, so the stored messages bound the table.
 const SWEPT: usize = 4;
 
 fn key(position: u64, topic: &str) -> Vec<u8> {
@@ -28,7 +29,8 @@ impl SendProcessor {
             .rows(RESENT, &[], SWEPT)
             .unwrap_or_default()
             .into_iter();
-        let trimmed = oldest.filter(|it| it.0 < key(state.log_start(), ""));
+        let start = queues::oldest_position(state, self.group.store().log.budget().segment_bytes);
+        let trimmed = oldest.filter(|it| it.0 < key(start, ""));
         let mark = Write::put(RESENT, key(dead.physical_offset(), dead.topic()), []);
         trimmed
             .map(|it| Write::delete(RESENT, it.0))

@@ -1,0 +1,190 @@
+//! Deletes objects that nothing needs, and copies those of a group from which this was restored.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use futures::{StreamExt, TryStreamExt};
+use raftmq_proto::archive::{self, BackupRow, PackId, Settings};
+use raftmq_proto::command::Write;
+use raftmq_proto::table;
+use tokio::time::sleep;
+
+use super::{Archiver, EXPIRY_PERIOD_MAX, Job, Progress, RETRY_PAUSE};
+use crate::host::millis;
+use crate::{Error, Host, Result, Storage, marker, rows};
+
+/// Objects that are deleted or copied concurrently, and whose rows are one step.
+const BATCH: usize = 16;
+/// Objects whose rows are looked up together.
+const LISTED: usize = 1000;
+
+/// Whether a pack without a row can still get one, as seen by the leader of `term`.
+///
+/// That leader has applied every step of earlier terms that was ever committed. So the answer
+/// holds even if it has been deposed meanwhile.
+fn may_be_committed(id: PackId, term: u64, settled: u64) -> bool {
+    (id.term, id.number) >= (term, settled)
+}
+
+impl<H: Host> Archiver<H> {
+    /// Deletes the packs whose delay is over. Without `settings`, only their rows.
+    pub(super) async fn delete_dead(&self, settings: Option<&Settings>) -> Result<()> {
+        let Storage { state, bucket, .. } = &self.storage;
+        let backup: Option<BackupRow> = state.archive_row(archive::BACKUP)?;
+        let window = Duration::from_secs(backup.map_or(0, |it| it.window_seconds));
+        let delay = millis(self.host.options().delete_delay.saturating_add(window));
+        let before_ms = settings.map_or(i64::MAX, |_| self.host.now_ms().saturating_sub(delay));
+        loop {
+            let due = move |it: &Storage| {
+                let dead = rows::dead(&it.state, BATCH)?.into_iter();
+                let due = dead.take_while(|(since_ms, _)| *since_ms <= before_ms);
+                due.map(|(since_ms, id)| Ok((since_ms, id, rows::pack(&it.state, id)?)))
+                    .collect::<Result<Vec<_>>>()
+            };
+            let due = self.storage.blocking(due).await?;
+            if due.is_empty() {
+                break;
+            }
+            if let Some(settings) = settings {
+                // A restored group deletes only its own copies, once it has a prefix.
+                if self.log_id()?.as_ref() != Some(&settings.prefix) {
+                    return Ok(());
+                }
+                let objects: Vec<_> = due.iter().map(|it| it.1.object(&settings.prefix)).collect();
+                let deletions: Vec<_> = objects.iter().map(|it| bucket.delete(it)).collect();
+                let delete = async {
+                    marker::check(bucket, settings).await?;
+                    try_join_all(deletions).await
+                };
+                self.unless_urgent(delete).await?;
+            }
+            let (mut totals, mut writes) = (rows::totals(state)?, Vec::new());
+            for (since_ms, id, pack) in due {
+                let bytes = pack.map_or(0, |pack| pack.bytes.into());
+                totals.packs = totals.packs.saturating_sub(1);
+                totals.bytes = totals.bytes.saturating_sub(bytes);
+                let dead = rows::dead_key(since_ms, id);
+                writes.push(Write::delete(table::ARCHIVE_DEAD, dead));
+                writes.push(Write::delete(table::ARCHIVE_PACKS, id.key()));
+            }
+            writes.push(rows::put(archive::TOTALS, &totals));
+            self.apply(writes).await?;
+        }
+        if settings.is_none() && state.has_archive() && rows::totals(state)?.packs == 0 {
+            self.apply(vec![Write::delete(table::ARCHIVE, archive::TOTALS)])
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Copies some packs that are under another prefix. True if more may be left.
+    pub(super) async fn adopt(&self, settings: &Settings, progress: &mut Progress) -> Result<bool> {
+        let Some(from) = progress.adopt_from else {
+            return Ok(false);
+        };
+        if from == 0 {
+            progress.not_adopted = None;
+        }
+        let prefix = settings.prefix.clone();
+        // Whole segments, so that the next search can begin after a pack that cannot be copied.
+        let find = move |it: &Storage| {
+            let mut foreign = Vec::<(PackId, _)>::new();
+            rows::packs(&it.state, from, |id, pack| {
+                let is_next = foreign.first().is_none_or(|it| it.0.segment == id.segment);
+                if is_next && pack.live > 0 && pack.prefix != prefix {
+                    foreign.push((id, pack));
+                }
+                is_next
+            })?;
+            Ok(foreign)
+        };
+        let foreign = self.storage.blocking(find).await?;
+        for packs in foreign.chunks(BATCH) {
+            let copies = packs.iter().map(|(id, pack)| {
+                let (from, to) = (id.object(&pack.prefix), id.object(&settings.prefix));
+                async move { self.storage.bucket.copy(&from, &to).await }
+            });
+            let copies: Vec<_> = copies.collect();
+            let copies = async { Ok(join_all(copies).await) };
+            let mut writes = Vec::new();
+            let copied = self.unless_urgent(copies).await?;
+            for ((id, pack), copied) in packs.iter().zip(copied) {
+                let mut pack = pack.clone();
+                pack.prefix.clone_from(&settings.prefix);
+                match copied {
+                    Ok(()) => writes.push(rows::put_pack(*id, &pack)),
+                    Err(missing @ Error::Missing(_)) => progress.not_adopted = Some(missing),
+                    Err(error) => return Err(error),
+                }
+            }
+            self.apply(writes).await?;
+        }
+        progress.adopt_from = foreign.first().map(|(id, _)| id.segment + 1);
+        Ok(progress.adopt_from.is_some())
+    }
+
+    /// Lists the bucket regularly, for uploads that failed or whose leader was deposed.
+    pub(super) async fn collect_orphans(&self) {
+        let period = || self.host.options().delete_delay.max(RETRY_PAUSE);
+        let mut pause = period().min(EXPIRY_PERIOD_MAX);
+        loop {
+            sleep(pause).await;
+            let listed = self.delete_orphans().await;
+            self.failures.note(Job::Listing, &listed);
+            pause = match listed {
+                Ok(()) => period(),
+                Err(_) => period().min(EXPIRY_PERIOD_MAX),
+            };
+        }
+    }
+
+    async fn delete_orphans(&self) -> Result<()> {
+        let Storage { state, bucket, .. } = &self.storage;
+        // Before any row is read.
+        let (term, settled) = (self.host.term(), self.settled.load(SeqCst));
+        let Some(settings) = rows::settings(state)? else {
+            return Ok(());
+        };
+        if settings.marker.is_empty() || self.log_id()?.as_ref() != Some(&settings.prefix) {
+            return Ok(());
+        }
+        marker::check(bucket, &settings).await?;
+        let directory = format!("{}/pack", settings.prefix);
+        let mut pages = bucket.list(&directory).chunks(LISTED);
+        while let Some(page) = pages.next().await {
+            let prefix = settings.prefix.clone();
+            let select = move |it: &Storage| {
+                let mut orphans = Vec::new();
+                for listed in page {
+                    let name = listed?.name;
+                    if let Some(id) = PackId::of_object(&name)
+                        && id.object(&prefix) == name
+                        && !may_be_committed(id, term, settled)
+                        && rows::pack(&it.state, id)?.is_none()
+                    {
+                        orphans.push(name);
+                    }
+                }
+                Ok(orphans)
+            };
+            let orphans = self.storage.blocking(select).await?;
+            // A detached archive loses its rows, and keeps its objects.
+            if rows::settings(state)?.is_none_or(|now| now.marker != settings.marker) {
+                return Ok(());
+            }
+            for object in orphans {
+                tracing::info!(object, "deleting an upload that was never committed");
+                bucket.delete(&object).await?;
+            }
+        }
+        let directory = marker::directory(&settings.prefix);
+        let markers: Vec<_> = bucket.list(&directory).try_collect().await?;
+        for name in markers.into_iter().map(|it| it.name) {
+            if name != settings.marker && marker::term_of(&name).is_some_and(|it| it < term) {
+                bucket.delete(&name).await?;
+            }
+        }
+        Ok(())
+    }
+}

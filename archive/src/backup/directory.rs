@@ -1,0 +1,136 @@
+//! Reads one group's backup from the bucket, and verifies what it reads.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt, future};
+use raftmq_store::{StoredEntry, entry};
+
+use super::catalog::{Catalog, Span};
+use super::format::{self, Checkpoint, LogObject, Manifest, Object, time_of};
+use crate::{Bucket, Error, Result};
+
+/// Objects in flight.
+const DOWNLOADS: usize = 4;
+
+/// The objects below `LOG_ID/backup`.
+#[derive(Clone)]
+pub struct Directory {
+    /// Where they are.
+    pub bucket: Bucket,
+    /// The group's log ID.
+    pub prefix: String,
+}
+
+impl Directory {
+    /// Lists them.
+    pub async fn catalog(&self) -> Result<Catalog> {
+        let directory = format!("{}/backup", self.prefix);
+        let known = |it: crate::Listed| future::ok(Object::of_name(&self.prefix, &it.name));
+        let objects = self.bucket.list(&directory).try_filter_map(known);
+        Ok(Catalog::new(objects.try_collect::<Vec<_>>().await?))
+    }
+
+    fn corrupt(&self, object: Object, what: impl ToString) -> Error {
+        Error::corrupt(&object.name(&self.prefix), what)
+    }
+
+    async fn content(&self, object: Object) -> Result<Bytes> {
+        let bytes = self.bucket.get(&object.name(&self.prefix), None).await?;
+        format::decode(&bytes).map_err(|what| self.corrupt(object, what))
+    }
+
+    /// Reads a checkpoint's manifest.
+    pub async fn manifest(&self, checkpoint: Checkpoint) -> Result<Manifest> {
+        let object = Object::Manifest(checkpoint);
+        let manifest = serde_json::from_slice(&self.content(object).await?);
+        manifest.map_err(|error| self.corrupt(object, error))
+    }
+
+    /// The concatenated files of a checkpoint. The last part fails unless all match the manifest.
+    pub fn state(
+        &self,
+        checkpoint: Checkpoint,
+        manifest: &Manifest,
+    ) -> BoxStream<'_, Result<Bytes>> {
+        let (expected, mut crc) = (manifest.crc32c, 0);
+        let parts = stream::iter(0..checkpoint.parts);
+        let parts = parts.map(move |nth| self.content(Object::Part(checkpoint.id, nth)));
+        let check = move |(nth, part): (usize, Result<Bytes>)| {
+            let part = part?;
+            crc = crc32c::crc32c_append(crc, &part);
+            if nth as u64 + 1 == checkpoint.parts && crc != expected {
+                let what = "its parts have another checksum";
+                return Err(self.corrupt(Object::Manifest(checkpoint), what));
+            }
+            Ok(part)
+        };
+        parts.buffered(DOWNLOADS).enumerate().map(check).boxed()
+    }
+
+    async fn entries(&self, object: LogObject) -> Result<Vec<StoredEntry>> {
+        let corrupt = |what| self.corrupt(Object::Log(object), what);
+        let content = self.content(Object::Log(object)).await?;
+        let entries = format::entries(content).map_err(corrupt)?;
+        match entries.last().map(StoredEntry::end) {
+            Some(end) if end != object.end => Err(corrupt(format!("it ends at position {end}"))),
+            _ => Ok(entries),
+        }
+    }
+
+    /// The entries of a span that are within `wanted`. Each has its CRC, and that of the one before.
+    pub fn log<'a>(
+        &'a self,
+        span: &Span<'a>,
+        wanted: Range<u64>,
+    ) -> BoxStream<'a, Result<Vec<StoredEntry>>> {
+        let Range { mut start, end } = wanted;
+        let log = &span.log[span.log.partition_point(|it| it.end <= start)..];
+        let log = &log[..log.partition_point(|it| it.start < end)];
+        let read = move |it: LogObject| async move { (it, self.entries(it).await) };
+        let mut prev_crc = None;
+        let check = move |(object, entries): (LogObject, Result<Vec<StoredEntry>>)| {
+            let corrupt = |what: String| self.corrupt(Object::Log(object), what);
+            let mut entries = entries?;
+            entries.retain(|it| it.position >= start && it.end() <= end);
+            for it in &entries {
+                let header = entry::verify(&it.raw).map_err(|error| corrupt(error.to_string()))?;
+                let before = prev_crc.replace(header.crc);
+                if before.is_some_and(|crc| crc != header.prev_crc) {
+                    return Err(corrupt(format!(
+                        "entry {} does not continue the log",
+                        it.id
+                    )));
+                }
+                start = it.end();
+            }
+            Ok(entries)
+        };
+        let objects = stream::iter(log.to_vec()).map(read);
+        objects.buffered(DOWNLOADS).map(check).boxed()
+    }
+
+    /// The end of the last entry of a span that precedes all entries after `time_ms`, and that ends
+    /// at `position` or before.
+    pub async fn stop(&self, span: &Span<'_>, time_ms: i64, position: u64) -> Result<u64> {
+        let is_beyond = |it: &LogObject| it.time_ms > time_ms || it.end > position;
+        let beyond = span
+            .log
+            .iter()
+            .position(is_beyond)
+            .unwrap_or(span.log.len());
+        let is_within =
+            |it: &&StoredEntry| it.end() <= position && time_of(it).is_none_or(|at| at <= time_ms);
+        let mut stop = 0;
+        for object in span.log.iter().take(beyond + 1).rev() {
+            let entries = self.entries(*object).await?;
+            if let Some(last) = entries.iter().take_while(is_within).last() {
+                stop = last.end();
+                break;
+            }
+        }
+        // Store times may be a little ahead of the clock by which the checkpoint was timed.
+        Ok(stop.max(span.checkpoints[0].end))
+    }
+}

@@ -1,0 +1,171 @@
+//! The few operations that the archive needs of object storage, and their counters.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
+
+use crate::{Error, Result};
+
+/// An object in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// Its whole name.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// Object storage. Names are relative to `archiveUrl`. Every request ends within a bounded time.
+pub trait Objects: Send + Sync + 'static {
+    /// Stores an object atomically and durably. `parts` are concatenated.
+    fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> BoxFuture<'a, Result<()>>;
+    /// Reads an object or a range of it. Only a definite response gives [`Error::Missing`].
+    fn get<'a>(&'a self, name: &'a str, range: Option<Range<u64>>) -> BoxFuture<'a, Result<Bytes>>;
+    /// Copies an object within the bucket, and replaces the target.
+    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>>;
+    /// Deletes an object. Succeeds if there is none.
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
+    /// All objects below a directory such as `ID/pack`, in any order.
+    fn list<'a>(&'a self, directory: &'a str) -> BoxStream<'a, Result<Listed>>;
+    /// The names of the directories at the top.
+    fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>>;
+}
+
+/// The kinds of requests, as they are counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// An upload or a copy.
+    Put,
+    /// A download.
+    Get,
+    /// A deletion.
+    Delete,
+    /// A listing, however many pages it has.
+    List,
+}
+
+impl Operation {
+    /// Each with its name in metrics.
+    pub const ALL: [(Operation, &'static str); 4] = [
+        (Operation::Put, "put"),
+        (Operation::Get, "get"),
+        (Operation::Delete, "delete"),
+        (Operation::List, "list"),
+    ];
+}
+
+/// The requests of one [`Operation`] since the start.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Requests that have ended.
+    pub requests: AtomicU64,
+    /// Those that have failed.
+    pub errors: AtomicU64,
+    /// Bytes that the others have transferred.
+    pub bytes: AtomicU64,
+}
+
+/// A member's connection to its `archiveUrl`. The default has none, and rejects every request.
+#[derive(Clone, Default)]
+pub struct Bucket {
+    objects: Option<Arc<dyn Objects>>,
+    url: Arc<str>,
+    counts: Arc<[Counts; 4]>,
+}
+
+impl Bucket {
+    /// `url` is shown to operators, so it must have no credentials.
+    pub fn new(url: &str, objects: Arc<dyn Objects>) -> Bucket {
+        Bucket {
+            objects: Some(objects),
+            url: url.into(),
+            counts: Arc::default(),
+        }
+    }
+
+    /// Whether the member has an `archiveUrl`.
+    pub fn is_configured(&self) -> bool {
+        self.objects.is_some()
+    }
+
+    /// Empty unless it [`is_configured`](Self::is_configured).
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// See [`Counts`].
+    pub fn counts(&self, operation: Operation) -> &Counts {
+        &self.counts[operation as usize]
+    }
+
+    fn objects(&self) -> Result<&dyn Objects> {
+        self.objects.as_deref().ok_or_else(|| {
+            let text = "the broker group has an archive, and this member has no archiveUrl";
+            Error::Unusable(text.to_owned())
+        })
+    }
+
+    fn count<T>(&self, operation: Operation, bytes: usize, result: Result<T>) -> Result<T> {
+        let counts = self.counts(operation);
+        counts.requests.fetch_add(1, Relaxed);
+        match result {
+            Ok(_) => counts.bytes.fetch_add(bytes as u64, Relaxed),
+            Err(_) => counts.errors.fetch_add(1, Relaxed),
+        };
+        result
+    }
+
+    /// See [`Objects::put`].
+    pub async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<()> {
+        let bytes = parts.iter().map(Bytes::len).sum();
+        let result = self.objects()?.put(name, parts).await;
+        self.count(Operation::Put, bytes, result)
+    }
+
+    /// See [`Objects::get`]. An object that ends within the range is corrupt.
+    pub async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let result = self.objects()?.get(name, range.clone()).await;
+        let result = result.and_then(|bytes| match range {
+            Some(range) if range.start + bytes.len() as u64 != range.end => Err(Error::corrupt(
+                name,
+                format!("it ends before byte {}", range.end),
+            )),
+            _ => Ok(bytes),
+        });
+        let bytes = result.as_ref().map_or(0, Bytes::len);
+        self.count(Operation::Get, bytes, result)
+    }
+
+    /// See [`Objects::copy`].
+    pub async fn copy(&self, from: &str, to: &str) -> Result<()> {
+        self.count(Operation::Put, 0, self.objects()?.copy(from, to).await)
+    }
+
+    /// See [`Objects::delete`].
+    pub async fn delete(&self, name: &str) -> Result<()> {
+        self.count(Operation::Delete, 0, self.objects()?.delete(name).await)
+    }
+
+    /// See [`Objects::list`].
+    pub fn list<'a>(&'a self, directory: &'a str) -> BoxStream<'a, Result<Listed>> {
+        let counts = self.counts(Operation::List);
+        let objects = match self.objects() {
+            Ok(objects) => objects,
+            Err(error) => return stream::iter([Err(error)]).boxed(),
+        };
+        counts.requests.fetch_add(1, Relaxed);
+        let count = |listed: &Result<Listed>| {
+            counts.errors.fetch_add(listed.is_err().into(), Relaxed);
+        };
+        objects.list(directory).inspect(count).boxed()
+    }
+
+    /// See [`Objects::directories`].
+    pub async fn directories(&self) -> Result<Vec<String>> {
+        self.count(Operation::List, 0, self.objects()?.directories().await)
+    }
+}

@@ -1,0 +1,324 @@
+//! Reads archived messages on any member, through a cache in memory.
+//!
+//! Invariant: a read yields verified records, a gap that the applied rows prove, or an error.
+
+mod cache;
+mod search;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use raftmq_proto::archive::{ChunkRow, PackId, QueueKey};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+use tracing::Instrument;
+
+use crate::host::millis;
+use crate::pack::{Chunk, Defect};
+use crate::{Error, Result, Storage, rows};
+use cache::Cache;
+pub use search::{Matches, Query};
+
+/// Concurrent requests of a member.
+const REQUESTS: usize = 32;
+/// Chunks that are fetched ahead of a sequential reader.
+const PREFETCH: usize = 8;
+/// A failure is repeated from memory for this long, so that consumers do not flood the bucket.
+const FAILURE_MS: i64 = 1000;
+const BAD_OBJECTS_MAX: usize = 32;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    /// By the offset after it.
+    Chunk(QueueKey, u64),
+    /// An index partition or a footer, by its place.
+    Section(PackId, u32),
+    /// By its physical offset.
+    Record(u64),
+}
+
+#[derive(Clone)]
+enum Content {
+    Chunk(Arc<Chunk>),
+    Bytes(Bytes),
+}
+
+type Pending = Shared<BoxFuture<'static, Result<Content>>>;
+
+enum Fetch {
+    Running(Pending),
+    Done(Content),
+    Failed(Error, i64),
+}
+
+struct Slot {
+    fetch: Fetch,
+    /// A chunk's first offset.
+    first: u64,
+    /// A sequential reader has reached it, and prefetched its successors.
+    is_reached: bool,
+}
+
+/// What the archive has at an offset.
+#[derive(Debug, Clone)]
+pub enum Found {
+    /// The chunk with the offset.
+    Chunk(Arc<Chunk>),
+    /// Nothing until this later offset; `u64::MAX` if no chunk follows.
+    Gap(u64),
+}
+
+/// A read that has begun. It continues if this is dropped.
+pub struct Request(Result<Begun>);
+
+enum Begun {
+    Gap(u64),
+    Chunk(Pending),
+}
+
+impl Request {
+    /// The outcome, if there is one yet. [`Reader::arrivals`] tells when to ask again.
+    pub fn now(self) -> Option<Result<Found>> {
+        self.wait().now_or_never()
+    }
+
+    /// Waits for the outcome.
+    pub async fn wait(self) -> Result<Found> {
+        match self.0? {
+            Begun::Gap(next) => Ok(Found::Gap(next)),
+            Begun::Chunk(pending) => match pending.await? {
+                Content::Chunk(chunk) => Ok(Found::Chunk(chunk)),
+                Content::Bytes(_) => unreachable!("the key of a chunk has a chunk"),
+            },
+        }
+    }
+}
+
+/// A member's access to archived messages.
+pub struct Reader {
+    storage: Storage,
+    cache: Mutex<Cache<Key, Slot>>,
+    requests: Semaphore,
+    arrivals: watch::Sender<()>,
+    bad_objects: Mutex<BTreeMap<Key, (PackId, Error)>>,
+    runtime: tokio::runtime::Handle,
+    born: Instant,
+}
+
+impl Reader {
+    /// `cache_bytes` includes fetches in flight. They run on the current runtime.
+    pub fn new(storage: Storage, cache_bytes: usize) -> Arc<Reader> {
+        Arc::new(Reader {
+            storage,
+            cache: Mutex::new(Cache::new(cache_bytes)),
+            requests: Semaphore::new(REQUESTS),
+            arrivals: watch::Sender::new(()),
+            bad_objects: Mutex::default(),
+            runtime: tokio::runtime::Handle::current(),
+            born: Instant::now(),
+        })
+    }
+
+    /// The member's store and bucket.
+    pub fn storage(&self) -> &Storage {
+        &self.storage
+    }
+
+    /// The memory that the cache uses or has reserved.
+    pub fn cache_bytes(&self) -> usize {
+        self.cache.lock().weight()
+    }
+
+    /// Changes whenever a fetch ends.
+    pub fn arrivals(&self) -> watch::Receiver<()> {
+        self.arrivals.subscribe()
+    }
+
+    /// Why reads have failed in packs that still have live chunks. Reads rows.
+    pub fn bad_objects(&self) -> Vec<String> {
+        let known = self.bad_objects.lock().clone();
+        let mut texts = Vec::new();
+        for (key, (id, error)) in known {
+            match rows::pack(&self.storage.state, id) {
+                Ok(pack) if pack.as_ref().is_none_or(|it| it.live == 0) => {
+                    self.bad_objects.lock().remove(&key);
+                }
+                _ => texts.push(error.to_string()),
+            }
+        }
+        texts.sort_unstable();
+        texts.dedup();
+        texts
+    }
+
+    fn now_ms(&self) -> i64 {
+        millis(self.born.elapsed())
+    }
+
+    /// For a sequential reader of up to `count` messages: the chunk with an offset, if that needs
+    /// neither the bucket nor rows. Otherwise it calls [`request`](Self::request).
+    pub fn cached(&self, queue: QueueKey, offset: u64, count: usize) -> Option<Arc<Chunk>> {
+        let mut cache = self.cache.lock();
+        let (key, slot) = cache.after(Key::Chunk(queue, offset))?;
+        let (Key::Chunk(of, end), Fetch::Done(Content::Chunk(chunk))) = (key, &slot.fetch) else {
+            return None;
+        };
+        if of != queue || slot.first > offset || !slot.is_reached {
+            return None;
+        }
+        let chunk = Arc::clone(chunk);
+        cache.touch(key, end - offset <= count as u64, self.now_ms());
+        Some(chunk)
+    }
+
+    /// Begins to read a queue at an offset, and prefetches for a sequential reader. Reads rows.
+    pub fn request(self: &Arc<Self>, queue: QueueKey, offset: u64, is_sequential: bool) -> Request {
+        let begin = || {
+            let max = if is_sequential { 1 + PREFETCH } else { 1 };
+            let chunks = self.storage.state.chunks(queue, offset, max)?;
+            let [chunk, next @ ..] = &chunks[..] else {
+                return Ok(Begun::Gap(u64::MAX));
+            };
+            if chunk.first > offset {
+                return Ok(Begun::Gap(chunk.first));
+            }
+            let pending = self.fetch_chunk(queue, chunk, false)?;
+            if is_sequential {
+                if let Some(slot) = self.cache.lock().get(Key::Chunk(queue, chunk.end())) {
+                    slot.is_reached = true;
+                }
+                // A failing bucket gets no further requests.
+                if !matches!(pending.clone().now_or_never(), Some(Err(_))) {
+                    let mut next = next.iter();
+                    next.all(|chunk| self.fetch_chunk(queue, chunk, true).is_ok());
+                }
+            }
+            Ok(Begun::Chunk(pending))
+        };
+        Request(begin())
+    }
+
+    fn fetch_chunk(
+        self: &Arc<Self>,
+        queue: QueueKey,
+        row: &ChunkRow,
+        is_prefetch: bool,
+    ) -> Result<Pending> {
+        let row = *row;
+        let wanted = Wanted {
+            key: Key::Chunk(queue, row.end()),
+            first: row.first,
+            pack: row.pack,
+            range: row.at..row.at.saturating_add(row.stored),
+            weight: Chunk::weight(&row),
+            is_prefetch,
+        };
+        self.fetch(wanted, move |block| {
+            let chunk = Chunk::decode(block, queue.queue_id, &row)?;
+            Ok(Content::Chunk(Arc::new(chunk)))
+        })
+    }
+
+    /// Joins or starts the fetch of a block.
+    fn fetch(
+        self: &Arc<Self>,
+        wanted: Wanted,
+        decode: impl FnOnce(&Bytes) -> std::result::Result<Content, Defect> + Send + 'static,
+    ) -> Result<Pending> {
+        let ready = |outcome| Ok(std::future::ready(outcome).boxed().shared());
+        let (key, now_ms) = (wanted.key, self.now_ms());
+        let mut cache = self.cache.lock();
+        match cache.get(key).map(|slot| &slot.fetch) {
+            Some(Fetch::Running(pending)) => return Ok(pending.clone()),
+            Some(Fetch::Done(content)) => {
+                let content = content.clone();
+                cache.touch(key, false, now_ms);
+                return ready(Ok(content));
+            }
+            Some(Fetch::Failed(error, at_ms)) if now_ms - at_ms < FAILURE_MS => {
+                return ready(Err(error.clone()));
+            }
+            _ => cache.remove(key),
+        }
+        let weight = wanted.weight + wanted.range.len();
+        if !cache.make_room(weight, wanted.is_prefetch, now_ms) {
+            return Err(Error::Busy);
+        }
+        let (reader, first) = (Arc::clone(self), wanted.first);
+        // A task, so that the slot is settled although nobody waits.
+        let task = async move {
+            let outcome = reader.download(&wanted, decode).await;
+            reader.settle(&wanted, &outcome);
+            outcome
+        };
+        let task = self.runtime.spawn(task.in_current_span());
+        let joined = task.map(|joined| joined.map_err(|it| Error::Store(it.to_string()))?);
+        let pending = joined.boxed().shared();
+        let slot = Slot {
+            fetch: Fetch::Running(pending.clone()),
+            first,
+            is_reached: false,
+        };
+        cache.begin(key, slot, weight);
+        Ok(pending)
+    }
+
+    async fn download(
+        &self,
+        wanted: &Wanted,
+        decode: impl FnOnce(&Bytes) -> std::result::Result<Content, Defect>,
+    ) -> Result<Content> {
+        let _request = self.requests.acquire().await;
+        let id = wanted.pack;
+        let pack = self.storage.blocking(move |it| rows::pack(&it.state, id));
+        let expired = || Error::Store("the messages have expired meanwhile".to_owned());
+        let object = id.object(&pack.await?.ok_or_else(expired)?.prefix);
+        let range = wanted.range.start.into()..wanted.range.end.into();
+        let block = self.storage.bucket.get(&object, Some(range)).await?;
+        decode(&block).map_err(|defect| Error::corrupt(&object, defect))
+    }
+
+    fn settle(&self, wanted: &Wanted, outcome: &Result<Content>) {
+        let (key, now_ms) = (wanted.key, self.now_ms());
+        {
+            let mut bad = self.bad_objects.lock();
+            match outcome {
+                Ok(_) => drop(bad.remove(&key)),
+                Err(error @ (Error::Missing(_) | Error::Corrupt { .. }))
+                    if bad.len() < BAD_OBJECTS_MAX =>
+                {
+                    bad.insert(key, (wanted.pack, error.clone()));
+                }
+                Err(_) => {}
+            }
+        }
+        let (fetch, weight) = match outcome {
+            Ok(content @ Content::Bytes(bytes)) => (Fetch::Done(content.clone()), bytes.len()),
+            Ok(content) => (Fetch::Done(content.clone()), wanted.weight),
+            Err(error) => (Fetch::Failed(error.clone(), now_ms), 0),
+        };
+        let mut cache = self.cache.lock();
+        if let Some(slot) = cache.get(key) {
+            slot.fetch = fetch;
+        }
+        cache.end(key, weight, now_ms);
+        drop(cache);
+        self.arrivals.send_replace(());
+    }
+}
+
+/// A block of a pack.
+struct Wanted {
+    key: Key,
+    first: u64,
+    pack: PackId,
+    range: Range<u32>,
+    /// Its memory once it is decoded.
+    weight: usize,
+    is_prefetch: bool,
+}

@@ -1,0 +1,246 @@
+//! [`Objects`] on an S3-compatible server.
+//!
+//! Retries and time limits are here and not in `object_store`, which has one limit for all sizes
+//! and logs each retry.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::path::Path;
+use object_store::{
+    Certificate, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::address::{self, Place};
+use super::failure::Failure;
+use super::{Auth, Location, keys, time_limit};
+use crate::{Error, Listed, Objects};
+
+type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The longest silence during a download.
+const STALL_MAX: Duration = Duration::from_secs(10);
+/// The limit of a copy, and of one page of a listing.
+const SERVER_WORK_MAX: Duration = Duration::from_secs(60);
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(400)];
+/// No retry begins later than this after the first attempt.
+const RETRY_WITHIN: Duration = Duration::from_secs(15);
+/// Bounds a download's buffer before its bytes arrive.
+const RESERVE_MAX: u64 = 64 << 20;
+
+pub(super) struct S3 {
+    client: AmazonS3,
+    server: String,
+    prefix: String,
+}
+
+async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = object_store::Result<T>>,
+) -> Result<T, Failure> {
+    match timeout(limit, request).await {
+        Ok(outcome) => Ok(outcome?),
+        Err(_) => Err(Failure::timeout(limit)),
+    }
+}
+
+/// `reqwest` takes the process's provider.
+#[allow(
+    deprecated,
+    reason = "the alternative provider needs a large C library"
+)]
+fn install_tls_provider() {
+    // An error means that the process has one.
+    drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
+}
+
+fn client_options(location: &Location, is_plaintext: bool) -> Result<ClientOptions, String> {
+    let path = location.trust_cert_path.trim();
+    // Loading the system's certificates fails on a machine that has none.
+    let needs_system = location.auth == Auth::WebIdentity || (path.is_empty() && !is_plaintext);
+    let options = ClientOptions::new()
+        .with_allow_http(is_plaintext)
+        .with_timeout_disabled()
+        // Below the idle timeouts of the usual servers.
+        .with_pool_idle_timeout(Duration::from_secs(15))
+        .with_no_system_certificates(!needs_system);
+    if path.is_empty() {
+        return Ok(options);
+    }
+    let invalid = |why: &str| format!("archiveTrustCertPath = '{path}': {why}");
+    let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
+    let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+    if found.is_empty() {
+        return Err(invalid("the file has no certificate in PEM format"));
+    }
+    Ok(found
+        .into_iter()
+        .fold(options, ClientOptions::with_root_certificate))
+}
+
+impl S3 {
+    pub(super) fn new(location: &Location, place: &Place) -> Result<S3, String> {
+        let server = address::server(location, place)?;
+        let is_plaintext = server.url.starts_with("http://");
+        install_tls_provider();
+        let builder = AmazonS3Builder::new()
+            .with_bucket_name(&place.bucket)
+            .with_region(server.region)
+            .with_endpoint(&server.url)
+            .with_virtual_hosted_style_request(server.is_virtual)
+            .with_client_options(client_options(location, is_plaintext)?)
+            // Without TLS, only the signed hash detects corruption in transit.
+            .with_unsigned_payload(!is_plaintext)
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig {
+                max_retries: 0,
+                ..RetryConfig::default()
+            });
+        let client = keys::configure(builder, location)?.build().map_err(|error| {
+            let (Failure::Other(cause) | Failure::Response { code: cause, .. }) = error.into();
+            format!(
+                "cannot create a client for {}: {cause}; install the system's CA certificates, or \
+                 set archiveTrustCertPath",
+                server.url
+            )
+        })?;
+        Ok(S3 {
+            client,
+            server: server.url,
+            prefix: place.prefix.clone(),
+        })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        Path::from(format!("{}{name}", self.prefix))
+    }
+
+    fn name<'a>(&self, path: &'a Path) -> Option<&'a str> {
+        path.as_ref().strip_prefix(&self.prefix)
+    }
+
+    /// Every request is idempotent, as a name never gets different content.
+    async fn retrying<T, F>(&self, name: &str, attempt: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let (started, mut pauses) = (Instant::now(), RETRY_PAUSES.into_iter());
+        loop {
+            let failure = match attempt().await {
+                Ok(done) => return Ok(done),
+                Err(failure) => failure,
+            };
+            match pauses.next() {
+                Some(pause) if failure.is_transient() && started.elapsed() < RETRY_WITHIN => {
+                    sleep(pause).await;
+                }
+                _ => return Err(failure.about(name, &self.server)),
+            }
+        }
+    }
+
+    async fn download(&self, path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+        let options = GetOptions::default().with_range(range);
+        let response = within(STALL_MAX, self.client.get_opts(path, options)).await?;
+        let size = response.range.end.saturating_sub(response.range.start);
+        let (started, limit) = (Instant::now(), time_limit(size));
+        let mut bytes = Vec::with_capacity(size.min(RESERVE_MAX) as usize);
+        let mut body = response.into_stream();
+        while let Some(part) = within(STALL_MAX, async { body.next().await.transpose() }).await? {
+            bytes.extend_from_slice(&part);
+            if bytes.len() as u64 > size {
+                return Err(Failure::Other("the response is too long".to_owned()));
+            }
+            if started.elapsed() > limit {
+                return Err(Failure::timeout(limit));
+            }
+        }
+        // A short body would be taken for a truncated object.
+        match bytes.len() as u64 == size {
+            true => Ok(bytes.into()),
+            false => Err(Failure::Other("the response ended early".to_owned())),
+        }
+    }
+}
+
+impl Objects for S3 {
+    fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (path, payload) = (self.path(name), PutPayload::from_iter(parts));
+            let limit = time_limit(payload.content_length() as u64);
+            let put = || within(limit, self.client.put(&path, payload.clone()));
+            self.retrying(name, put).await.map(drop)
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str, range: Option<Range<u64>>) -> BoxFuture<'a, Result<Bytes>> {
+        Box::pin(async move {
+            // HTTP cannot express an empty range.
+            if range.as_ref().is_some_and(Range::is_empty) {
+                return Ok(Bytes::new());
+            }
+            let path = self.path(name);
+            self.retrying(name, || self.download(&path, range.clone()))
+                .await
+        })
+    }
+
+    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (source, target) = (self.path(from), self.path(to));
+            let copy = || within(SERVER_WORK_MAX, self.client.copy(&source, &target));
+            let Err(error) = self.retrying(from, copy).await else {
+                return Ok(());
+            };
+            // Servers differ in their response to a missing source.
+            match self.get(from, Some(0..1)).await {
+                Err(missing @ Error::Missing(_)) => Err(missing),
+                _ => Err(error),
+            }
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let path = self.path(name);
+            let delete = || within(time_limit(0), self.client.delete(&path));
+            match self.retrying(name, delete).await {
+                Err(Error::Missing(_)) => Ok(()),
+                outcome => outcome,
+            }
+        })
+    }
+
+    fn list<'a>(&'a self, directory: &'a str) -> BoxStream<'a, Result<Listed>> {
+        let objects = self.client.list(Some(&self.path(directory)));
+        let next = move |mut objects: BoxStream<'static, _>| async move {
+            loop {
+                let next = within(SERVER_WORK_MAX, async { objects.next().await.transpose() });
+                let next = next.await.map_err(|it| it.about(directory, &self.server))?;
+                let Some(object_store::ObjectMeta { location, size, .. }) = next else {
+                    return Ok(None);
+                };
+                if let Some(name) = self.name(&location) {
+                    let name = name.to_owned();
+                    return Ok(Some((Listed { name, bytes: size }, objects)));
+                }
+            }
+        };
+        stream::try_unfold(objects, next).boxed()
+    }
+
+    fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>> {
+        Box::pin(async move {
+            let top = self.path("");
+            let list = || within(SERVER_WORK_MAX, self.client.list_with_delimiter(Some(&top)));
+            let found = self.retrying("/", list).await?.common_prefixes;
+            let names = found.iter().filter_map(|path| self.name(path));
+            Ok(names.map(str::to_owned).collect())
+        })
+    }
+}

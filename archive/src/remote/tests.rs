@@ -1,0 +1,154 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use futures::TryStreamExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::Error;
+
+fn directory(root: &Path) -> Bucket {
+    let url = format!("file://{}", root.display());
+    let location = Location {
+        url,
+        ..Location::default()
+    };
+    location.open().unwrap()
+}
+
+async fn names(bucket: &Bucket, directory: &str) -> Vec<String> {
+    let listed = bucket.list(directory).map_ok(|it| it.name);
+    let mut names: Vec<_> = listed.try_collect().await.unwrap();
+    names.sort();
+    names
+}
+
+#[tokio::test]
+async fn a_directory_stores_objects_for_its_owner_only() {
+    let root = tempfile::tempdir().unwrap();
+    let bucket = directory(root.path());
+    let parts = vec!["ab".into(), "cd".into()];
+    bucket.put("id/a/1", parts).await.unwrap();
+    bucket.copy("id/a/1", "id/a/deep/2").await.unwrap();
+    assert_eq!(bucket.get("id/a/deep/2", Some(1..3)).await.unwrap(), "bc");
+    assert_eq!(names(&bucket, "id/a").await, ["id/a/1", "id/a/deep/2"]);
+    assert_eq!(bucket.directories().await.unwrap(), ["id"]);
+    for path in ["id", "id/a/1", "id/a/deep", "id/a/deep/2"] {
+        let metadata = fs::metadata(root.path().join(path)).unwrap();
+        assert_eq!(metadata.permissions().mode() & 0o077, 0, "{path}");
+    }
+    for range in [2..5, 7..9] {
+        let beyond = bucket.get("id/a/1", Some(range)).await;
+        assert!(matches!(beyond, Err(Error::Corrupt { .. })), "{beyond:?}");
+    }
+    for _ in 0..2 {
+        bucket.delete("id/a/deep/2").await.unwrap();
+    }
+    assert!(!root.path().join("id/a/deep").exists());
+    let missing = Error::Missing("id/a/deep/2".into());
+    assert_eq!(bucket.get("id/a/deep/2", None).await, Err(missing.clone()));
+    assert_eq!(bucket.copy("id/a/deep/2", "id/b").await, Err(missing));
+    bucket.get("id/../id/a/1", None).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_missing_root_is_reported_and_never_created() {
+    let parent = tempfile::tempdir().unwrap();
+    let root = parent.path().join("mount");
+    let bucket = directory(&root);
+    let failures = [
+        bucket.put("id/a/1", Vec::new()).await.err(),
+        bucket.get("id/a/1", None).await.err(),
+        bucket.delete("id/a/1").await.err(),
+        bucket.list("id/a").try_next().await.err(),
+    ];
+    for failure in failures {
+        assert!(failure.unwrap().to_string().contains("create or mount it"));
+    }
+    fs::create_dir(&root).unwrap();
+    bucket.put("id/a/1", Vec::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_listing_deletes_the_remains_of_a_crash() {
+    let root = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|it| root.path().join(format!("id/.upload-{it}")));
+    fs::create_dir(root.path().join("id")).unwrap();
+    fs::File::create(&new).unwrap();
+    let file = fs::File::create(&old).unwrap();
+    file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    assert_eq!(names(&directory(root.path()), "id").await, [""; 0]);
+    assert!(!old.exists() && new.exists());
+}
+
+/// A bucket whose server sends these responses in turn.
+async fn scripted(responses: Vec<String>) -> Bucket {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let location = Location {
+        url: "s3://b/p".into(),
+        endpoint: format!("http://{}", listener.local_addr().unwrap()),
+        access_key: "hunter2".into(),
+        secret_key: "hunter2".into(),
+        ..Location::default()
+    };
+    tokio::spawn(async move {
+        for response in responses {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+            lines
+                .get_mut()
+                .write_all(response.as_bytes())
+                .await
+                .unwrap();
+        }
+    });
+    location.open().unwrap()
+}
+
+fn response(status: u16, length: usize, body: &str) -> String {
+    format!(
+        "HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {length}\r\nETag: \"1\"\r\n\
+         Last-Modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\r\n{body}"
+    )
+}
+
+fn rejection(status: u16, code: &str) -> String {
+    let body =
+        format!("<Error><Code>{code}</Code><AWSAccessKeyId>hunter2</AWSAccessKeyId></Error>");
+    response(status, body.len(), &body)
+}
+
+#[tokio::test]
+async fn only_a_missing_key_is_missing_and_no_error_has_the_body() {
+    for (status, code, part) in [
+        (404, "NoSuchKey", "id/x is missing"),
+        (404, "NoSuchBucket", "bucket of archiveUrl does not exist"),
+        (404, "", "check archiveEndpoint"),
+        (403, "SignatureDoesNotMatch", "credentials were rejected"),
+        (301, "PermanentRedirect", "check archiveRegion"),
+        (416, "InvalidRange", "id/x is corrupt"),
+    ] {
+        let bucket = scripted(vec![rejection(status, code)]).await;
+        let error = bucket
+            .get("id/x", Some(0..9))
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains(part) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_busy_server_and_a_broken_download_are_retried_twice() {
+    let (busy, broken) = (rejection(503, "SlowDown"), response(200, 4, "ab"));
+    let bucket = scripted(vec![busy.clone(), broken, response(200, 4, "abcd")]).await;
+    assert_eq!(bucket.get("id/x", None).await.unwrap(), "abcd");
+    let error = scripted(vec![busy; 3]).await.delete("id/x").await;
+    assert!(error.unwrap_err().to_string().contains("503 SlowDown"));
+}

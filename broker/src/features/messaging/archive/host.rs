@@ -1,0 +1,61 @@
+//! A leadership, as [`raftmq_archive`] uses it.
+
+use futures::future::BoxFuture;
+use raftmq_archive::{Error, Host, Options, Result};
+use raftmq_proto::command::Write;
+use raftmq_proto::retention;
+use raftmq_raft::{Group, ProposeError, Step};
+
+use crate::config::running::Live;
+use crate::features::cluster::leader::Leadership;
+use crate::features::cluster::peers::Peers;
+
+pub(super) struct Leader {
+    pub(super) group: Group,
+    pub(super) leadership: Leadership,
+    pub(super) options: Live<Options>,
+}
+
+impl Host for Leader {
+    fn term(&self) -> u64 {
+        self.leadership.term()
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.group.clock().now_ms()
+    }
+
+    fn options(&self) -> Options {
+        self.options.get().clone()
+    }
+
+    fn members_agree(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            let (own, others) = (self.options(), Peers(&self.group).settings().await);
+            let wanted = [
+                ("tieredStoreFileReservedTime", own.default_retention),
+                ("backupWindowHours", own.backup_window),
+            ];
+            others.len() + 1 >= self.group.peers().len()
+                && others.iter().all(|settings| {
+                    // The member has validated its value, so whatever is no time means "none".
+                    let time = |key| retention::parse(settings.get(key)?).ok()?;
+                    wanted.iter().all(|(key, own)| time(*key) <= *own)
+                })
+        })
+    }
+
+    fn apply(&self, writes: Vec<Write>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async {
+            let step = Step {
+                writes,
+                ..Step::default()
+            };
+            match self.leadership.apply(step).await {
+                Ok(_) => Ok(()),
+                Err(ProposeError::Unknown | ProposeError::Closed) => Err(Error::Deposed),
+                Err(error) => Err(Error::Rejected(error.to_string())),
+            }
+        })
+    }
+}

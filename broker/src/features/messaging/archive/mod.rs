@@ -1,0 +1,190 @@
+//! Runs [`raftmq_archive`] in a member: the leader's services, the status, and the detachment.
+
+mod host;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use raftmq_archive::backup::{Backup, Progress};
+use raftmq_archive::marker::{self, Marker};
+use raftmq_archive::{Archiver, Detach, Error, Failures, Options, Reader, rows};
+use raftmq_proto::archive::{ArchiveStatus, BackupStatus};
+use raftmq_proto::body::to_json;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_raft::Group;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::Instrument;
+
+use crate::base::names::Names;
+use crate::base::request::{Outcome, Refusal};
+use crate::base::runtime::spawn_blocking;
+use crate::config::running::Live;
+use crate::features::cluster::leader::{LeaderService, Leadership};
+use host::Leader;
+
+/// Between two checks of the bucket, so that a follower reports a problem before it is elected.
+const CHECK_PERIOD: Duration = Duration::from_secs(60);
+/// The same while the last check has failed, or there is nothing to check yet.
+const RECHECK_PERIOD: Duration = Duration::from_secs(2);
+/// A bucket that takes longer counts as unreachable.
+const CHECK_WITHIN: Duration = Duration::from_secs(10);
+/// The same before a detachment, whose sender waits.
+const DETACH_CHECK_WITHIN: Duration = Duration::from_secs(2);
+
+pub(crate) struct Archive {
+    group: Group,
+    names: Names,
+    options: Live<Options>,
+    pub(crate) reader: Arc<Reader>,
+    failures: Arc<Failures>,
+    backup: Arc<Progress>,
+    /// Why this member's last check of its bucket failed.
+    bucket_error: Mutex<Option<String>>,
+    /// Closed unless this member leads.
+    detaches: Mutex<mpsc::Sender<Detach>>,
+}
+
+impl Archive {
+    pub(crate) fn new(
+        group: Group,
+        names: Names,
+        options: Live<Options>,
+        reader: Arc<Reader>,
+    ) -> Archive {
+        Archive {
+            group,
+            names,
+            options,
+            reader,
+            failures: Arc::default(),
+            backup: Arc::default(),
+            bucket_error: Mutex::default(),
+            detaches: Mutex::new(mpsc::channel(1).0),
+        }
+    }
+
+    /// What this member knows. It reads the disk.
+    pub(crate) fn status(&self, with_topics: bool) -> Result<ArchiveStatus, Error> {
+        let now_ms = self.group.clock().now_ms();
+        let mut status = raftmq_archive::status(&self.reader, now_ms, with_topics)?;
+        status.bucket_error.clone_from(&self.bucket_error.lock());
+        if self.group.serves() {
+            status.upload_error = self.failures.first().map(|it| it.to_string());
+            if let Some(backup) = &mut status.backup {
+                self.backup.report(backup);
+            }
+        }
+        Ok(status)
+    }
+
+    /// Why the log waits for the bucket, as far as this member knows.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        let failure = self.failures.first().filter(|_| self.group.serves());
+        let failure = failure.map(|it| it.to_string());
+        let mut backup = BackupStatus::default();
+        self.backup.report(&mut backup);
+        let failure = failure.or(backup.error);
+        failure.or_else(|| self.bucket_error.lock().clone())
+    }
+
+    /// Handles `RAFT_ARCHIVE_STATUS` (41033).
+    pub(crate) async fn report(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        let with_topics = request.ext_fields.get("topics") != Some("false");
+        let archive = Arc::clone(self);
+        let status = spawn_blocking(move || archive.status(with_topics)).await;
+        let status = status.map_err(|_ended| Refusal::ending())?;
+        let status = status.map_err(|error| Refusal::error(error.to_string()))?;
+        Ok(RemotingCommand::success().with_body(to_json(&status)))
+    }
+
+    /// `None` while the group has no archive whose marker could be looked for.
+    async fn check_bucket(&self, within: Duration) -> Option<Result<(), String>> {
+        let storage = self.reader.storage();
+        let settings = rows::settings(&storage.state).ok()??;
+        if settings.marker.is_empty() && storage.bucket.is_configured() {
+            return None;
+        }
+        let (url, seconds) = (storage.bucket.url(), within.as_secs());
+        Some(
+            match timeout(within, marker::check(&storage.bucket, &settings)).await {
+                Ok(checked) => checked.map_err(|error| error.to_string()),
+                Err(_elapsed) => Err(format!("{url} has not responded within {seconds} s")),
+            },
+        )
+    }
+
+    /// Runs on every member, until it is dropped.
+    pub(crate) async fn run_checks(self: Arc<Self>) {
+        loop {
+            let checked = self.check_bucket(CHECK_WITHIN).await;
+            let pause = match checked {
+                Some(Ok(())) => CHECK_PERIOD.min(self.options.get().delete_delay),
+                _ => RECHECK_PERIOD,
+            };
+            let error = checked.and_then(Result::err);
+            let before = std::mem::replace(&mut *self.bucket_error.lock(), error.clone());
+            match (before, error) {
+                (None, Some(error)) => tracing::warn!(error, "this member cannot use the archive"),
+                (Some(_), None) => tracing::info!("the archive's problem on this member is over"),
+                _ => {}
+            }
+            sleep(pause.max(RECHECK_PERIOD)).await;
+        }
+    }
+
+    /// Handles `RAFT_DETACH_ARCHIVE` (41034).
+    pub(crate) async fn detach(&self) -> Outcome {
+        let settings = rows::settings(&self.reader.storage().state);
+        if settings.is_ok_and(|it| it.is_none()) {
+            return Ok(RemotingCommand::success());
+        }
+        if self.check_bucket(DETACH_CHECK_WITHIN).await == Some(Ok(())) {
+            return Err(Refusal::invalid(
+                "the leader can reach this archive, and would create it again: first remove or \
+                 change archiveUrl on all members",
+            ));
+        }
+        let (reply, outcome) = oneshot::channel();
+        let detaches = self.detaches.lock().clone();
+        drop(detaches.send(reply).await);
+        match outcome.await {
+            Ok(Ok(())) => Ok(RemotingCommand::success()),
+            Ok(Err(Error::Deposed)) | Err(_) => Err(Refusal::error(
+                "the leader has changed during the detachment; repeat it",
+            )),
+            Ok(Err(error)) => Err(Refusal::error(error.to_string())),
+        }
+    }
+}
+
+impl LeaderService for Archive {
+    fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let host = Arc::new(Leader {
+                group: self.group.clone(),
+                leadership,
+                options: self.options.clone(),
+            });
+            let marker = Marker {
+                cluster: self.names.cluster.clone(),
+                broker_name: self.names.broker.clone(),
+                ..Marker::default()
+            };
+            let (requests, detaches) = mpsc::channel(1);
+            *self.detaches.lock() = requests;
+            let (storage, failures) = (self.reader.storage(), Arc::clone(&self.failures));
+            let backup = Backup::new(storage.clone(), Arc::clone(&host), Arc::clone(&self.backup));
+            let archiver = Archiver::new(storage.clone(), host, marker, failures);
+            // The leader's other services share one task, which signing a pack would hold up.
+            // Dropping the set ends both with the leadership.
+            let mut tasks = JoinSet::new();
+            tasks.spawn(archiver.run(detaches).in_current_span());
+            tasks.spawn(Box::pin(backup.run()).in_current_span());
+            tasks.join_all().await;
+        })
+    }
+}
