@@ -5,10 +5,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use raftmq_tests::disk::{Disk, fill, relieve};
 use raftmq_tests::link::Links;
-use raftmq_tests::segments::{file, require_identical};
+use raftmq_tests::segments::{file, last_entry, require_identical, starts};
 use raftmq_tests::standby;
-use raftmq_tests::wait::wait_for;
+use raftmq_tests::wait::wait_ok;
 
+use crate::SEGMENT;
 use crate::traffic::{MIB, STEP, WITHIN, disks_of, flow, start, to_leader};
 
 /// It makes the primary neither trim nor wait. With space again, it is seeded with the same bytes.
@@ -22,16 +23,24 @@ pub(crate) fn full() -> Result<()> {
         fill(store, 24 * MIB)?;
     }
     let leader = cluster.wait_leader()?;
-    let segment = |start| file(&cluster.members[leader].commit_log(), start);
+    let first = file(&cluster.members[leader].commit_log(), 0);
     flow(&mut broker, 60)?;
     standby::wait_lag(&cluster, |lag| lag > Duration::from_secs(2))?;
-    ensure!(segment(0).exists(), "the primary was trimmed");
+    ensure!(first.exists(), "the primary was trimmed");
 
-    // The others follow the trim as it frees their disks. This one is overtaken by it.
-    let beyond = segment(32 * MIB);
+    // The others follow the trim as it frees their disks, or are seeded. This one is overtaken.
     cluster.kill(3)?;
+    let (_, end) = last_entry(&cluster.members[3].commit_log())?;
     fill(&cluster.members[leader].store, 44 * MIB)?;
-    wait_for("a trim", WITHIN, STEP, || (!beyond.exists()).then_some(()))?;
+    // The full leader hands over, and a voter with space deletes its segments seconds later. Until
+    // then it could send the trimmed entries.
+    for voter in &cluster.members[..3] {
+        wait_ok("every voter to delete what n3 lacks", WITHIN, STEP, || {
+            let begin = starts(&voter.commit_log())?.first().copied();
+            ensure!(begin > Some(end + SEGMENT), "{begin:?}, n3 ends at {end}");
+            Ok(())
+        })?;
+    }
     for store in stores.iter().chain([&cluster.members[leader].store]) {
         relieve(store)?;
     }

@@ -177,6 +177,8 @@ struct Receiver {
     told: Instant,
     /// The last source that did not begin in time: another one is preferred.
     silent: Option<u64>,
+    /// The source of the last attempt, and the number of its copy.
+    copy: Option<(u64, u64)>,
 }
 
 /// Why an attempt ended.
@@ -225,6 +227,7 @@ impl Receiver {
             folder,
             told: Instant::now(),
             silent: None,
+            copy: None,
         })
     }
 
@@ -253,6 +256,11 @@ impl Receiver {
         let (source, may_replace_log) = self.source().await?;
         let link = self.network.bulk(source);
         let begun = self.folder.begun()?;
+        // A copy that is not resumed would keep its source from deleting segments for a minute.
+        let is_resumed = |copy: &mut (u64, u64)| copy.0 == source && Some(copy.1) == begun;
+        if let Some((former, seed)) = self.copy.take_if(|copy| !is_resumed(copy)) {
+            self.release(former, seed).await;
+        }
         let request = pb::SeedBeginRequest {
             hello: Some(self.network.identity.hello(source)),
             seed: begun.unwrap_or_default(),
@@ -263,6 +271,7 @@ impl Receiver {
             return Err(Stop::Again(format!("n{source} does not copy its state")));
         };
         let plan = plan?.into_inner();
+        self.copy = Some((source, plan.seed));
         let goal = self.check(&plan)?;
         // The small files below need some space. What is lacking beyond that is reported later.
         self.folder.make_room(0, 0)?;
