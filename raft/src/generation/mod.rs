@@ -202,6 +202,7 @@ impl Generations {
             lag_ms,
             group_ms: None,
             skew_ms: 0,
+            abstains: false,
         };
         if let Some(tail) = &state.tail {
             reply.is_halted = state.standing.halts;

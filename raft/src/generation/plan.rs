@@ -7,7 +7,7 @@ use raftmq_store::LogId;
 use super::rules::{FOUNDER_MAX, ROUND_MAX, contains, generation_of, needed, round_of};
 use crate::encoding::from_membership;
 use crate::members::names;
-use crate::pb::GenerationReply;
+use crate::pb::{GenerationReply, Promise};
 use crate::read_index::is_quorum;
 use crate::regions::Layout;
 
@@ -24,6 +24,24 @@ pub enum TakeoverError {
         "{0}, so the primary region is not lost. Use mqadmin switchRegion, or stop its members"
     )]
     PrimaryRuns(String),
+    /// The primary has no leader, but a quorum of its members, whose logs are more recent.
+    #[error(
+        "{running} of the primary region respond, but elect no leader without the vote of \
+         {abstaining}, which may have lost entries. Start its other members, or take over with \
+         the config file of one that responds. To take over here, which may lose more, stop them"
+    )]
+    PrimaryAbstains {
+        /// The primary's members that run.
+        running: String,
+        /// Those among them that do not vote.
+        abstaining: String,
+    },
+    /// Members have promised another takeover, and may commit in its generation.
+    #[error(
+        "another takeover is running with {0}. --minority only continues without members that \
+         are lost; wait for that takeover, and run the command again if it fails"
+    )]
+    Contested(String),
     /// Too few of the region's members respond.
     #[error(
         "a takeover needs a majority of {members}, and only {usable} can take part. Start the \
@@ -92,13 +110,23 @@ pub(super) fn require_lost(reports: &Reports, region: &str) -> Result<(), Takeov
     let running: BTreeSet<u64> = running.map(|(id, _)| *id).collect();
     let known = current().max_by_key(|(_, it)| entry(it.membership_at));
     let membership = known.and_then(|(_, it)| from_membership(it.membership.clone()?).ok());
-    match membership.is_some_and(|it| is_quorum(it.get_joint_config(), &running)) {
-        true => Err(TakeoverError::PrimaryRuns(format!(
-            "{} respond and can elect a leader",
-            names(running.into_iter())
-        ))),
-        false => Ok(()),
-    }
+    let Some(membership) = membership.filter(|it| is_quorum(it.get_joint_config(), &running))
+    else {
+        return Ok(());
+    };
+    let (abstaining, voting): (BTreeSet<u64>, _) =
+        running.iter().partition(|id| reports[*id].abstains);
+    // Once all voters respond, those that abstain agree on the longest log.
+    let can_elect = is_quorum(membership.get_joint_config(), &voting)
+        || membership.voter_ids().all(|id| running.contains(&id));
+    let running = names(running.into_iter());
+    Err(match can_elect {
+        true => TakeoverError::PrimaryRuns(format!("{running} respond and can elect a leader")),
+        false => TakeoverError::PrimaryAbstains {
+            running,
+            abstaining: names(abstaining.into_iter()),
+        },
+    })
 }
 
 /// A round above any that these members have seen. A majority remembers each round that has founded
@@ -171,6 +199,31 @@ pub(super) fn plan(
     })
 }
 
+/// The plan for the members that have halted for `promise`, given the responses to it.
+///
+/// A member that rejects the promise has made another. A minority must not continue without it:
+/// both takeovers would acknowledge sends, until the later generation fences the other.
+pub(super) fn plan_halted(
+    mut reports: Reports,
+    promise: Promise,
+    region: &str,
+    allows_minority: bool,
+) -> Result<TakeoverPlan, TakeoverError> {
+    let rivals = reports.iter().filter(|(_, it)| it.promise != Some(promise));
+    let rivals: Vec<u64> = rivals.map(|(id, _)| *id).collect();
+    reports.retain(|_, it| is_halted_for(it, promise));
+    plan(&reports, region, allows_minority && rivals.is_empty()).map_err(|_too_few| {
+        match rivals.is_empty() {
+            true => TakeoverError::Interrupted("too few members have halted".to_owned()),
+            false => TakeoverError::Contested(names(rivals.into_iter())),
+        }
+    })
+}
+
+pub(super) fn is_halted_for(report: &GenerationReply, promise: Promise) -> bool {
+    report.is_halted && report.promise == Some(promise)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -231,6 +284,40 @@ mod tests {
         assert!(matches!(rejected, Err(TakeoverError::NoMajority { .. })));
         assert_eq!(plan(&reports, "west", true).unwrap().voters, [4].into());
         assert!(plan(&reports, "north", true).is_err());
+    }
+
+    #[test]
+    fn a_minority_does_not_continue_without_members_of_a_concurrent_takeover() {
+        let [own, rival] = [7, 8].map(|lineage| Promise { round: 1, lineage });
+        let voters = |promises: &[(u64, Promise)]| {
+            let halted = |(id, promise): &(u64, Promise)| {
+                let (id, mut report) = report(*id, &[(1, 9)], (1, 9));
+                (report.is_halted, report.promise) = (true, Some(*promise));
+                (id, report)
+            };
+            let reports = promises.iter().map(halted).collect();
+            plan_halted(reports, own, "west", true).map(|plan| plan.voters)
+        };
+        assert_eq!(voters(&[(5, own)]), Ok([5].into()));
+        let contested = voters(&[(3, rival), (4, rival), (5, own)]);
+        assert_eq!(contested, Err(TakeoverError::Contested("n3, n4".into())));
+        let majority = voters(&[(3, rival), (4, own), (5, own)]);
+        assert_eq!(majority, Ok([3, 4, 5].into()));
+    }
+
+    #[test]
+    fn a_member_that_abstains_elects_nobody_until_all_voters_respond() {
+        let verdict = |ids: &[u64]| {
+            let running = |id: &u64| {
+                let (id, mut report) = report(*id, &[(1, 9)], (1, 9));
+                (report.is_running, report.abstains) = (true, id == 1);
+                (id, report)
+            };
+            let rejection = require_lost(&ids.iter().map(running).collect(), "west");
+            rejection.unwrap_err().to_string()
+        };
+        assert!(verdict(&[0, 1, 3]).contains("no leader without the vote of n1,"));
+        assert!(verdict(&[0, 1, 2, 3]).contains("can elect a leader"));
     }
 
     #[test]

@@ -6,7 +6,10 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plan::{Reports, TakeoverError, TakeoverPlan, next_round, plan, require_lost};
+use super::plan::{
+    Reports, TakeoverError, TakeoverPlan, is_halted_for, next_round, plan, plan_halted,
+    require_lost,
+};
 use super::rules;
 use crate::network::{Identity, Lane, Links, OUTSIDER, random};
 use crate::options::GroupOptions;
@@ -60,10 +63,8 @@ impl Takeover {
             let promise = pb::Promise { round, lineage };
             let local = reports.iter().filter(|(_, it)| it.region == self.region);
             let local: Vec<u64> = local.map(|(id, _)| *id).collect();
-            let halted = self.halt(&local, promise).await;
-            let plan = plan(&halted, &self.region, self.allows_minority).map_err(|_too_few| {
-                interrupted("too few members have halted, or another takeover is running")
-            })?;
+            let responses = self.halt(&local, promise).await;
+            let plan = plan_halted(responses, promise, &self.region, self.allows_minority)?;
             let order = Action::Found(pb::Founding {
                 promise: Some(promise),
                 voters: plan.voters.iter().copied().collect(),
@@ -88,13 +89,15 @@ impl Takeover {
         plan(reports, &self.region, self.allows_minority)
     }
 
-    /// The reports of those members that have halted for this takeover in time.
+    /// The members' responses to the promise, once all have halted for it or the time is up.
     async fn halt(&self, members: &[u64], promise: pb::Promise) -> Reports {
-        let began = Instant::now();
+        let (began, mut reports) = (Instant::now(), Reports::new());
         loop {
-            let mut reports = self.ask(members, Action::Prepare(promise)).await;
-            reports.retain(|_, it| it.is_halted && it.promise == Some(promise));
-            if reports.len() == members.len() || began.elapsed() >= HALT_WITHIN {
+            // A rejection stays: that member is silent while it restarts for the other takeover.
+            reports.retain(|_, it| it.promise != Some(promise));
+            reports.append(&mut self.ask(members, Action::Prepare(promise)).await);
+            let halted = reports.values().filter(|it| is_halted_for(it, promise));
+            if halted.count() == members.len() || began.elapsed() >= HALT_WITHIN {
                 return reports;
             }
             sleep(POLL_PAUSE).await;

@@ -236,8 +236,9 @@ pub(crate) struct Peer {
 
 /// Logs a refusal once and turns any failure of a request to `address` into openraft's "try again after a while".
 fn failed(identity: &Identity, link: &Link, address: &str, status: &Status) -> Unreachable {
+    let is_joining = status.message().ends_with(super::identity::SEPARATED);
     match status.code() {
-        Code::FailedPrecondition | Code::InvalidArgument | Code::DataLoss => {
+        Code::FailedPrecondition | Code::InvalidArgument | Code::DataLoss if !is_joining => {
             let complaint = format!(
                 "member {} at {address} refused: {}",
                 link.member(),

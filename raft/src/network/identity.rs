@@ -36,6 +36,10 @@ const FORMER_MAX: usize = 8;
 const LATE: Duration = Duration::from_secs(1);
 /// How long a member id stays contested after two processes were heard with it.
 const CONTEST: Duration = Duration::from_secs(10);
+/// How long generations may differ before an operator has to act. Members join one by one.
+const JOIN_WITHIN: Duration = Duration::from_secs(30);
+/// The end of a rejection during that time.
+pub(super) const SEPARATED: &str = "a takeover separates them";
 
 /// This member, as its peers know it.
 pub(crate) struct Identity {
@@ -51,6 +55,8 @@ pub(crate) struct Identity {
     cut_marker: Option<PathBuf>,
     peers: Mutex<HashMap<u64, PeerProcess>>,
     complaints: Mutex<HashMap<String, Instant>>,
+    /// The first and the last of the current series of requests from other generations.
+    separated: Mutex<Option<(Instant, Instant)>>,
 }
 
 /// The processes that spoke for one member id.
@@ -82,6 +88,7 @@ impl Identity {
             cut_marker: None,
             peers: Mutex::default(),
             complaints: Mutex::default(),
+            separated: Mutex::default(),
         }
     }
 
@@ -136,21 +143,32 @@ impl Identity {
 
     /// Rejects a request from another generation.
     pub(crate) fn require_generation(&self, hello: &pb::Hello) -> Result<(), Status> {
-        if self.lineage.admits(hello) {
-            return Ok(());
+        match self.lineage.admits(hello) {
+            true => Ok(()),
+            false => Err(self.reject_generation(hello, Instant::now())),
         }
-        let complaint = format!(
-            "member {} is in generation {} and member {} in generation {}: a takeover separates \
-             them. If this lasts, repeat the takeover, or salvage the member that it left behind",
+    }
+
+    fn reject_generation(&self, hello: &pb::Hello, now: Instant) -> Status {
+        let mut complaint = format!(
+            "member {} is in generation {} and member {} in generation {}: {SEPARATED}",
             hello.from,
             hello.generation,
             self.id,
             self.lineage.number()
         );
-        if self.should_log(&complaint) {
-            tracing::warn!(group = %self.group, member = self.id, "rejected: {complaint}");
+        let mut separated = self.separated.lock();
+        let series = separated.filter(|(_, last)| now.duration_since(*last) < JOIN_WITHIN);
+        let first = series.map_or(now, |(first, _)| first);
+        *separated = Some((first, now));
+        drop(separated);
+        if now.duration_since(first) >= JOIN_WITHIN {
+            complaint += ". Repeat the takeover, or salvage the member that it left behind";
+            if self.should_log(&complaint) {
+                tracing::warn!(group = %self.group, member = self.id, "rejected: {complaint}");
+            }
         }
-        Err(Status::failed_precondition(complaint))
+        Status::failed_precondition(complaint)
     }
 
     /// CRC of the first entry of the log. It never changes once it is there.
@@ -373,6 +391,17 @@ mod tests {
         assert!(refused(hello(0, 2, 7)).contains("a request for member 2 to member 1"));
         assert!(refused(hello(1, 1, 7)).contains("two processes have this dLegerSelfId"));
         assert!(refused(me.hello(1)).contains("its own request came back"));
+    }
+
+    #[test]
+    fn another_generation_needs_an_operator_only_if_it_lasts() {
+        let (me, start) = (identity(), Instant::now());
+        let is_quiet = |second| {
+            let at = start + Duration::from_secs(second);
+            let rejection = me.reject_generation(&hello(0, 1, 7), at);
+            rejection.message().ends_with(SEPARATED)
+        };
+        assert_eq!([0, 20, 40, 100].map(is_quiet), [true, true, false, true]);
     }
 
     /// A restart is silent; two processes that speak in turns are both refused until one is quiet.

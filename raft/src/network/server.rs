@@ -547,6 +547,7 @@ impl pb::raft_server::Raft for Service {
         Ok(Response::new(pb::GenerationReply {
             group_ms: clock.agreed_ms(),
             skew_ms: clock.skew_ms(),
+            abstains: self.parts.voter_state.borrow().abstains(),
             ..reply
         }))
     }
