@@ -49,9 +49,13 @@ pub(crate) fn is_transient(status: &Status) -> bool {
 
 /// The response if it reports success.
 pub(crate) fn check(response: RemotingCommand) -> Result<RemotingCommand> {
-    if response.code == response::SUCCESS {
-        return Ok(response);
+    match response.code {
+        response::SUCCESS => Ok(response),
+        _ => Err(of_rejection(response)),
     }
+}
+
+pub(crate) fn of_rejection(response: RemotingCommand) -> Status {
     let code = match Reason::of(&response) {
         Reason::Busy => Code::TooManyRequests,
         Reason::Forbidden => Code::Forbidden,
@@ -73,5 +77,5 @@ pub(crate) fn check(response: RemotingCommand) -> Result<RemotingCommand> {
         _ => Code::InternalServerError,
     };
     let unexplained = || format!("the broker responded with code {}", response.code);
-    Err(code.because(response.remark.unwrap_or_else(unexplained)))
+    code.because(response.remark.unwrap_or_else(unexplained))
 }

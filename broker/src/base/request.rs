@@ -9,6 +9,7 @@ use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::{FRONT_FIELD, Header, HeaderError};
 use raftmq_proto::reason::{self, Reason};
 use raftmq_remoting::{Responder, Session, audit};
+use tokio::sync::Semaphore;
 
 use super::access::Access;
 use super::counters::Requests;
@@ -22,6 +23,11 @@ pub(crate) const NOT_LEADER_FIELD: &str = "raftmqNotLeader";
 
 /// After so long the Go client does not wait for an answer any more.
 const GO_GIVES_UP: Duration = Duration::from_millis(3500);
+
+/// How long a quota's rejection of a send takes. No client backs off by itself.
+pub(crate) const THROTTLE: Duration = Duration::from_secs(1);
+/// Bounds the rejections that wait for that time without their requests, of about 1 KiB each.
+static THROTTLED: Semaphore = Semaphore::const_new(32 * 1024);
 
 /// Why a request is not done: the wire code and the text that goes with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -287,10 +293,25 @@ impl PendingRequest {
             }
         }
         match self.sink {
-            Sink::Connection(responder) => {
+            Sink::Connection(mut responder) => {
                 // Remoting clients get RocketMQ's header.
                 if answer.code != response::SUCCESS && !is_from_front(&self.request) {
                     answer.ext_fields.remove(reason::FIELD);
+                }
+                // The leader has little room to delay a rejection while a follower keeps the
+                // request. Here the request is dropped first.
+                if is_throttled(&self.request, &answer)
+                    && self.arrived.elapsed() < THROTTLE
+                    && let Ok(permit) = THROTTLED.try_acquire()
+                {
+                    responder.hold(None);
+                    let due = tokio::time::sleep_until((self.arrived + THROTTLE).into());
+                    let _task = spawn(async move {
+                        due.await;
+                        reply(responder, answer);
+                        drop(permit);
+                    });
+                    return;
                 }
                 if !is_taken_for_success(&self.request, &answer) {
                     return reply(responder, answer);
@@ -353,6 +374,16 @@ impl PendingRequest {
             Err(refusal) => self.refuse(refusal),
         }
     }
+}
+
+/// Whether a quota has rejected a send that its client would repeat at once. A gRPC front delays
+/// the rejection itself.
+fn is_throttled(request: &RemotingCommand, answer: &RemotingCommand) -> bool {
+    use request::{SEND_BATCH_MESSAGE, SEND_MESSAGE, SEND_MESSAGE_V2};
+    answer.code == response::FLOW_CONTROL
+        && [SEND_MESSAGE, SEND_MESSAGE_V2, SEND_BATCH_MESSAGE].contains(&request.code)
+        && !request.is_oneway()
+        && !is_from_front(request)
 }
 
 /// Whether a client would lose a message because of a failure. The Go client takes every answer to a message that it gives back for

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::pull_sys_flag;
@@ -12,7 +13,7 @@ use crate::group::parts;
 use crate::pop::pop;
 use crate::support::{Member, until};
 
-fn quota(subject: &str, rate: &str, value: &str) -> RemotingCommand {
+pub(crate) fn quota(subject: &str, rate: &str, value: &str) -> RemotingCommand {
     command(
         request::RAFT_UPDATE_QUOTA,
         &[("subject", subject), (rate, value)],
@@ -51,6 +52,20 @@ async fn sends_are_delayed_and_then_rejected_by_any_leader() {
     let leader = others.iter().find(|it| it.leads()).unwrap_or(&former);
     assert_eq!(leader.group().store().state.next_offset("Closed", 0), 0);
     assert!(leader.info().await["quotaRejects"].contains("Topic:Closed"));
+}
+
+/// The leader has room to delay only seven of these rejections.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_through_a_follower_gets_no_early_rejection() {
+    let (leader, others) = parts(Member::start_three().await).await;
+    leader.group().raise_feature_level().await;
+    succeeds(&leader, quota("Topic:T", "sendBytes", "0")).await;
+    let flood = (0..16).map(async |_| {
+        let began = Instant::now();
+        let code = send(&others[0], "T", 0, vec![0; 1 << 20]).await.code;
+        (code, began.elapsed() >= Duration::from_secs(1))
+    });
+    assert_eq!(join_all(flood).await, [(response::FLOW_CONTROL, true); 16]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,7 +13,7 @@ use raftmq_proto::message::id::parse_offset_message_id;
 use raftmq_proto::message::properties;
 use raftmq_proto::reason::Reason;
 use raftmq_scaling::layout::{self, Layout};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::names;
 use crate::call::Call;
@@ -30,6 +30,8 @@ const MESSAGES_MAX: usize = 1024;
 const ATTEMPTS_MAX: usize = 3;
 /// Between attempts while a topic is being resized.
 const RESIZE_PAUSE: Duration = Duration::from_millis(50);
+/// How long a quota's rejection takes, as for remoting clients. Otherwise a flood is a busy loop.
+const THROTTLE: Duration = Duration::from_secs(1);
 
 /// The messages of one request.
 struct Batch {
@@ -80,11 +82,20 @@ pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageRes
                 .ext_fields
                 .insert_display(layout::FIELD, current.map_or(0, |it| it.number));
         }
+        let began = Instant::now();
         let outcome = cluster.invoke(&share.broker, request, &call.caller, call.deadline);
         let outcome = outcome.await;
         let (is_unstored, is_route_stale) = match &outcome {
             Ok(response) if response.code == response::SUCCESS => {
                 return batch.receipts(&share.broker, response);
+            }
+            Ok(response) if response.code == response::FLOW_CONTROL => {
+                drop(batch);
+                // The other half of the calls is left to other clients.
+                if !call.front.limits.calls.is_half_used() {
+                    Box::pin(sleep_until(call.deadline.min(began + THROTTLE))).await;
+                }
+                return Err(status::of_rejection(outcome?));
             }
             Ok(response) if response.ext_fields.get(layout::FIELD).is_some() => {
                 told = response

@@ -1,9 +1,11 @@
 //! Messages between the two protocols, and their types.
 
 use std::io::Read as _;
+use std::time::Instant;
 
 use flate2::Compression;
 use flate2::read::GzEncoder;
+use futures::future::join_all;
 use raftmq_grpc::v2::*;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -15,6 +17,8 @@ use raftmq_proto::message::{properties, sys_flag};
 use super::client::{code, message, plain, resource, system};
 use super::nodes::Node;
 use crate::calls::{pull_header, send_header};
+use crate::quotas::quota;
+use crate::support::until;
 
 pub(super) const BODY_MAX: usize = 4 * 1024 * 1024;
 
@@ -157,4 +161,22 @@ async fn only_a_message_type_that_an_operator_set_is_checked() {
         let route = client.route(topic).await;
         assert_eq!(route.message_queues[0].accept_message_types, types);
     }
+}
+
+/// The leader has room to delay only seven of these rejections.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_over_a_quota_gets_no_early_rejection() {
+    let node = Node::single("").await;
+    node.create_topic("T", "").await;
+    let closed = || node.remoting(quota("Topic:T", "sendBytes", "0"));
+    until("the quota", async || closed().await.code == 0).await;
+    let client = node.client("c").await;
+    let flood = (0..16).map(async |_| {
+        let mut large = plain("large");
+        large.body = vec![0; 1 << 20].into();
+        let began = Instant::now();
+        let code = code(&client.try_send(vec![large]).await.status);
+        (code, began.elapsed().as_secs() >= 1)
+    });
+    assert_eq!(join_all(flood).await, [(Code::TooManyRequests, true); 16]);
 }

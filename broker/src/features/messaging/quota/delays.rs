@@ -12,7 +12,7 @@ use super::bucket::Amount;
 use super::ledger::{Direction, Ledger, Name};
 
 /// The longest delay. RocketMQ's clients give up after 3 s, and ours retries after 1.5 s.
-pub(crate) const DELAY_MAX: Duration = Duration::from_secs(1);
+pub(crate) const DELAY_MAX: Duration = crate::base::request::THROTTLE;
 /// Bytes that wait for one account, and separately for its rejection.
 const ACCOUNT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bytes of all accounts. Waiting requests take the memory budget of everyone's connections.
@@ -34,7 +34,7 @@ pub(super) enum Decision {
     Pass,
     /// The caller has to [`hold`](Delays::hold) the send.
     Wait(Ticket),
-    /// Not even the rejection has room to wait.
+    /// Not even the rejection has room to wait here. The client's listener delays it instead.
     Reject(Name),
 }
 
