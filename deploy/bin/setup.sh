@@ -35,6 +35,25 @@ apt() {
     fi
 }
 
+# The archive's tests need an S3 server, which Debian does not package. Without it they are skipped.
+# Version 4.18 works too, but accepts no write in its first 15 s.
+install_seaweedfs() {
+    local installer scratch
+    for installer in micromamba mamba conda; do
+        has "$installer" || continue
+        echo "setup: installing SeaweedFS with $installer"
+        mkdir -p "$CACHE/seaweedfs"
+        scratch="$(mktemp -d "$CACHE/seaweedfs/unfinished-XXXXXX")"
+        if "$installer" create -qy -p "$scratch/env" --override-channels -c conda-forge seaweedfs=4.09; then
+            cp -L "$scratch/env/bin/weed" "$scratch/weed"
+            mv "$scratch/weed" "$CACHE/seaweedfs/weed"
+        fi
+        rm -rf "$scratch"
+        break
+    done
+    "$PROJECT/tests/seaweedfs.sh" find > /dev/null || echo "setup: the archive's tests will be skipped"
+}
+
 need gcc gcc
 need g++ g++
 need ps procps
@@ -108,5 +127,6 @@ if $TESTS; then
     if ! has java || [ "$(java -version 2>&1 | sed -nE '1s/.*"(1\.)?([0-9]+).*/\2/p')" -lt 11 ]; then
         die "java is missing or older than 11"
     fi
+    "$PROJECT/tests/seaweedfs.sh" find > /dev/null 2>&1 || install_seaweedfs
 fi
 echo "setup: rustc $FOUND, $(gcc --version | head -1)$($TESTS && echo ", $(java -version 2>&1 | head -1), $(go version)")"

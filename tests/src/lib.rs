@@ -17,6 +17,7 @@
 //!
 //! Nothing in here knows how the broker works; it may only start it, stop it, talk to it and read its files.
 
+pub mod archive;
 pub mod binaries;
 pub mod calls;
 pub mod chaos;
@@ -49,6 +50,7 @@ pub mod readback;
 pub mod record;
 pub mod registers;
 pub mod routes;
+pub mod s3;
 pub mod secure;
 pub mod segments;
 pub mod serial;

@@ -1,0 +1,197 @@
+//! An HTTP proxy in front of the S3 server, which counts, delays and breaks requests.
+
+use std::io::{BufReader, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+
+use super::http::Message;
+use crate::ports::free_port;
+use crate::wait::{pause, wait_for};
+
+const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n";
+
+/// What happens to every request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// It is served.
+    #[default]
+    Healthy,
+    /// It waits until the mode changes.
+    Stalled,
+    /// It gets the status 503.
+    Failing,
+    /// It takes effect, and its connection is closed without a response.
+    LosingResponses,
+}
+
+/// Where a [`Trap`] holds a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// Before the server. Once released, it takes effect even if its sender is dead.
+    Request,
+    /// After it has taken effect.
+    Response,
+}
+
+/// Sums since the start.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Counts {
+    /// Requests that have arrived.
+    pub requests: u64,
+    /// Bytes of packs that the server has stored.
+    pub uploaded: u64,
+    /// Bytes of packs that it has returned.
+    pub downloaded: u64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    mode: Mode,
+    delay: Duration,
+    counts: Counts,
+    /// The method and stage of the next request for a pack that is to be held.
+    armed: Option<(&'static str, Stage)>,
+    /// The path of the request that is being held.
+    held: Option<String>,
+    is_closed: bool,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.lock());
+        self.changed.notify_all();
+    }
+
+    fn wait_while(&self, holds: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
+        let waits = |state: &mut State| holds(state) && !state.is_closed;
+        let waited = self.changed.wait_while(self.lock(), waits);
+        waited.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pass(&self, request: &Message, stage: Stage) {
+        let (method, path, mut state) = (request.word(0), request.word(1), self.lock());
+        if path.contains("/pack/") && state.armed == Some((method, stage)) {
+            (state.armed, state.held) = (None, Some(path.to_owned()));
+            drop(state);
+            drop(self.wait_while(|state| state.held.as_deref() == Some(path)));
+        }
+    }
+}
+
+/// Listens on loopback until it is dropped.
+#[derive(Debug)]
+pub struct Proxy {
+    shared: Arc<Shared>,
+    pub(super) port: u16,
+}
+
+/// Holds one request until it is dropped.
+#[derive(Debug)]
+pub struct Trap<'a>(&'a Shared);
+
+impl Trap<'_> {
+    /// Waits for the request, and returns its path.
+    pub fn wait(&self) -> Result<String> {
+        let (within, step) = (Duration::from_secs(60), Duration::from_millis(5));
+        wait_for("a request to hold", within, step, || {
+            self.0.lock().held.clone()
+        })
+    }
+}
+
+impl Drop for Trap<'_> {
+    fn drop(&mut self) {
+        self.0.change(|it| (it.armed, it.held) = (None, None));
+    }
+}
+
+impl Proxy {
+    pub(super) fn start(server: u16) -> Result<Proxy> {
+        let (port, shared) = (free_port()?, Arc::<Shared>::default());
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+        let own = Arc::clone(&shared);
+        std::thread::spawn(move || {
+            let clients = listener.incoming().flatten();
+            for client in clients.take_while(|_| !own.lock().is_closed) {
+                let shared = Arc::clone(&own);
+                // An error closes the connection, which is how the client learns of it.
+                std::thread::spawn(move || relay(&client, server, &shared).ok());
+            }
+        });
+        Ok(Proxy { shared, port })
+    }
+
+    /// Applies from now on, and to stalled requests.
+    pub fn set_mode(&self, mode: Mode) {
+        self.shared.change(|state| state.mode = mode);
+    }
+
+    /// Adds this time to every request.
+    pub fn set_delay(&self, delay: Duration) {
+        self.shared.change(|state| state.delay = delay);
+    }
+
+    /// Holds the next request of this method for a pack.
+    pub fn trap(&self, method: &'static str, stage: Stage) -> Trap<'_> {
+        self.shared.change(|it| it.armed = Some((method, stage)));
+        Trap(&self.shared)
+    }
+
+    /// See [`Counts`].
+    pub fn counts(&self) -> Counts {
+        self.shared.lock().counts
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.shared.change(|state| state.is_closed = true);
+        // Wakes the listener's thread.
+        drop(TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)));
+    }
+}
+
+fn relay(mut client: &TcpStream, server: u16, shared: &Shared) -> Result<()> {
+    let server = &TcpStream::connect((Ipv4Addr::LOCALHOST, server))?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let (mut requests, mut responses) = (BufReader::new(client), BufReader::new(server));
+    loop {
+        let request = Message::read(&mut requests, true)?;
+        shared.lock().counts.requests += 1;
+        let state = shared.wait_while(|state| state.mode == Mode::Stalled);
+        let (mode, delay) = (state.mode, state.delay);
+        drop(state);
+        pause(delay);
+        if mode == Mode::Failing {
+            client.write_all(UNAVAILABLE)?;
+            continue;
+        }
+        shared.pass(&request, Stage::Request);
+        request.write(&mut { server })?;
+        let response = Message::read(&mut responses, request.word(0) != "HEAD")?;
+        if request.word(1).contains("/pack/") && response.word(1).starts_with('2') {
+            let counts = &mut shared.lock().counts;
+            counts.uploaded += request.body.len() as u64;
+            counts.downloaded += response.body.len() as u64;
+        }
+        shared.pass(&request, Stage::Response);
+        if mode == Mode::LosingResponses {
+            bail!("the response is lost");
+        }
+        response.write(&mut client)?;
+    }
+}
