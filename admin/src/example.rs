@@ -15,6 +15,7 @@ const SAID: &[(&str, &str)] = &[
         "-f 192.168.0.1:10911 -t 192.168.0.4:10911 --passwords passwords.txt",
     ),
     ("deleteSubGroup", "-c RaftCluster -g GroupTest -r true"),
+    ("detachArchive", "-g RaftNode00"),
     ("doctor", ""),
     ("getBrokerConfig", "-c RaftCluster"),
     (

@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = &files![
     "view.js",
     "widgets.js",
     "pages/access.js",
+    "pages/archive.js",
     "pages/cluster.js",
     "pages/consumer.js",
     "pages/dead-letters.js",

@@ -7,6 +7,73 @@ import { language } from "./texts.js";
 /** `{}` matches any text. The first pattern that matches counts. */
 const FINDINGS = [
   [
+    "the leader of {} fails to write to the archive: {}",
+    "{0} 的 Leader 无法写入归档：{1}",
+  ],
+  [
+    "check the bucket, and the member's archive keys; until then the log is not trimmed, and a " +
+      "full disk rejects sends",
+    "检查存储桶和该成员的归档配置；恢复前日志不会清理，磁盘写满后将拒绝发送",
+  ],
+  ["a segment of {} has waited {} s for the archive", "{0} 的一个日志段已等待归档 {1} 秒"],
+  [
+    "raise archiveRateMax, or check the bandwidth to the bucket; the log is not trimmed meanwhile",
+    "调大 archiveRateMax，或检查到存储桶的带宽；在此期间日志不会清理",
+  ],
+  ["{} cannot read {} archived object(s): {}", "{0} 有 {1} 个归档对象无法读取：{2}"],
+  [
+    "put the objects back from a copy or an earlier version; or skip their messages with " +
+      "resetOffsetByTime or purgeTopic -e",
+    "从副本或历史版本恢复这些对象；或用 resetOffsetByTime、purgeTopic -e 跳过其中的消息",
+  ],
+  [
+    "{} archives {} queues, so its state grows quickly",
+    "{0} 归档了 {1} 个队列，状态数据增长很快",
+  ],
+  [
+    "archive at most {} queues per broker group: choose topics with reserve.time",
+    "每个 Broker 组最多归档 {0} 个队列：用 reserve.time 选择主题",
+  ],
+  ["the continuous backup of {} fails: {}", "{0} 的持续备份失败：{1}"],
+  ["the continuous backup of {} is {} s behind", "{0} 的持续备份落后 {1} 秒"],
+  [
+    "check the bandwidth to the bucket; a restore would lose that much",
+    "检查到存储桶的带宽；此时恢复会丢失这段时间的数据",
+  ],
+  [
+    "{} has archiveUrl, but archives nothing at feature level {}",
+    "{0} 配置了 archiveUrl，但特性级别 {1} 不支持归档",
+  ],
+  [
+    "upgrade all members, and let raftFeatureLevelMax allow {}",
+    "升级所有成员，并使 raftFeatureLevelMax 允许级别 {0}",
+  ],
+  [
+    "only some members of {} have archiveUrl, so it archives nothing",
+    "{0} 只有部分成员配置了 archiveUrl，因此未归档",
+  ],
+  [
+    "set archiveUrl on all members, and restart them one by one",
+    "在所有成员上配置 archiveUrl，并逐个重启",
+  ],
+  [
+    "{} has an archive, but its member at {} has no archiveUrl",
+    "{0} 已有归档，但成员 {1} 未配置 archiveUrl",
+  ],
+  [
+    "set archiveUrl there and restart it; to give up the history instead: mqadmin detachArchive",
+    "为其配置 archiveUrl 并重启；如要放弃历史消息：mqadmin detachArchive",
+  ],
+  [
+    "the member of {} at {} cannot use the archive: {}",
+    "{0} 的成员 {1} 无法使用归档：{2}",
+  ],
+  [
+    "check the bucket, and the member's archive keys; if the archive is lost for good: mqadmin " +
+      "detachArchive",
+    "检查存储桶和该成员的归档配置；如归档已永久丢失：mqadmin detachArchive",
+  ],
+  [
     "the broker groups of topic {} differ in {}: {}",
     "主题 {0} 在各 Broker 组中的 {1} 不一致：{2}",
   ],

@@ -20,7 +20,8 @@ export function rate(perSecond) {
 /** @param {number} size */
 export function bytes(size) {
   if (size < 1024) return `${size} B`;
-  return size < 2 ** 20 ? `${(size / 1024).toFixed(1)} KiB` : `${(size / 2 ** 20).toFixed(1)} MiB`;
+  const power = Math.min(Math.floor(Math.log2(size) / 10), 4);
+  return `${(size / 1024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB`;
 }
 
 /** @param {number | null | undefined} ms */

@@ -13,6 +13,15 @@ const TEXTS = {
   anywhere: ["Any address", "任意地址"],
   appended: ["Appended", "已追加"],
   applied: ["Applied", "已应用"],
+  archive: ["Archive", "归档"],
+  archiveBacklog: ["Waiting for upload", "待上传"],
+  archiveDropped: ["{0} messages were dropped unarchived", "{0} 条消息未归档即被丢弃"],
+  archiveLocation: ["Location", "位置"],
+  archiveNotCreated: ["Not created", "尚未创建"],
+  archiveOldest: ["Oldest archived message", "最早的归档消息"],
+  archived: ["Archived", "已归档"],
+  archivedMessages: ["Archived messages", "已归档消息数"],
+  archiving: ["Archiving", "归档中"],
   asTheLog: ["As the log", "与日志相同"],
   attempts: ["Attempts", "投递次数"],
   badProperty: [
@@ -370,6 +379,7 @@ const TEXTS = {
   resource: ["Resource", "资源"],
   resources: ["Resources", "资源"],
   resume: ["Resume", "继续"],
+  restorable: ["Backup covers", "备份可恢复范围"],
   retention: ["Retention", "保留时间"],
   retentionHint: [
     "Such as 30m, 12h or 2d. Older messages are removed. Empty: as long as the log.",

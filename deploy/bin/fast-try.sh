@@ -50,6 +50,8 @@ Options of start:
                     most clients then need up to 30 s to find a new leader
   --secure          access control, optional TLS for clients, mutual TLS between members, and
                     nameserver accounts; certificates and passwords are written to DIR/security
+  --archive         archive all topics to DIR/archive for 30 days, with a continuous backup. Segments
+                    have 16 MiB, and are deleted locally once they are archived and an hour old
   --namesrv ADDR    use this nameserver instead of starting one
   --set KEY=VALUE   add a line to each broker's config file, at the first start in DIR; repeatable
 
@@ -69,12 +71,14 @@ GROUP_COUNT=""
 REGIONS=""
 ENDPOINT=""
 SECURE=""
+ARCHIVE=""
 
 parse() {
     while [ $# -gt 0 ]; do
         case "$1" in
             --no-leader-endpoint) ENDPOINT=no ;;
             --secure) SECURE=yes ;;
+            --archive) ARCHIVE=yes ;;
             --dir | --port-base | --namesrv | --set | --groups | --regions)
                 [ $# -ge 2 ] || die "$1 needs a value"
                 case "$1" in
@@ -128,7 +132,7 @@ recall_one() {
         [ -z "$variable" ] || [ "$variable" = "$(cat "$file")" ] || case "$option $(cat "$file")" in
             "leader-endpoint yes") die "$DIR was started without --no-leader-endpoint; another folder: --dir" ;;
             "leader-endpoint "*) die "$DIR was started with --no-leader-endpoint" ;;
-            "secure no") die "$DIR was started without --secure; another directory: --dir" ;;
+            "secure no" | "archive no") die "$DIR was started without --$option; another directory: --dir" ;;
             *) die "$DIR was started with --$option $(cat "$file")" ;;
         esac
         variable="$(cat "$file")"
@@ -146,6 +150,7 @@ recall() {
     [ "$REGIONS" = 1 ] || MEMBERS+=(n3 n4 n5)
     recall_one leader-endpoint ENDPOINT yes
     recall_one secure SECURE no
+    recall_one archive ARCHIVE no
     recall_one namesrv-addr NAMESRV ""
     if [ "$SECURE" = yes ]; then
         [ -z "$NAMESRV" ] || die "--secure starts its own nameserver and cannot be combined with --namesrv"
@@ -162,6 +167,8 @@ remember() {
     echo "$REGIONS" >"$DIR/run/regions"
     echo "$ENDPOINT" >"$DIR/run/leader-endpoint"
     echo "$SECURE" >"$DIR/run/secure"
+    echo "$ARCHIVE" >"$DIR/run/archive"
+    [ "$ARCHIVE" = no ] || mkdir -p "$DIR/archive" || die "cannot create $DIR/archive"
     echo "$NAMESRV" >"$DIR/run/namesrv-addr"
 }
 
@@ -266,6 +273,10 @@ write_conf() {
     [ "$group" != 0 ] || lines+=("leaderEndpointGrpcPort=$((BASE ? BASE + 7 + 90 * west : 8081 + west))")
     [ "$ENDPOINT" = no ] || lines+=("leaderEndpoint=127.0.0.1:$((above + 90 * west + (BASE ? BASE + 5 : 30905)))")
     [ "$GROUP_COUNT" = 1 ] || lines+=("preferredLeaderId=n$((group % 3 + 3 * west))")
+    [ "$ARCHIVE" = no ] || lines+=(
+        "archiveUrl=file://${DIR//%/%25}/archive" "tieredStoreFileReservedTime=30d" "backupWindowHours=24"
+        "mappedFileSizeCommitLog=16777216" "fileReservedTime=1" "deleteWhen=$(seq -s ';' -w 0 23)"
+    )
     case "$REGIONS $west" in
         "2 0") lines+=("regionId=east") ;;
         "2 1") lines+=("regionId=west" "dLegerSelfId=n$n" "raftJoin=true") ;;

@@ -125,6 +125,23 @@ security:
     # enforce, or audit: log what would be rejected, and allow it.
     mode: enforce
 
+# History and continuous backup in a bucket: see docs/archive.md. Its other keys, such as
+# tieredStoreFileReservedTime and backupWindowHours, go into broker.config.
+archive:
+  # s3://BUCKET/PREFIX or oss://BUCKET/PREFIX. All groups can share it.
+  url: ""
+  # Empty: AWS, which needs the region.
+  endpoint: ""
+  region: ""
+  # Keys: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY. Running members pick up a change.
+  secret: ""
+  # Instead of `secret`: webIdentity (IRSA), container (EKS Pod Identity) or instance.
+  auth: ""
+  # An existing ServiceAccount for the brokers, which the first two need.
+  serviceAccountName: ""
+  # Key: ca.crt, for an endpoint with a private CA.
+  caSecret: ""
+
 # The web console. Without `hosts`, only `kubectl port-forward` reaches it.
 console:
   enabled: false

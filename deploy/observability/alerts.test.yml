@@ -175,3 +175,37 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{group="stuck"}', value: 1}
+
+  - name: archive
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_archive_bucket_failing{group="healthy"}', values: 0x20}
+      - {series: 'raftmq_archive_upload_failing{group="healthy"}', values: 0x18 1 1}
+      - {series: 'raftmq_archive_backlog_seconds{group="healthy",instance="a"}', values: 5x20}
+      - {series: 'raftmq_archive_backlog_seconds{group="healthy",instance="b"}', values: 2000x20}
+      - {series: 'raftmq_archive_bad_objects{group="healthy"}', values: 0x20}
+      - {series: 'raftmq_archive_dropped_messages_total{group="healthy"}', values: 7x20}
+      - {series: 'raftmq_backup_backlog_bytes{group="healthy"}', values: 100x20}
+      - {series: 'raftmq_backup_latest_timestamp_seconds{group="healthy"}', values: 0+60x20}
+      - {series: 'raftmq_backup_backlog_bytes{group="idle"}', values: 0x20}
+      - {series: 'raftmq_backup_latest_timestamp_seconds{group="idle"}', values: 60x20}
+      - {series: 'raftmq_archive_bucket_failing{group="unreachable"}', values: 1x20}
+      - {series: 'raftmq_archive_bucket_failing{group="denied"}', values: 0x20}
+      - {series: 'raftmq_archive_upload_failing{group="denied"}', values: 1x20}
+      - {series: 'raftmq_backup_failing{group="denied"}', values: 1x20}
+      - {series: 'raftmq_archive_backlog_seconds{group="slow"}', values: 600+60x20}
+      - {series: 'raftmq_backup_backlog_bytes{group="slow"}', values: 100x20}
+      - {series: 'raftmq_backup_latest_timestamp_seconds{group="slow"}', values: 60x20}
+      - {series: 'raftmq_archive_bad_objects{group="lost"}', values: 1x20}
+      - {series: 'raftmq_archive_dropped_messages_total{group="full"}', values: 0x10 9x9}
+    promql_expr_test:
+      - expr: sum by (alertname, group) (ALERTS{alertname=~"RaftMQ(Archive|Backup).*",alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftMQArchiveFailing",group="unreachable"}', value: 1}
+          - {labels: '{alertname="RaftMQArchiveFailing",group="denied"}', value: 1}
+          - {labels: '{alertname="RaftMQBackupBehind",group="denied"}', value: 1}
+          - {labels: '{alertname="RaftMQArchiveBehind",group="slow"}', value: 1}
+          - {labels: '{alertname="RaftMQBackupBehind",group="slow"}', value: 1}
+          - {labels: '{alertname="RaftMQArchiveObjectBad",group="lost"}', value: 1}
+          - {labels: '{alertname="RaftMQArchiveDropped",group="full"}', value: 1}

@@ -233,3 +233,50 @@ groups:
         annotations:
           summary: "A resize keeps rejecting a topic's sends in {{ $labels.group }}"
           action: "mqadmin scalingStatus names the broker group that it waits for. Start that one."
+
+      - alert: RaftMQArchiveFailing
+        expr: raftmq_archive_bucket_failing == 1 or raftmq_archive_upload_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the archive of {{ $labels.group }}"
+          action: "mqadmin archiveStatus names the cause. The log is not trimmed meanwhile, so the disks fill up."
+
+      - alert: RaftMQArchiveBehind
+        # A member that lags has not applied the latest uploads.
+        expr: min by (cluster, namespace, job, release, group) (raftmq_archive_backlog_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A segment of {{ $labels.group }} has waited more than 15 minutes for the archive"
+          action: "Raise archiveRateMax, or check the bandwidth to the bucket."
+
+      - alert: RaftMQArchiveObjectBad
+        expr: max by (cluster, namespace, job, release, group) (raftmq_archive_bad_objects) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Consumers of {{ $labels.group }} wait for an archived object that is missing or corrupt"
+          action: "mqadmin archiveStatus names it. Put it back, or skip its messages with resetOffsetByTime."
+
+      - alert: RaftMQArchiveDropped
+        # The count is replicated and survives restarts.
+        expr: max by (cluster, namespace, job, release, group) (delta(raftmq_archive_dropped_messages_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.group }} has dropped messages before they were archived, within the last hour"
+          action: "Restore the bucket. Enlarge the disks, or turn off archiveDropWhenFull."
+
+      - alert: RaftMQBackupBehind
+        expr: >-
+          max by (cluster, namespace, job, release, group) (raftmq_backup_failing == 1
+          or (raftmq_backup_backlog_bytes > 0 and time() - raftmq_backup_latest_timestamp_seconds > 120))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The continuous backup of {{ $labels.group }} fails, or is more than 2 minutes behind"
+          action: "A restore would lose that much. mqadmin archiveStatus names the cause."

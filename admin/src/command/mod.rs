@@ -1,6 +1,7 @@
 //! The commands of `mqadmin`. Each module holds one: its options, what it asks and how it prints.
 
 mod access;
+mod archive;
 mod broker_status;
 mod brokers;
 mod cleaning;
@@ -127,6 +128,7 @@ pub fn all() -> Vec<Command> {
     all.extend(regions::COMMANDS);
     all.extend(quotas::COMMANDS);
     all.extend(scaling::COMMANDS);
+    all.extend(archive::COMMANDS);
     all
 }
 

@@ -33,10 +33,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         given.value("b").unwrap_or_default(),
         given.number("i", 0)?,
     );
-    let mut pulled = call
-        .admin
-        .message_in_queue(&queue, given.number("o", 0)?)
-        .await?;
+    let offset = given.number("o", 0)?;
+    let mut pulled = call.admin.message_in_queue(&queue, offset).await?;
+    anyhow::ensure!(
+        pulled.status != PullStatus::NoMatchedMessage || pulled.next_offset != offset,
+        "the broker is still fetching this message from its archive; repeat the command"
+    );
     // RocketMQ's client adds these properties to each message that it pulls.
     let bounds = [
         ("MIN_OFFSET", pulled.min_offset),

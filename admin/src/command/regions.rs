@@ -74,7 +74,10 @@ pub(super) const COMMANDS: [Command; 2] = [
     },
 ];
 
-fn chosen<'a>(info: &'a ClusterInfo, given: &Given) -> anyhow::Result<Vec<&'a BrokerData>> {
+pub(super) fn chosen<'a>(
+    info: &'a ClusterInfo,
+    given: &Given,
+) -> anyhow::Result<Vec<&'a BrokerData>> {
     match (given.value("g"), given.value("c")) {
         (Some(name), _) => {
             let group = info.broker_addr_table.get(name);

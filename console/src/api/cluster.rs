@@ -36,6 +36,12 @@ pub(super) struct Source {
     dry_run: bool,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Archived {
+    topic: Option<String>,
+}
+
 pub(super) async fn history(account: &Account, period: Period) -> Result<Value> {
     account.monitor.history(period.seconds.unwrap_or(300)).await
 }
@@ -71,6 +77,14 @@ pub(super) async fn regions(brokers: &Brokers) -> Result<Value> {
 
 pub(super) async fn scaling(brokers: &Brokers) -> Result<Value> {
     match Line::new("scalingStatus").output(brokers).await {
+        (None, Err(failure)) => Err(failure),
+        (groups, _) => Ok(json!({"groups": groups})),
+    }
+}
+
+pub(super) async fn archive(brokers: &Brokers, Archived { topic }: Archived) -> Result<Value> {
+    let line = Line::new("archiveStatus").flag("summary", topic.is_none());
+    match line.with_some("topic", topic).output(brokers).await {
         (None, Err(failure)) => Err(failure),
         (groups, _) => Ok(json!({"groups": groups})),
     }

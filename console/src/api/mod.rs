@@ -175,6 +175,7 @@ async fn read(account: &Account, route: &str, text: &str) -> Result<Value> {
     let brokers = &account.brokers;
     match route {
         "clusters" => cluster::names(brokers).await,
+        "cluster/archive" => cluster::archive(brokers, query(text)?).await,
         "cluster/doctor" => cluster::doctor(brokers).await,
         "cluster/links" => cluster::links(brokers).await,
         "cluster/regions" => cluster::regions(brokers).await,

@@ -17,6 +17,7 @@ import {
   table,
   whenLoaded,
 } from "../widgets.js";
+import { archiveCard } from "./archive.js";
 import { linksCard } from "./links.js";
 import { regionsCard } from "./regions.js";
 import { scalingActions, scalingCard } from "./scaling.js";
@@ -81,6 +82,7 @@ export function clusterPage(view) {
   const links = view.watch(() => get("cluster/links"), 2000);
   const regions = view.watch(() => get("cluster/regions"), 2000);
   const scaling = view.watch(() => get("cluster/scaling"), 5000);
+  const archive = view.watch(() => get("cluster/archive"), 5000);
   const lacks = view.rights();
   const names = () => status.data?.groups.map((it) => it.name) ?? [];
   const onchange = (/** @type {Event} */ event) => view.update({ seconds: inputOf(event).value });
@@ -105,6 +107,7 @@ export function clusterPage(view) {
       scalingCard(scaling.data?.groups),
       regionsCard(regions.data?.groups),
       linksCard(links.data?.links),
+      archiveCard(archive.data?.groups),
       h(
         "div.columns",
         {},

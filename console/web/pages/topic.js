@@ -15,6 +15,7 @@ import {
   table,
   whenLoaded,
 } from "../widgets.js";
+import { topicArchiveCard } from "./archive.js";
 
 /** @typedef {import("../view.js").View} View */
 /** @typedef {import("../api.js").Failure} Failure */
@@ -86,6 +87,7 @@ export function topicPage(view) {
   const topic = view.watch(() => get("topic", { name }), 3000);
   /** @type {import("../view.js").Loaded<{producers: Producer[], failures: Failure[]}>} */
   const producers = view.watch(() => get("topic/producers", { name }));
+  const archive = view.watch(() => get("cluster/archive", { topic: name }), 30_000);
   const lacks = view.rights({ topic: name });
   /** @param {Topic} data */
   const actions = (data) => [
@@ -146,6 +148,7 @@ export function topicPage(view) {
         ),
         card(t("recentProducers"), senders()),
       ),
+      topicArchiveCard(archive.data?.groups),
       card(
         t("queues"),
         table(

@@ -1,7 +1,8 @@
 {{/*
-What the `security` values mean for one kind of pod, as YAML: config (keys), env, files (sources of
-a projected volume) and credentials (whether start.sh adds them to the config file). Arguments:
-root; component (broker, namesrv, console or test). Templates see only the names of Secrets.
+What the `security` and `archive` values mean for one kind of pod, as YAML: config (keys), env,
+account, files (sources of a projected volume) and credentials (whether start.sh adds them to the
+config file). Arguments: root; component (broker, namesrv, console or test). Templates see only the
+names of Secrets.
 */}}
 {{- define "raftmq.security" }}
 {{- /* With --reuse-values, a release of an earlier chart lacks these values. */}}
@@ -63,6 +64,26 @@ root; component (broker, namesrv, console or test). Templates see only the names
 {{- $_ := set $config "namesrvAclFile" (print $home "/namesrv_acl.yml") }}
 {{- $_ := set $config "accessAuditOnly" $isAudit }}
 {{- end }}
+
+{{- $archive := $isBroker | ternary (default dict .root.Values.archive) dict }}
+{{- range $name := list "url" "endpoint" "region" "auth" }}
+{{- with get $archive $name }}
+{{- $_ := set $config (print "archive" (title $name)) . }}
+{{- end }}
+{{- end }}
+{{- with $archive.secret }}
+{{- $paths := dict }}
+{{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
+{{- $_ := set $paths . (print "archive/" .) }}
+{{- end }}
+{{- $secrets = append $secrets (list . $paths) }}
+{{- $_ := set $config "archiveKeyPath" (print $home "/archive") }}
+{{- end }}
+{{- with $archive.caSecret }}
+{{- $secrets = append $secrets (list . (dict "ca.crt" "archive/ca.crt")) }}
+{{- $_ := set $config "archiveTrustCertPath" (print $home "/archive/ca.crt") }}
+{{- end }}
+account: {{ get $archive "serviceAccountName" | toJson }}
 config: {{ toJson $config }}
 env: {{ toJson $env }}
 credentials: {{ and $isBroker (not (empty $credentials)) }}

@@ -62,6 +62,9 @@ spec:
       annotations: {{ merge $annotations (default dict $values.podAnnotations) | toJson }}
     spec:
       {{- include "raftmq.podSettings" $root | nindent 6 }}
+      {{- with .security.account }}
+      serviceAccountName: {{ toJson . }}
+      {{- end }}
       # The preStop hook, shutdownForwardMs (31 s) and a margin.
       terminationGracePeriodSeconds: 60
       {{- with $values.priorityClassName }}

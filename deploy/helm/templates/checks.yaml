@@ -11,9 +11,12 @@
 {{- if regexMatch (printf "(?i)^(%s)$" $secret) $key }}
 {{- fail (printf "%s.%s is not allowed: it would be stored in a ConfigMap. Use the Secrets of the security values" $.path $key) }}
 {{- end }}
+{{- if regexMatch "(?i)^archive(AccessKey|SecretKey|SecurityToken)$" $key }}
+{{- fail (printf "%s.%s is not allowed: it would be stored in a ConfigMap. Use archive.secret" $.path $key) }}
+{{- end }}
 {{- range $name, $_ := $managed.config }}
 {{- if eq (lower $name) (lower $key) }}
-{{- fail (printf "%s.%s is not allowed: the security values set it" $.path $key) }}
+{{- fail (printf "%s.%s is not allowed: the %s values set it" $.path $key (hasPrefix "archive" $name | ternary "archive" "security")) }}
 {{- end }}
 {{- end }}
 {{- if regexMatch (printf "(?i)^(%s)$" (join "|" $reserved)) $key }}
@@ -46,6 +49,19 @@
 {{- $raftSecret := dig "raftTls" "secret" "" $security }}
 {{- if and $raftSecret (eq $raftSecret (dig "tls" "secret" "" $security)) }}
 {{- fail "security.raftTls.secret must differ from security.tls.secret: any certificate of its CA is a member" }}
+{{- end }}
+
+{{- $archive := default dict .Values.archive }}
+{{- if not $archive.url }}
+{{- if compact (values $archive) }}
+{{- fail "the archive values have no effect without archive.url" }}
+{{- end }}
+{{- else if eq (empty $archive.secret) (empty $archive.auth) }}
+{{- fail "archive.url needs either archive.secret or archive.auth" }}
+{{- else if not (or $archive.endpoint (and $archive.region (hasPrefix "s3:" $archive.url))) }}
+{{- fail "archive.url needs archive.endpoint, or archive.region for AWS" }}
+{{- else if and (has $archive.auth (list "webIdentity" "container")) (not $archive.serviceAccountName) }}
+{{- fail (printf "archive.auth=%s needs archive.serviceAccountName" $archive.auth) }}
 {{- end }}
 
 {{- $external := .Values.external }}

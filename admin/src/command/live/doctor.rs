@@ -112,7 +112,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         groups.push(join_all(members));
     }
     // All at once, so that silent servers cost one timeout together.
-    let (access, silent, survey, groups, unconsumed, windows, links, regions, scaling) = tokio::join!(
+    let (access, silent, survey, groups, unconsumed, windows, links, regions, scaling, archives) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
@@ -130,6 +130,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         Box::pin(tokio::time::timeout(
             STATUS_TIMEOUT,
             crate::command::scaling::findings(admin, &info)
+        )),
+        Box::pin(tokio::time::timeout(
+            STATUS_TIMEOUT,
+            crate::command::archive::findings(admin, &info)
         ))
     );
     let (servers, locked_out, without_account) = access;
@@ -142,6 +146,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(of_regions);
     let (of_scaling, scaling_advice) = scaling.unwrap_or_default();
     findings.extend(of_scaling);
+    let (of_archives, archive_advice) = archives.unwrap_or_default();
+    findings.extend(of_archives);
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
             "the nameserver knows no broker",
@@ -207,6 +213,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             )?;
         }
         let advice = spread.iter().chain(&link_advice).chain(&region_advice);
+        let advice = advice.chain(&archive_advice);
         for found in advice.chain(&scaling_advice).chain(&exposure.advice) {
             writeln!(
                 call.out,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
 use raftmq_client::Admin;
+use raftmq_proto::body::from_json;
 use raftmq_proto::code::request::{RAFT_FORGET_GROUP, RAFT_RETIRE};
 use raftmq_scaling::retire::{Scope, Stage, obstacles, parse_abandoned};
 use raftmq_scaling::{BEGIN, CANCEL, FINISH, Query, Status};
@@ -18,7 +19,7 @@ use super::cluster::{Group, action, require_level};
 use super::status::describe;
 use super::{POLL_PAUSE, Progress, ROUTE_SECONDS, TIMEOUT, visible};
 use crate::command::rollout::naming;
-use crate::command::{Call, Command, Running, clusters};
+use crate::command::{Call, Command, Running, archive, clusters};
 use crate::known_groups::{self, Survey};
 use crate::options::{Need, Opt};
 
@@ -118,13 +119,19 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     } else if stage(&status) != Some(Stage::Retired) {
         status = drain(admin, &group, &status.cluster, scope, limits).await?;
     }
+    let mut objects = None;
     let lines = match stage(&status) {
         None => vec![format!("broker group {name} is in service")],
         Some(Stage::Retired) => {
+            objects = archive_of(&group).await;
             forget(admin, &group.name).await;
-            vec![format!(
+            let retired = format!(
                 "broker group {name} has retired: stop its members, and delete their stores"
-            )]
+            );
+            let archive = objects.iter().map(|place| {
+                format!("then delete its archive and backup: all objects below {place}")
+            });
+            [retired].into_iter().chain(archive).collect()
         }
         Some(_) => status
             .remaining
@@ -132,7 +139,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .map(|it| format!("remaining: {}", describe(it)))
             .collect(),
     };
-    if !call.json(|| json!({"brokerName": group.name, "stage": stage(&status), "remaining": status.remaining}))? {
+    if !call.json(|| json!({"brokerName": group.name, "stage": stage(&status), "remaining": status.remaining, "archiveObjects": objects}))? {
         for line in lines {
             writeln!(call.out, "{}", visible(&line))?;
         }
@@ -142,6 +149,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         "broker group {name} is read-only, and has not retired: repeat the command, or undo it with --cancel"
     );
     Ok(())
+}
+
+/// Where its objects are. Nothing deletes them once the members have stopped.
+async fn archive_of(group: &Group<'_>) -> Option<String> {
+    // An earlier version rejects the request.
+    let body = group.call(archive::status_request(false)).await.ok()?;
+    archive::place(&from_json(&body).ok()?)
 }
 
 /// Returns once the broker group has retired, or the time is over.

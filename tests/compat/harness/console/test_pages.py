@@ -18,7 +18,10 @@ ORDER = '{"id":9007199254740993,"items":[{"sku":"茶-7","note":"a, b: {c}"}],"ta
 
 
 def pages(ctx):
+    bucket = ctx.work / "bucket"
+    bucket.mkdir()
     settings = ("traceTopicEnable=true", "transactionTimeOut=3600000")
+    settings += (f"archiveUrl={bucket.as_uri()}", "archiveDeleteDelaySeconds=1")
     with OurCluster(ctx.work / "cluster", settings=settings, endpoint=True) as cluster:
         scene = Scene(cluster)
         check(scene.url.endswith(f":{cluster.ports.base + 8}/"), f"the URL is {scene.url}")
@@ -41,6 +44,7 @@ def pages(ctx):
             language_and_theme(browser, scene)
             links(browser, cluster)
             quotas(browser, scene)
+            archive(browser, cluster, bucket)
             failover(browser)
             outage(browser, cluster)
 
@@ -249,6 +253,20 @@ def links(browser, cluster):
     browser.row("east", "Failing", "the source has no topic missing")
     browser.shot("cluster-links")
     run([binaries() / "mqadmin", "deleteLink", *link])
+
+
+def archive(browser, cluster, bucket):
+    update = [binaries() / "mqadmin", "updateTopic", "-n", cluster.namesrv, "-c", CLUSTER]
+    run([*update, "-t", "history", "-a", "+reserve.time=30d"])
+    browser.open("topics/history")
+    browser.row(GROUP, "30 days")
+    browser.shot("topic-archive")
+    browser.open("cluster")
+    browser.row(GROUP, "Archiving")
+    moved = bucket.rename(bucket.with_name("unmounted"))
+    browser.row(GROUP, "Failing", "no such directory")
+    browser.shot("cluster-archive")
+    moved.rename(bucket)
 
 
 def quotas(browser, scene):

@@ -47,6 +47,7 @@ SECURITY: Json = {
     "access": {"credentialsSecret": "123", "aclSecret": "no", "namesrvAclSecret": "123"},
 }
 CONSOLE = {"enabled": True, "readOnly": True, "hosts": ["mq.test"]}
+ARCHIVE = {"url": "s3://b/mq", "endpoint": "http://127.0.0.1:1", "secret": "123"}
 EAST: Json = {"name": "east", "domain": "east.test", "peer": {"domain": "mq.test", "release": "w"}}
 FOUNDING: Json = {"security": SECURITY, "region": EAST}
 JOINING: Json = {
@@ -99,6 +100,13 @@ REJECTED: list[tuple[str, Json]] = [
     ("bootstrap is not allowed", {**JOINING, "groups": [{"name": "a", "bootstrap": True}]}),
     ("has n0 to n2", {"groups": JOINING["groups"]}),
     ("has n3 to n5", {**JOINING, "groups": CONFIGURED["groups"]}),
+    ("Use archive.secret", {"broker": {"config": {"ArchiveSecretKey": "a"}}}),
+    ("archive values set it", {"archive": ARCHIVE, "broker": {"config": {"archiveUrl": "a"}}}),
+    ("without archive.url", {"archive": {"secret": "a"}}),
+    ("either archive.secret or", {"archive": {**ARCHIVE, "secret": ""}}),
+    ("needs archive.endpoint", {"archive": {**ARCHIVE, "endpoint": ""}}),
+    ("needs archive.serviceAccount", {"archive": {**ARCHIVE, "secret": "", "auth": "container"}}),
+    ("archive/url", {"archive": {**ARCHIVE, "url": "s3://id:secret@b"}}),
 ]
 
 
@@ -163,6 +171,27 @@ def check_regions(tools: Tools) -> None:
         check(found == [is_exposed] * 2, f"Raft and single nameservers are exposed: {found}")
 
 
+def check_archive(tools: Tools) -> None:
+    """The binary finds the keys where the pod mounts them, and only brokers get them."""
+    check(render(tools, {"archive": None}) == render(tools, {}), "the archive block is required")
+    objects = render(tools, {"archive": {**ARCHIVE, "serviceAccountName": "123"}})
+    check("AWS_" not in str(objects["StatefulSet", "r-namesrv"]), "a nameserver has the keys")
+    pod = objects["StatefulSet", "r-broker-a"]["spec"]["template"]["spec"]
+    check(pod["serviceAccountName"] == "123", f"the broker's pod: {pod}")
+    (mount,) = (it for it in pod["containers"][0]["volumeMounts"] if it["name"] == "secrets")
+    (volume,) = (it for it in pod["volumes"] if it["name"] == "secrets")
+    for item in volume["projected"]["sources"][0]["secret"]["items"]:
+        path = tools.work / "secrets" / item["path"]
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("hunter2", encoding="utf-8")
+    file = tools.work / "r-broker-a-0.conf"
+    config = objects["ConfigMap", "r-broker-a"]["data"][file.name]
+    file.write_text(config.replace(mount["mountPath"], f"{tools.work}/secrets"), encoding="utf-8")
+    local = ["-n", "127.0.0.1:9876", "brokerIP1=127.0.0.1"]
+    shown = must(binaries() / "mqbroker", "-c", file, "-m", *local)
+    check("archiveUrl=s3://b/mq" in shown and "hunter2" not in shown, shown)
+
+
 def check_chart(work: Path) -> None:
     tools = Tools(work, "mq")
     must(*tools.helm, "lint", "--strict", *tools.chart({}))
@@ -172,6 +201,7 @@ def check_chart(work: Path) -> None:
     check_console(tools)
     check_external(tools)
     check_regions(tools)
+    check_archive(tools)
     objects = render(tools, {**CONFIGURED, "metrics": {"podMonitor": True}})
     monitor = objects["PodMonitor", "r"]["spec"]
     for name in ("r-namesrv", "r-no"):

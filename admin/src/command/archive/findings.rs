@@ -1,0 +1,227 @@
+//! What `doctor` says about archives and continuous backups.
+
+use std::collections::BTreeSet;
+
+use raftmq_client::Admin;
+use raftmq_client::local_time::now_ms;
+use raftmq_proto::body::ClusterInfo;
+use raftmq_proto::table::FEATURE_LEVEL_ARCHIVE;
+
+use super::{Group, Member, survey};
+use crate::command::live::doctor::{Finding, finding};
+use crate::command::message_text::visible;
+
+/// A sealed segment that waits for longer is no ordinary upload.
+const BACKLOG_SECONDS_MAX: u64 = 900;
+const BACKUP_SECONDS_MAX: i64 = 120;
+/// Each queue adds a row for every segment in which it has a message.
+const QUEUES_MAX: u64 = 10_000;
+const CHECK_BUCKET: &str = "check the bucket, and the member's archive keys; until then the log is \
+                            not trimmed, and a full disk rejects sends";
+
+/// Problems, and advice. Silent members have their own findings.
+pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>, Vec<Finding>) {
+    let groups = Vec::from_iter(info.broker_addr_table.values());
+    let (groups, _silent) = survey(admin, &groups, true).await;
+    let problems = groups.iter().flat_map(|it| problems(it, now_ms()));
+    (
+        problems.collect(),
+        groups.iter().filter_map(advice).collect(),
+    )
+}
+
+fn problems(group: &Group, now_ms: i64) -> Vec<Finding> {
+    let (name, status, mut found) = (visible(&group.name), &group.status, Vec::new());
+    if status.prefix.is_empty() {
+        found.extend(not_created(group));
+    } else {
+        found.extend(group.members.iter().filter_map(|it| unusable(&name, it)));
+    }
+    let seconds = status.backlog_ms / 1000;
+    match &status.upload_error {
+        // The leader's own finding has the cause.
+        Some(_) if status.bucket_error.is_some() => {}
+        Some(error) => found.push(finding(
+            format!(
+                "the leader of {name} fails to write to the archive: {}",
+                visible(error)
+            ),
+            CHECK_BUCKET,
+        )),
+        None if seconds > BACKLOG_SECONDS_MAX => found.push(finding(
+            format!("a segment of {name} has waited {seconds} s for the archive"),
+            "raise archiveRateMax, or check the bandwidth to the bucket; the log is not trimmed \
+             meanwhile",
+        )),
+        None => {}
+    }
+    // With the wrong bucket every object seems missing, and nothing must be skipped for that.
+    let usable = group
+        .members
+        .iter()
+        .filter(|it| it.status.bucket_error.is_none());
+    let bad = BTreeSet::from_iter(usable.flat_map(|it| &it.status.bad_objects));
+    found.extend(bad.first().map(|first| {
+        finding(
+            format!(
+                "{name} cannot read {} archived object(s): {}",
+                bad.len(),
+                visible(first)
+            ),
+            "put the objects back from a copy or an earlier version; or skip their messages with \
+             resetOffsetByTime or purgeTopic -e",
+        )
+    }));
+    let queues: u64 = status.topics.iter().map(|it| it.queues).sum();
+    if queues > QUEUES_MAX {
+        found.push(finding(
+            format!("{name} archives {queues} queues, so its state grows quickly"),
+            format!(
+                "archive at most {QUEUES_MAX} queues per broker group: choose topics with \
+                     reserve.time"
+            ),
+        ));
+    }
+    if let Some(backup) = &status.backup {
+        let seconds = now_ms.saturating_sub(backup.latest_timestamp) / 1000;
+        let is_behind = backup.latest_timestamp > 0 && backup.backlog_bytes > 0;
+        match &backup.error {
+            Some(error) => found.push(finding(
+                format!("the continuous backup of {name} fails: {}", visible(error)),
+                CHECK_BUCKET,
+            )),
+            None if is_behind && seconds > BACKUP_SECONDS_MAX => found.push(finding(
+                format!("the continuous backup of {name} is {seconds} s behind"),
+                "check the bandwidth to the bucket; a restore would lose that much",
+            )),
+            None => {}
+        }
+    }
+    found
+}
+
+fn not_created(group: &Group) -> Option<Finding> {
+    let name = visible(&group.name);
+    if let Some(level) = group.feature_level.filter(|it| *it < FEATURE_LEVEL_ARCHIVE) {
+        return Some(finding(
+            format!("{name} has archiveUrl, but archives nothing at feature level {level}"),
+            format!(
+                "upgrade all members, and let raftFeatureLevelMax allow {FEATURE_LEVEL_ARCHIVE}"
+            ),
+        ));
+    }
+    group.status.url.is_empty().then(|| {
+        finding(
+            format!("only some members of {name} have archiveUrl, so it archives nothing"),
+            "set archiveUrl on all members, and restart them one by one",
+        )
+    })
+}
+
+fn unusable(name: &str, Member { address, status }: &Member) -> Option<Finding> {
+    if status.url.is_empty() {
+        return Some(finding(
+            format!("{name} has an archive, but its member at {address} has no archiveUrl"),
+            "set archiveUrl there and restart it; to give up the history instead: mqadmin \
+             detachArchive",
+        ));
+    }
+    let error = visible(status.bucket_error.as_ref()?);
+    Some(finding(
+        format!("the member of {name} at {address} cannot use the archive: {error}"),
+        "check the bucket, and the member's archive keys; if the archive is lost for good: mqadmin \
+         detachArchive",
+    ))
+}
+
+/// The count never falls, so it is not a problem that could be solved.
+fn advice(group: &Group) -> Option<Finding> {
+    let (name, count) = (visible(&group.name), group.status.dropped_messages);
+    (count > 0).then(|| {
+        finding(
+            format!("{name} has dropped {count} message(s) before they were archived"),
+            "enlarge the disks to outlast an outage of the bucket, or turn off archiveDropWhenFull",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmq_proto::archive::{ArchiveStatus, ArchivedTopic, BackupStatus};
+
+    use super::*;
+
+    /// The problems of a group whose only member has a healthy status with one change.
+    fn found(level: u32, change: impl Fn(&mut ArchiveStatus)) -> Vec<String> {
+        let mut status = ArchiveStatus {
+            url: "s3://b".to_owned(),
+            prefix: "id".to_owned(),
+            ..ArchiveStatus::default()
+        };
+        change(&mut status);
+        let group = Group {
+            name: "g".to_owned(),
+            status: status.clone(),
+            is_from_leader: true,
+            feature_level: Some(level),
+            members: vec![Member {
+                address: "h:1".to_owned(),
+                status,
+            }],
+        };
+        Vec::from_iter(problems(&group, 1_000_000).into_iter().map(|it| it.what))
+    }
+
+    #[track_caller]
+    fn finds(part: &str, change: impl Fn(&mut ArchiveStatus)) {
+        let found = found(FEATURE_LEVEL_ARCHIVE, change);
+        assert!(found.len() == 1 && found[0].contains(part), "{found:?}");
+    }
+
+    fn backup(backlog_bytes: u64, error: Option<&str>) -> Option<BackupStatus> {
+        Some(BackupStatus {
+            latest_timestamp: 1000,
+            backlog_bytes,
+            error: error.map(str::to_owned),
+            ..BackupStatus::default()
+        })
+    }
+
+    #[test]
+    fn each_problem_has_one_finding() {
+        finds("h:1 has no archiveUrl", |it| it.url.clear());
+        finds("the archive: denied", |it| {
+            it.upload_error = Some("denied".into())
+        });
+        finds("waited 901 s", |it| it.backlog_ms = 901_000);
+        finds("1 archived object(s): x", |it| {
+            it.bad_objects = vec!["x".into()]
+        });
+        finds("fails: denied", |it| it.backup = backup(1, Some("denied")));
+        finds("999 s behind", |it| it.backup = backup(1, None));
+        finds("only some members", |it| *it = ArchiveStatus::default());
+        finds("10001 queues", |it| {
+            it.topics = vec![ArchivedTopic {
+                queues: 10_001,
+                ..ArchivedTopic::default()
+            }];
+        });
+        assert!(found(11, |it| it.prefix.clear())[0].contains("at feature level 11"));
+    }
+
+    #[test]
+    fn the_wrong_bucket_is_no_reason_to_skip_messages() {
+        finds("cannot use the archive: other", |it| {
+            it.bucket_error = Some("other".into());
+            it.upload_error = Some("other".into());
+            it.bad_objects = vec!["x".into()];
+        });
+    }
+
+    #[test]
+    fn an_idle_backup_and_a_new_archive_are_healthy() {
+        let level = FEATURE_LEVEL_ARCHIVE;
+        assert_eq!(found(level, |it| it.backup = backup(0, None)), [""; 0]);
+        assert_eq!(found(level, |it| it.prefix.clear()), [""; 0]);
+    }
+}

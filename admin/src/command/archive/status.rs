@@ -1,0 +1,183 @@
+//! `archiveStatus`.
+
+use std::io::{self, Write};
+
+use raftmq_proto::archive::ArchivedTopic;
+use raftmq_proto::body::BrokerData;
+use serde_json::{Value, json};
+
+use super::{Group, Member, place, size, survey, time};
+use crate::command::message_text::visible;
+use crate::command::{Call, Command, Running, regions};
+use crate::options::{Need, Opt};
+
+pub(super) const COMMAND: Command = Command {
+    name: "archiveStatus",
+    class: "ArchiveStatusCommand",
+    description: "Show the archive and the continuous backup of broker groups.",
+    own_options: &[
+        Opt::value("g", "brokerName", Need::Optional, "only this broker group"),
+        Opt::value("c", "clusterName", Need::Optional, "only this cluster"),
+        Opt::value(
+            "b",
+            "brokerAddr",
+            Need::Optional,
+            "only this member, such as a standby",
+        ),
+        Opt::value("t", "topic", Need::Optional, "list only this topic"),
+        Opt::flag("s", "summary", "list no topics"),
+    ],
+    run: |call| -> Running<'_> { Box::pin(run(call)) },
+};
+
+async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, given, with_topics) = (call.admin, call.given, !call.given.has("s"));
+    let (mut groups, outcome) = match given.value("b") {
+        Some(address) => {
+            let member = BrokerData {
+                broker_name: address.to_owned(),
+                broker_addrs: [(0, address.to_owned())].into(),
+                ..BrokerData::default()
+            };
+            survey(admin, &[&member], with_topics).await
+        }
+        None => {
+            let info = admin.cluster_info().await?;
+            survey(admin, &regions::chosen(&info, given)?, with_topics).await
+        }
+    };
+    for group in &mut groups {
+        let is_wanted = |it: &ArchivedTopic| given.value("t").is_none_or(|name| it.topic == name);
+        group.status.topics.retain(is_wanted);
+    }
+    if !call.json(|| groups.iter().map(as_json).collect())? {
+        if groups.is_empty() && outcome.is_ok() {
+            writeln!(call.out, "no broker group has an archive")?;
+        }
+        for (nth, group) in groups.iter().enumerate() {
+            write!(call.out, "{}", if nth > 0 { "\n" } else { "" })?;
+            for line in lines(group) {
+                writeln!(call.out, "{}", visible(&line))?;
+            }
+            write_topics(call.out, &group.status.topics)?;
+        }
+    }
+    outcome
+}
+
+fn as_json(
+    Group {
+        name,
+        status,
+        members,
+        ..
+    }: &Group,
+) -> Value {
+    let member = |Member { address, status }: &Member| {
+        json!({
+            "address": address,
+            "url": status.url,
+            "bucketError": status.bucket_error,
+            "badObjects": status.bad_objects,
+            "cacheBytes": status.cache_bytes,
+        })
+    };
+    json!({
+        "brokerName": name,
+        "url": status.url,
+        "prefix": status.prefix,
+        "packs": status.packs,
+        "bytes": status.bytes,
+        "backlogBytes": status.backlog_bytes,
+        "backlogMs": status.backlog_ms,
+        "droppedMessages": status.dropped_messages,
+        "uploadError": status.upload_error,
+        "backup": status.backup,
+        "topics": status.topics,
+        "members": Vec::from_iter(members.iter().map(member)),
+    })
+}
+
+fn lines(group: &Group) -> Vec<String> {
+    let (name, status) = (&group.name, &group.status);
+    let place = place(status).unwrap_or_else(|| "not created yet".to_owned());
+    let mut lines = vec![format!("{name}: {place}")];
+    let mut add = |label: &str, text: String| lines.push(format!("  {label:<10}{text}"));
+    add(
+        "stored",
+        format!("{} in {} pack(s)", size(status.bytes), status.packs),
+    );
+    let (backlog, seconds) = (size(status.backlog_bytes), status.backlog_ms / 1000);
+    add("backlog", format!("{backlog} for {seconds} s"));
+    if let Some(error) = &status.upload_error {
+        add("error", error.clone());
+    }
+    if status.dropped_messages > 0 {
+        add("dropped", format!("{} message(s)", status.dropped_messages));
+    }
+    if let Some(backup) = &status.backup {
+        let (from, to) = (
+            time(backup.earliest_timestamp),
+            time(backup.latest_timestamp),
+        );
+        let state = match backup.earliest_timestamp {
+            _ if !group.is_from_leader => "only the leader knows its progress".to_owned(),
+            0 => "no checkpoint yet".to_owned(),
+            _ => format!(
+                "restores {from} to {to}; {} wait",
+                size(backup.backlog_bytes)
+            ),
+        };
+        add(
+            "backup",
+            format!("window {}; {state}", period(backup.window_seconds)),
+        );
+        if let Some(error) = &backup.error {
+            add("error", error.clone());
+        }
+    }
+    for Member { address, status } in &group.members {
+        let state = match &status.bucket_error {
+            _ if status.url.is_empty() => "no archiveUrl",
+            error => error.as_deref().unwrap_or("ok"),
+        };
+        add(
+            "member",
+            format!("{address}, cache {}: {state}", size(status.cache_bytes)),
+        );
+        for object in &status.bad_objects {
+            add("error", object.clone());
+        }
+    }
+    lines
+}
+
+/// In the largest unit of `reserve.time` that is exact.
+fn period(seconds: u64) -> String {
+    let units = [(86_400, "d"), (3600, "h"), (60, "m")].into_iter();
+    let mut exact = units.filter(|(unit, _)| seconds > 0 && seconds.is_multiple_of(*unit));
+    let (unit, name) = exact.next().unwrap_or((1, "s"));
+    format!("{}{name}", seconds / unit)
+}
+
+pub(super) fn write_topics(out: &mut dyn Write, topics: &[ArchivedTopic]) -> io::Result<()> {
+    let mut row = |[topic, retention, queues, messages, oldest]: [&str; 5]| {
+        let topic = visible(topic);
+        writeln!(
+            out,
+            "  {topic:<32} {retention:>10} {queues:>7} {messages:>14}  {oldest}"
+        )
+    };
+    if !topics.is_empty() {
+        row(["#Topic", "#Retention", "#Queues", "#Archived", "#Oldest"])?;
+    }
+    topics.iter().try_for_each(|it| {
+        row([
+            &it.topic,
+            &period(it.retention_seconds),
+            &it.queues.to_string(),
+            &it.messages.to_string(),
+            &time(it.oldest_timestamp),
+        ])
+    })
+}
