@@ -1,8 +1,10 @@
 //! Deletes objects that nothing needs, and copies those of a group from which this was restored.
 
+use std::cmp::Ordering;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt};
 use raftmq_proto::archive::{self, BackupRow, PackId, Settings};
@@ -22,12 +24,40 @@ const LISTED: usize = 1000;
 /// Whether a pack without a row can still get one, as seen by the leader of `term`.
 ///
 /// That leader has applied every step of earlier terms that was ever committed. So the answer
-/// holds even if it has been deposed meanwhile.
+/// holds even if it has been deposed meanwhile. But the other side of a takeover has its own rows,
+/// and its packs may be the only copy of messages that it has trimmed.
 fn may_be_committed(id: PackId, term: u64, settled: u64) -> bool {
-    (id.term, id.number) >= (term, settled)
+    (id.term, id.number) >= (term, settled) || generation(id.term) != generation(term)
+}
+
+/// The upper half of a term, which a takeover raises.
+fn generation(term: u64) -> u64 {
+    term >> 32
 }
 
 impl<H: Host> Archiver<H> {
+    /// Fails unless this leader may delete objects, and records a takeover in the bucket. The old
+    /// side may reach the bucket for long without hearing of the new one, which needs their packs.
+    async fn claim_deletions(&self, settings: &Settings) -> Result<()> {
+        let (bucket, own) = (&self.storage.bucket, generation(self.host.term()));
+        marker::check(bucket, settings).await?;
+        let directory = format!("{}/generation", settings.prefix);
+        let listed: Vec<_> = bucket.list(&directory).try_collect().await?;
+        let numbers = listed.iter().filter_map(|it| it.name.rsplit('/').next());
+        let latest = numbers.filter_map(|it| it.parse().ok()).max().unwrap_or(0);
+        match own.cmp(&latest) {
+            Ordering::Equal => Ok(()),
+            Ordering::Greater => {
+                let content = vec![Bytes::from_static(b"takeover\n")];
+                bucket.put(&format!("{directory}/{own}"), content).await
+            }
+            Ordering::Less => Err(Error::Unusable(format!(
+                "nothing is deleted, because {directory}/{latest} shows that a takeover has \
+                 replaced this side of the broker group"
+            ))),
+        }
+    }
+
     /// Deletes the packs whose delay is over. Without `settings`, only their rows.
     pub(super) async fn delete_dead(&self, settings: Option<&Settings>) -> Result<()> {
         let Storage { state, bucket, .. } = &self.storage;
@@ -54,7 +84,7 @@ impl<H: Host> Archiver<H> {
                 let objects: Vec<_> = due.iter().map(|it| it.1.object(&settings.prefix)).collect();
                 let deletions: Vec<_> = objects.iter().map(|it| bucket.delete(it)).collect();
                 let delete = async {
-                    marker::check(bucket, settings).await?;
+                    self.claim_deletions(settings).await?;
                     try_join_all(deletions).await
                 };
                 self.unless_urgent(delete).await?;
@@ -149,7 +179,7 @@ impl<H: Host> Archiver<H> {
         if settings.marker.is_empty() || self.log_id()?.as_ref() != Some(&settings.prefix) {
             return Ok(());
         }
-        marker::check(bucket, &settings).await?;
+        self.claim_deletions(&settings).await?;
         let directory = format!("{}/pack", settings.prefix);
         let mut pages = bucket.list(&directory).chunks(LISTED);
         while let Some(page) = pages.next().await {
@@ -180,8 +210,9 @@ impl<H: Host> Archiver<H> {
         }
         let directory = marker::directory(&settings.prefix);
         let markers: Vec<_> = bucket.list(&directory).try_collect().await?;
+        let is_over = |of: u64| of < term && generation(of) == generation(term);
         for name in markers.into_iter().map(|it| it.name) {
-            if name != settings.marker && marker::term_of(&name).is_some_and(|it| it < term) {
+            if name != settings.marker && marker::term_of(&name).is_some_and(is_over) {
                 bucket.delete(&name).await?;
             }
         }
