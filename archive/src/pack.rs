@@ -328,6 +328,9 @@ impl Builder {
             entries.push((position_hash(record.physical_offset()), number));
             entries.extend(keys_of(&record).map(|key| (key_hash(topic, key), number)));
         }
+        // Repeated entries would let a partition outgrow the memory that a reader reserves for it.
+        entries.sort_unstable();
+        entries.dedup();
         row.at = self.push(records);
         row.stored = self.bytes as u32 - row.at;
         self.entries.append(&mut entries);

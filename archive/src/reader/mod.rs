@@ -58,7 +58,7 @@ enum Fetch {
 
 struct Slot {
     fetch: Fetch,
-    /// A chunk's first offset.
+    /// A chunk's first offset, or the ID of a record's topic.
     first: u64,
     /// A sequential reader has reached it, and prefetched its successors.
     is_reached: bool,

@@ -142,18 +142,26 @@ impl Reader {
         Ok(chunks.filter(is_live).cloned().collect())
     }
 
-    fn is_live(&self, record: &RecordRef<'_>) -> bool {
+    /// `topic` is the ID under which it was archived: its name and offset may have been reused.
+    fn is_live(&self, record: &RecordRef<'_>, topic: u64) -> bool {
         let state = &self.storage.state;
         let archived = state.archived(record.topic(), record.queue_id());
-        archived.is_some_and(|it| it.offsets.contains(&record.queue_offset()))
+        archived
+            .is_some_and(|it| it.key.topic == topic && it.offsets.contains(&record.queue_offset()))
     }
 
-    /// The record that [`fetch_record`](Self::fetch_record) has just found.
+    /// The record that [`fetch_record`](Self::fetch_record) has found, unless it is gone since.
     pub fn cached_record(&self, position: u64) -> Option<Bytes> {
-        match &self.cache.lock().get(Key::Record(position))?.fetch {
-            Fetch::Done(Content::Bytes(record)) => Some(record.clone()),
-            _ => None,
-        }
+        let (record, topic) = match self.cache.lock().get(Key::Record(position))? {
+            Slot {
+                fetch: Fetch::Done(Content::Bytes(record)),
+                first,
+                ..
+            } => (record.clone(), *first),
+            _ => return None,
+        };
+        let is_live = RecordRef::parse(&record).is_ok_and(|it| self.is_live(&it, topic));
+        is_live.then_some(record)
     }
 
     /// Searches for the message at a physical offset, and keeps it in the cache.
@@ -172,9 +180,11 @@ impl Reader {
             let hash = pack::position_hash(position);
             for it in self.candidates(id, &pack, hash).await? {
                 let record = self.chunk(it.key(), &it.chunk).await?.record_at(position);
-                let is_live = |it: &Bytes| RecordRef::parse(it).is_ok_and(|it| self.is_live(&it));
+                let topic = it.topic_id;
+                let is_live =
+                    |it: &Bytes| RecordRef::parse(it).is_ok_and(|it| self.is_live(&it, topic));
                 if let Some(record) = record.filter(is_live) {
-                    return Ok(Some(record));
+                    return Ok(Some((record, topic)));
                 }
             }
             Ok(None)
@@ -186,17 +196,16 @@ impl Reader {
         while let Some(found) = searches.next().await {
             match found {
                 Ok(None) => {}
-                Ok(Some(record)) => return self.keep_record(position, record).map(Some),
-                failed => outcome = failed,
+                Ok(Some((record, topic))) => {
+                    return self.keep_record(position, record, topic).map(Some);
+                }
+                Err(error) => outcome = Err(error),
             }
-        }
-        if outcome.is_ok() {
-            self.cache.lock().remove(Key::Record(position));
         }
         outcome
     }
 
-    fn keep_record(&self, position: u64, record: Bytes) -> Result<Bytes> {
+    fn keep_record(&self, position: u64, record: Bytes, topic: u64) -> Result<Bytes> {
         let (key, now_ms, mut cache) = (Key::Record(position), self.now_ms(), self.cache.lock());
         cache.remove(key);
         if !cache.make_room(record.len(), false, now_ms) {
@@ -204,7 +213,7 @@ impl Reader {
         }
         let slot = Slot {
             fetch: Fetch::Done(Content::Bytes(record.clone())),
-            first: 0,
+            first: topic,
             is_reached: false,
         };
         cache.begin(key, slot, record.len());
@@ -217,24 +226,23 @@ impl Reader {
         let (packs, is_partial) = self.packs_of(query).await?;
         let hash = pack::key_hash(&query.topic, &query.key);
         let search = |(id, pack): (PackId, PackRow)| async move {
-            Ok::<_, Error>((id, self.candidates(id, &pack, hash).await?))
+            (id, self.candidates(id, &pack, hash).await)
         };
         let mut searches = stream::iter(packs).map(search).buffered(CONCURRENCY);
         let (mut found, mut segment, mut is_full) = (Vec::<(u64, Bytes)>::new(), 0, false);
-        while let Some(searched) = searches.next().await {
+        while let Some((id, chunks)) = searches.next().await {
             // A segment's packs are sorted by queue, so any of them may have its newest match.
-            if is_full && searched.as_ref().is_ok_and(|it| it.0.segment != segment) {
+            if is_full && id.segment != segment {
                 break;
             }
-            let (id, chunks) = searched?;
             segment = id.segment;
-            for it in chunks.iter().filter(|it| it.topic == query.topic) {
+            for it in chunks?.iter().filter(|it| it.topic == query.topic) {
                 let chunk = self.chunk(it.key(), &it.chunk).await?;
                 let matching = chunk.records().filter(|record| {
                     record.physical_offset() < query.below
                         && query.times.contains(&record.store_timestamp())
                         && pack::keys_of(record).any(|key| key == query.key)
-                        && self.is_live(record)
+                        && self.is_live(record, it.topic_id)
                 });
                 let copy =
                     |it: RecordRef<'_>| (it.physical_offset(), it.as_bytes().to_vec().into());
