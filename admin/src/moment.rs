@@ -1,9 +1,17 @@
 //! Moments as operators type them.
 
+use std::ops::Range;
+
 use raftmq_client::local_time::{LocalTime, now_ms};
 
 /// A moment after the year 9999, the last one that the text form can express.
 const END_MS: i64 = 253_402_300_800_000;
+/// Numbers that are no milliseconds: a year, a date without separators, or seconds since 1970. As
+/// milliseconds they would be before 2001 or in the 27th century.
+const MISTAKEN: [Range<i64>; 2] = [
+    1970..1_000_000_000_000,
+    20_000_000_000_000..21_000_000_000_000,
+];
 
 /// Reads `now`, milliseconds since 1970, or `yyyy-MM-dd#HH:mm:ss:SSS` by this machine's clock; in the latter a blank may stand for
 /// the `#`, and what is missing at the end is zero.
@@ -13,7 +21,7 @@ pub fn parse(text: &str, now_ms: i64) -> Option<i64> {
         return Some(now_ms);
     }
     if let Ok(ms) = text.parse() {
-        return Some(ms);
+        return Some(ms).filter(|ms| !MISTAKEN.iter().any(|range| range.contains(ms)));
     }
     let wanted = civil(text)?;
     // The local time grows with the moment, so the moment at which a clock shows `wanted` is found
@@ -40,8 +48,8 @@ pub fn of_option(key: &str, text: &str) -> anyhow::Result<i64> {
     match parse(text, now_ms()) {
         Some(ms) => Ok(ms),
         None => anyhow::bail!(
-            "option -{key} {text} is not a time: give now, milliseconds since 1970 or \
-             yyyy-MM-dd#HH:mm:ss:SSS, e.g. 2026-01-31#08:00:00:000"
+            "option -{key} {text} is not a time: give now, milliseconds since 1970 (0, or 13 \
+             digits) or yyyy-MM-dd#HH:mm:ss:SSS, e.g. 2026-01-31#08:00:00:000"
         ),
     }
 }
@@ -89,7 +97,9 @@ mod tests {
             assert_eq!(parse(&text, 0), Some(ms), "{text}");
         }
         assert_eq!(parse("now", 7), Some(7));
-        assert_eq!(parse("-1", 7), Some(-1));
+        for ms in [-1, 0, 1, 1_769_846_400_000, i64::MAX] {
+            assert_eq!(parse(&ms.to_string(), 7), Some(ms));
+        }
         assert_eq!(
             parse("2026-01-31 08:30", 0),
             parse("2026-01-31#08:30:00:000", 0)
@@ -105,6 +115,10 @@ mod tests {
             "2026-02-30#00:00:00:000",
             "2026-13-01",
             "2026-01-01#24:00:00:000",
+            "2026",
+            "20260131",
+            "20260131080000",
+            "1769846400",
             "2026-01",
             "2026-01-01#+1:00",
             "2026-01-01#1:2:3:4:5",

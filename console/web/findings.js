@@ -230,6 +230,10 @@ const FINDINGS = [
   ],
   ["member {} of {} does not answer", "{1} 的成员 {0} 无响应"],
   [
+    "start it; if its machine is gone for good: mqadmin removeMember",
+    "启动它；如机器已永久丢失：mqadmin removeMember",
+  ],
+  [
     "start it; if its machine is gone for good: mqadmin replaceMember",
     "启动它；如机器已永久丢失：mqadmin replaceMember",
   ],
@@ -363,6 +367,15 @@ const FINDINGS = [
   [
     "check the link between the regions, and that member's disk and log",
     "检查地域间的链路，以及该成员的磁盘和日志",
+  ],
+  [
+    "standby {} of {} is the only member in region '{}'; the regions are {}",
+    "{1} 的备用成员 {0} 是地域 {2} 中唯一的成员；现有地域：{3}",
+  ],
+  [
+    "if its regionId is mistyped, correct it and restart that member; otherwise add members to " +
+      "its region",
+    "如 regionId 有误，请更正并重启该成员；否则向该地域添加成员",
   ],
   [
     "the clock of standby {} of {} is off by {} s",

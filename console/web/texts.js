@@ -185,6 +185,7 @@ const TEXTS = {
   lastMessage: ["Last message", "最新消息"],
   leader: ["Leader", "Leader"],
   learner: ["Learner", "Learner"],
+  standby: ["Standby", "备用成员"],
   ledBy: ["Leader {0}", "Leader {0}"],
   light: ["Light", "浅色"],
   linkCopied: ["Copied", "已复制"],

@@ -107,7 +107,19 @@ fn a_takeover_keeps_timers_and_transactions_and_an_unforked_site_rejoins() -> Re
     const TOPIC: &str = "Orders";
     let (mut cluster, proxies) = (Cluster::start(east())?, Links::new()?);
     cluster.create_topic(TOPIC, 1)?;
+    let status = cluster.admin(&["regionStatus"])?;
+    ensure!(status.starts_with("no broker group has"), "{status}");
     standby::add(&mut cluster, &proxies, ROUND_TRIP)?;
+    for words in [
+        &["promoteMember", "-i"][..],
+        &["replaceMember", "-i", "n0", "-r"],
+    ] {
+        let rejected = format!(
+            "{:?}",
+            cluster.admin(&[words, &["n3", "-g", GROUP]].concat())
+        );
+        ensure!(rejected.contains("n3 is a standby"), "{rejected}");
+    }
     let west = cluster.members[5].address();
     let mut tool = takeover(&cluster)?;
     let early = String::from_utf8(tool.output()?.stderr)?;
@@ -141,10 +153,22 @@ fn a_takeover_keeps_timers_and_transactions_and_an_unforked_site_rejoins() -> Re
     );
     calls::call(broker, &back.with("originMsgId", "NEW"))?;
 
+    wait_ok("doctor's findings", 30 * SECOND, ROUND_TRIP, || {
+        let said = String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?;
+        ensure!(
+            said.matches("absent after a takeover").count() == 3,
+            "{said}"
+        );
+        ensure!(!said.contains("gone for good"), "{said}");
+        Ok(())
+    })?;
+    ensure!((3..6).all(|member| cluster.said(member, "takeover separates") == 0));
+
     cluster.start_all()?;
     cluster.wait_serving()?;
     wait_lag(&cluster, |lag| lag < SECOND)?;
     require_identical(&mut cluster)?;
+    cluster.admin(&["promoteMember", "-g", GROUP, "-i", "n0", "--acrossRegions"])?;
     cluster.passed()
 }
 

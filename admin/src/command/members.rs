@@ -7,7 +7,7 @@ use raftmq_proto::body::{GroupMember, GroupMembers};
 use raftmq_proto::header::RaftChangeMembersRequestHeader;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters, member_id};
+use super::{Call, Command, Running, clusters, member_id, regions};
 use crate::options::{Need, Opt};
 
 const ID: Opt = Opt::value("i", "memberId", Need::Required, "the member, such as n3");
@@ -16,6 +16,11 @@ const ADDRESS: Opt = Opt::value(
     "address",
     Need::Required,
     "where it listens for the other members, such as 192.168.0.4:40911",
+);
+const ACROSS: Opt = Opt::flag(
+    "",
+    "acrossRegions",
+    "give the vote to a member of a standby region",
 );
 /// How often the status of a member that catches up is asked for.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -58,7 +63,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
         "promoteMember",
         "PromoteMemberCommand",
         "Promote a learner that has caught up to a voter.",
-        &[clusters::MEMBER, clusters::GROUP, ID],
+        &[clusters::MEMBER, clusters::GROUP, ID, ACROSS],
         |call| Box::pin(change(call, "promote")),
     ),
     command(
@@ -99,6 +104,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
                 Need::Optional,
                 "how long it may take to catch up (default: 600)",
             ),
+            ACROSS,
         ],
         |call| Box::pin(replace(call)),
     ),
@@ -125,6 +131,9 @@ async fn change(call: Call<'_>, change: &str) -> anyhow::Result<()> {
         address: call.given.value("a").map(ToOwned::to_owned),
         replacement: None,
     };
+    if change == "promote" && !call.given.has("acrossRegions") {
+        regions::require_primary(call.admin, &address, header.member_id).await?;
+    }
     let members = call.admin.change_members(&address, &header).await?;
     print(call, &members)
 }
@@ -173,6 +182,9 @@ async fn replace(call: Call<'_>) -> anyhow::Result<()> {
         }
         tokio::time::sleep(LOOK_AGAIN).await;
         members = call.admin.member_status(&asked).await?;
+    }
+    if !call.given.has("acrossRegions") {
+        regions::require_primary(call.admin, &asked, new).await?;
     }
     let header = RaftChangeMembersRequestHeader {
         change: "replace".to_owned(),

@@ -140,12 +140,36 @@ async fn status(mut call: Call<'_>) -> anyhow::Result<()> {
     let info = call.admin.cluster_info().await?;
     let (groups, outcome) = survey(call.admin, &chosen(&info, call.given)?).await;
     if !call.json(|| json!(groups))? {
-        write(call.out, &groups)?;
-        if groups.is_empty() && outcome.is_ok() {
-            eprintln!("no broker group has a standby region");
+        if !groups.is_empty() {
+            write(call.out, &groups)?;
+        } else if outcome.is_ok() {
+            writeln!(call.out, "no broker group has a standby region")?;
         }
     }
     outcome
+}
+
+/// Fails if the member is a standby, according to the member at `address`.
+pub(super) async fn require_primary(
+    admin: &Admin,
+    address: &String,
+    id: i64,
+) -> anyhow::Result<()> {
+    let request = RemotingCommand::request(request::RAFT_REGION_STATUS);
+    let members = match invoke(admin, [address].into_iter(), &request).await {
+        // Changing members does not need the right to list them.
+        Err(error) if error.downcast_ref().is_some_and(Error::is_access_denied) => return Ok(()),
+        regions => regions?.members,
+    };
+    match members.iter().find(|it| i64::try_from(it.id) == Ok(id)) {
+        Some(member) if member.is_standby => bail!(
+            "n{id} is a standby in region '{}'. With a vote there, sends may wait for that \
+             region, and it is no standby any more. switchRegion moves all votes; \
+             --acrossRegions spreads them over regions",
+            visible(&member.region)
+        ),
+        _ => Ok(()),
+    }
 }
 
 async fn switch(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -300,8 +324,14 @@ fn notes(group: &GroupRegions) -> Vec<Finding> {
     notes
 }
 
+/// By broker group, the members that may be fenced, and so must not be replaced.
+pub(super) type Absent = BTreeSet<(String, u64)>;
+
 /// The problems and the advice for `doctor`. A silent broker group has its own finding.
-pub(super) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>, Vec<Finding>) {
+pub(super) async fn findings(
+    admin: &Admin,
+    info: &ClusterInfo,
+) -> (Vec<Finding>, Vec<Finding>, Absent) {
     let groups: Vec<_> = info.broker_addr_table.values().collect();
     let (groups, _silent) = survey(admin, &groups).await;
     let mut advice: Vec<_> = groups.iter().flat_map(notes).collect();
@@ -314,14 +344,26 @@ pub(super) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>
             "whoever reaches its Raft port can read all messages and passwords, and take it over",
         )
     }));
-    (groups.iter().flat_map(problems).collect(), advice)
+    let absent = groups.iter().flat_map(|group| {
+        let members = group.members.iter().filter(|it| is_absent(group, it));
+        members.map(|it| (group.broker_name.clone(), it.id))
+    });
+    (
+        groups.iter().flat_map(problems).collect(),
+        advice,
+        absent.collect(),
+    )
+}
+
+fn is_absent(group: &GroupRegions, member: &MemberRegion) -> bool {
+    group.generation > 0 && member.lag_ms.is_some() && member.lag_bytes.is_none()
 }
 
 fn problems(group: &GroupRegions) -> Vec<Finding> {
     let limit = group.lag_max_ms.map_or(LAG_MS_MAX, |it| it.min(LAG_MS_MAX));
     let behind = |member: &MemberRegion| {
         let (name, region) = (visible(&group.broker_name), visible(&member.region));
-        if group.generation > 0 && member.lag_ms.is_some() && member.lag_bytes.is_none() {
+        if is_absent(group, member) {
             return Some(finding(
                 format!(
                     "n{} of {name} in {region} is absent after a takeover",
@@ -350,13 +392,53 @@ fn problems(group: &GroupRegions) -> Vec<Finding> {
             "check NTP: after a takeover, timers and retention follow that region's clocks",
         ))
     };
-    let found = group.members.iter().flat_map(|it| [behind(it), clock(it)]);
+    let regions = BTreeSet::from_iter(group.members.iter().map(|it| it.region.as_str()));
+    let alone = |member: &MemberRegion| {
+        let neighbors = group.members.iter().filter(|it| it.region == member.region);
+        (member.is_standby && regions.len() > 2 && neighbors.count() == 1).then(|| {
+            finding(
+                format!(
+                    "standby n{} of {} is the only member in region '{}'; the regions are {}",
+                    member.id,
+                    visible(&group.broker_name),
+                    visible(&member.region),
+                    visible(&Vec::from_iter(regions.iter().copied()).join(", "))
+                ),
+                "if its regionId is mistyped, correct it and restart that member; otherwise add \
+                 members to its region",
+            )
+        })
+    };
+    let found = group
+        .members
+        .iter()
+        .flat_map(|it| [behind(it), clock(it), alone(it)]);
     found.flatten().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_single_standby_in_a_third_region_is_reported() {
+        let found = |regions: &[&str]| {
+            let member = |(id, region): (u64, &&str)| MemberRegion {
+                id,
+                region: (*region).to_owned(),
+                is_standby: *region != "east",
+                ..MemberRegion::default()
+            };
+            problems(&GroupRegions {
+                members: (0..).zip(regions).map(member).collect(),
+                ..GroupRegions::default()
+            })
+        };
+        assert_eq!(found(&["east", "west"]), []);
+        assert_eq!(found(&["east", "west", "west", "north", "north"]), []);
+        let mistyped = found(&["east", "west", "west", "West"]);
+        assert!(mistyped.len() == 1 && mistyped[0].what.contains("region 'West'"));
+    }
 
     #[test]
     fn a_standby_is_behind_beyond_its_limit_or_half_a_minute() {

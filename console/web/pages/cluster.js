@@ -19,7 +19,7 @@ import {
 } from "../widgets.js";
 import { archiveCard } from "./archive.js";
 import { linksCard } from "./links.js";
-import { regionsCard } from "./regions.js";
+import { regionsCard, standbysOf } from "./regions.js";
 import { scalingActions, scalingCard } from "./scaling.js";
 
 /**
@@ -102,7 +102,10 @@ export function clusterPage(view) {
       h(
         "div.stack",
         {},
-        groups.map((it) => groupCard(view, it, history.data, seconds(), lacks("cluster", "Update"))),
+        groups.map((it) => {
+          const standbys = standbysOf(regions.data?.groups, it.name);
+          return groupCard(view, it, standbys, history.data, seconds(), lacks("cluster", "Update"));
+        }),
       ),
       scalingCard(scaling.data?.groups),
       regionsCard(regions.data?.groups),
@@ -138,11 +141,12 @@ function totals(groups) {
 /**
  * @param {import("../view.js").View} view
  * @param {Group} group
+ * @param {number[]} standbys
  * @param {History | undefined} history
  * @param {number} seconds
  * @param {boolean} isDenied
  */
-function groupCard(view, group, history, seconds, isDenied) {
+function groupCard(view, group, standbys, history, seconds, isDenied) {
   const isLed = group.leader !== null;
   const isFixed = !isLed || isDenied;
   const title = [
@@ -168,7 +172,7 @@ function groupCard(view, group, history, seconds, isDenied) {
     group.members,
     [
       { title: t("member"), cell: (it) => h("strong", {}, `n${it.id}`) },
-      { title: t("role"), cell: role },
+      { title: t("role"), cell: (it) => role(it, standbys.includes(it.id)) },
       { title: t("raftAddress"), style: "mono", cell: (it) => it.address },
       figure("appended", (it) => it.lastIndex),
       figure("committed", (it) => it.committedIndex),
@@ -205,12 +209,16 @@ function trouble({ id, recovering, trouble }) {
   return trouble && notice(recovering ? "warn" : "bad", t("memberImpaired", `n${id}`), [trouble]);
 }
 
-/** @param {Member} member */
-function role({ answers, recovering, role, trouble }) {
+/**
+ * @param {Member} member
+ * @param {boolean} isStandby
+ */
+function role({ answers, recovering, role, trouble }, isStandby) {
   if (trouble && !recovering) return badge(t("impaired"), "bad");
   if (!answers) return badge(t("unreachable"), "bad");
   if (role === "leader") return badge(t("leader"), "good");
   if (recovering) return badge(t("catchingUp"), "warn");
+  if (isStandby) return badge(t("standby"), "info");
   return badge(t(role === "learner" ? "learner" : "follower"), "info");
 }
 

@@ -43,6 +43,16 @@ function describe({ id, lagMs }) {
 }
 
 /**
+ * The IDs of a broker group's standby members.
+ * @param {Group[] | null | undefined} groups
+ * @param {string} name
+ */
+export function standbysOf(groups, name) {
+  const members = groups?.find((it) => it.brokerName === name)?.members ?? [];
+  return members.filter((it) => it.isStandby).map((it) => it.id);
+}
+
+/**
  * Nothing in a cluster without a standby.
  * @param {Group[] | null} [groups]
  */

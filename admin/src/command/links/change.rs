@@ -23,7 +23,7 @@ use crate::moment;
 use crate::options::{Given, Need, Opt};
 
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
-const TIMES: &str = "first, last, milliseconds since 1970 or yyyy-MM-dd#HH:mm:ss:SSS";
+const TIMES: &str = "first, last, milliseconds since 1970 (13 digits) or yyyy-MM-dd#HH:mm:ss:SSS";
 
 const CLUSTER: Opt = Opt::value(
     "c",

@@ -18,6 +18,7 @@ use super::trouble::Troubles;
 use super::{Call, Command, Running, absent_groups};
 use crate::command::dedup::Windows;
 use crate::command::message_text::visible;
+use crate::command::regions::Absent;
 use crate::command::{concurrently, links, one_line};
 use crate::known_groups::Survey;
 use crate::security;
@@ -142,7 +143,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .filter(|(address, _)| !locked_out.contains_key(*address));
     let mut findings: Vec<_> = silent.map(|(_, found)| found).collect();
     findings.extend(absent_groups::findings(&survey));
-    let (of_regions, region_advice) = regions.unwrap_or_default();
+    let (of_regions, region_advice, absent) = regions.unwrap_or_default();
     findings.extend(of_regions);
     let (of_scaling, scaling_advice) = scaling.unwrap_or_default();
     findings.extend(of_scaling);
@@ -162,7 +163,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         {
             continue;
         }
-        findings.extend(broker_group(name, members));
+        findings.extend(broker_group(name, members, &absent));
         if lacks_endpoint(members) {
             without_endpoint.push(name.as_str());
         }
@@ -366,7 +367,7 @@ fn lacks_endpoint(members: &[Responses<'_>]) -> bool {
         && settings.is_some_and(|it| it.get("leaderEndpoint").is_none_or(String::is_empty))
 }
 
-fn broker_group(name: &str, responses: &[Responses<'_>]) -> Vec<Finding> {
+fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec<Finding> {
     let mut findings = Vec::new();
     let members = responses.iter().find_map(|it| it.status.as_ref());
     let Some(members) = members else {
@@ -431,7 +432,7 @@ fn broker_group(name: &str, responses: &[Responses<'_>]) -> Vec<Finding> {
         let version = text("brokerVersionDesc").to_owned();
         versions.entry(version).or_default().insert(address);
     }
-    findings.splice(..0, of_members(name, members, &troubles));
+    findings.splice(..0, of_members(name, members, &troubles, absent));
     findings.extend(differing.into_iter().map(|(key, values)| {
         finding(
             format!("the members of {name} differ in {key}: {values}"),
@@ -451,7 +452,12 @@ fn broker_group(name: &str, responses: &[Responses<'_>]) -> Vec<Finding> {
 }
 
 /// Findings from the status that the members report.
-fn of_members(name: &str, group: &GroupMembers, troubles: &Troubles) -> Vec<Finding> {
+fn of_members(
+    name: &str,
+    group: &GroupMembers,
+    troubles: &Troubles,
+    absent: &Absent,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     let voters = group
         .members
@@ -489,14 +495,19 @@ fn of_members(name: &str, group: &GroupMembers, troubles: &Troubles) -> Vec<Find
             )
         }));
     }
-    for member in &group.members {
+    // One that is absent after a takeover has its own finding, which warns against replacing it.
+    let is_expected = |member: &&GroupMember| !absent.contains(&(name.to_owned(), member.id));
+    for member in group.members.iter().filter(is_expected) {
         // A member whose Raft thread is blocked does not respond to the others, although it runs.
         if let Some(trouble) = troubles.of(name, member, group.told_by) {
             findings.push(trouble);
         } else if !member.answers {
             findings.push(finding(
                 format!("member {} does not answer", place(member)),
-                "start it; if its machine is gone for good: mqadmin replaceMember",
+                match member.role.as_str() {
+                    "learner" => "start it; if its machine is gone for good: mqadmin removeMember",
+                    _ => "start it; if its machine is gone for good: mqadmin replaceMember",
+                },
             ));
         } else if member.recovering {
             findings.push(finding(
@@ -572,7 +583,7 @@ mod tests {
             members,
             ..GroupMembers::default()
         };
-        of_members("b", &group, &Troubles::default())
+        of_members("b", &group, &Troubles::default(), &Absent::new())
             .into_iter()
             .map(|found| found.what)
             .collect()
