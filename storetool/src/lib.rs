@@ -78,10 +78,9 @@ fn run(matches: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
             import::run(&options, out).map(|()| true)
         }
         Some(("backup", given)) => backup::create(given, out).map(|()| true),
-        Some(("verify-backup", given)) => backup::verify(&path(given, "backup"), out),
-        Some(("restore", given)) => {
-            backup::restore(&path(given, "from"), &path(given, "conf"), out).map(|()| true)
-        }
+        Some(("verify-backup", given)) => backup::verify(given, out),
+        Some(("restore", given)) => backup::restore(given, out).map(|()| true),
+        Some(("list-backups", given)) => backup::list(given, out).map(|()| true),
         Some(("takeover", given)) => takeover::run(given, out),
         Some(("salvage", given)) => salvage::run(given, out).map(|()| true),
         _ => anyhow::bail!("no command given: see --help"),

@@ -79,7 +79,7 @@ impl Directory {
         }
     }
 
-    /// The entries of a span that are within `wanted`. Each has its CRC, and that of the one before.
+    /// The entries of a span that are within `wanted`, with their chain of CRCs verified.
     pub fn log<'a>(
         &'a self,
         span: &Span<'a>,

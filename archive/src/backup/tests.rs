@@ -165,7 +165,10 @@ fn an_idle_group_comes_to_rest() {
 
 proptest! {
     #[test]
-    fn any_bytes_and_names(bytes in any::<Vec<u8>>(), name in "p/backup/1-2/(log|manifest)/[0-9-]{0,60}") {
+    fn any_bytes_and_names(
+        bytes in any::<Vec<u8>>(),
+        name in "p/backup/1-2/(log|manifest)/[0-9-]{0,60}",
+    ) {
         drop(format::decode(&[b"RMQBACK1", &bytes[..]].concat().into()));
         drop(format::entries([b"RMQ1", &bytes[..]].concat().into()));
         let catalog = Catalog::new(Object::of_name("p", &name));
@@ -180,7 +183,8 @@ proptest! {
         views in prop::collection::vec(any::<u32>(), 1..4),
         horizon in 0i64..50,
     ) {
-        let mut objects: Vec<_> = ranges.iter().map(|(at, size)| log(SERIES, *at, at + size)).collect();
+        let ranges = ranges.iter().map(|(at, size)| log(SERIES, *at, at + size));
+        let mut objects: Vec<_> = ranges.collect();
         objects.extend(ends.iter().flat_map(|end| checkpoint(SERIES, end / 2, *end)));
         let next = CheckpointId { term: 3, ..id(SERIES, 0) };
         let mut left = objects.clone();

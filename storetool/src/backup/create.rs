@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::ArgMatches;
 use raftmq_broker::options::{group_options, restrict};
+use raftmq_proto::table;
 use raftmq_raft::{SeedClient, SeedCopy, now_ms};
 use raftmq_store::LogId;
 use raftmq_store::inspect::read_state;
@@ -66,6 +67,7 @@ pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()>
         tried: Vec::new(),
         first_end: None,
         log: None,
+        packs: 0,
     };
     claim(&dir)?;
     let timeout = Duration::from_secs(number("timeout").unwrap_or_default());
@@ -79,7 +81,14 @@ pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()>
     })?;
     let source = format!("n{}", backup.tried.last().unwrap_or(&0));
     out.text(format!("{}: {manifest}, from {source}", dir.display()))?;
-    out.value(&json!({"backup": manifest.summary(), "source": source}))?;
+    let (summary, packs) = (manifest.summary(), backup.packs);
+    if packs > 0 {
+        out.text(format!(
+            "the backup omits the {packs} packs with archived messages: they stay in the bucket, \
+             and the group deletes them as they expire"
+        ))?;
+    }
+    out.value(&json!({"backup": summary, "source": source, "omittedPacks": packs}))?;
     out.flush()
 }
 
@@ -116,6 +125,8 @@ struct Backup<'a> {
     first_end: Option<u64>,
     /// Outlives a failed attempt: committed entries are the same on all members.
     log: Option<LogWriter>,
+    /// The packs that the copied state names.
+    packs: u64,
 }
 
 impl Backup<'_> {
@@ -176,7 +187,9 @@ impl Backup<'_> {
         let invalid = |what: String| format!("n{member}: its checkpoint is invalid: {what}");
         let state =
             read_state(&self.dir.join(STATE)).map_err(|error| invalid(error.to_string()))?;
-        if state.and_then(|state| state.applied) != Some(copy.applied) {
+        let state = state.unwrap_or_default();
+        self.packs = *state.tables.get(&table::ARCHIVE_PACKS).unwrap_or(&0);
+        if state.applied != Some(copy.applied) {
             return Err(invalid(format!("it does not end at entry {}", copy.applied)).into());
         }
         Ok(manifest)

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use crc32c::Crc32cReader;
-use raftmq_store::{LogBase, LogId};
+use raftmq_store::LogId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -115,18 +115,6 @@ impl Manifest {
 
     pub(super) fn last(&self) -> LogId {
         LogId::new(self.last.0, self.last.1)
-    }
-
-    /// The base of a restored log. If the first entry is gone, `genesis` stands for its CRC.
-    pub(super) fn base(&self, genesis: u32) -> LogBase {
-        let base = self.trimmed.map(|(term, index)| LogBase {
-            position: self.log_start,
-            next_index: index.saturating_add(1),
-            prev: Some(LogId::new(term, index)),
-            prev_crc: genesis,
-            genesis,
-        });
-        base.unwrap_or_default()
     }
 
     /// Describes the files that are missing, extra or of another size. If there are none, no path

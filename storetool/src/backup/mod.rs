@@ -1,4 +1,4 @@
-//! `storetool backup`, `verify-backup` and `restore`.
+//! `storetool backup`, `verify-backup`, `restore` and `list-backups`. A backup in a directory:
 //!
 //! | path in a backup | content |
 //! |---|---|
@@ -6,6 +6,7 @@
 //! | `log/` | the commit log up to that checkpoint: segments without their unused ends |
 //! | `manifest.json` | size and checksum of every file; written last |
 
+mod bucket;
 mod create;
 mod log_writer;
 mod manifest;
@@ -16,15 +17,15 @@ mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
-use clap::{Arg, ArgAction, Command, value_parser};
+use anyhow::{bail, ensure};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use crate::output::Output;
 use crate::progress::Progress;
+pub(crate) use bucket::list;
 pub(crate) use create::create;
 use manifest::Manifest;
-pub(crate) use restore::restore;
 
 /// Options of `backup`, the config keys that they override, and their help.
 const TLS_OPTIONS: [(&str, &str, &str); 3] = [
@@ -45,7 +46,7 @@ const TLS_OPTIONS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-pub(crate) fn commands() -> [Command; 3] {
+pub(crate) fn commands() -> [Command; 4] {
     let path = |name: &'static str, value: &'static str| {
         let arg = Arg::new(name).value_name(value).required(true);
         arg.value_parser(value_parser!(PathBuf))
@@ -73,22 +74,68 @@ pub(crate) fn commands() -> [Command; 3] {
             TLS_OPTIONS
                 .map(|(name, _, help)| Arg::new(name).long(name).value_name("FILE").help(help)),
         );
+    let access = conf.clone().required(false);
+    let access = access.help("Config file with the bucket's endpoint and credentials");
+    let source = "Directory of a backup, or the archiveUrl of a continuous backup";
     let verify = Command::new("verify-backup")
         .about("Checks every file of a backup; exit code 1 if it is incomplete or corrupt")
-        .arg(path("backup", "DIR").help("Directory of the backup"));
+        .args([path("backup", "DIR|URL").help(source), access.clone()])
+        .args(bucket::group_args());
     let restore = Command::new("restore")
         .about("Creates the store of one member of a new broker group from a backup")
         .args([
-            path("from", "DIR")
-                .long("from")
-                .help("Directory of the backup"),
+            path("from", "DIR|URL").long("from").help(source),
             conf.help("Config file of the new member"),
-        ]);
-    [backup, verify, restore]
+            Arg::new("at").long("at").value_name("TIME").help(
+                "Restore a continuous backup up to this time, not to its end \
+                 [yyyy-MM-dd#HH:mm:ss:SSS|milliseconds since 1970]",
+            ),
+            number("position", "POSITION")
+                .conflicts_with("at")
+                .help("Or up to this position of the log, as the first member's restore prints it"),
+        ])
+        .args(bucket::group_args());
+    let list = Command::new("list-backups")
+        .about("Prints the continuous backups in a bucket, and their restorable times")
+        .args([
+            Arg::new("url")
+                .value_name("URL")
+                .required(true)
+                .help("The archiveUrl"),
+            access,
+        ])
+        .args(bucket::group_args());
+    [backup, verify, restore, list]
+}
+
+/// Fails if one of these options was given for a backup in a directory.
+fn reject_for_directory(given: &ArgMatches, dir: &Path, options: &[&str]) -> anyhow::Result<()> {
+    if let Some(option) = options.iter().find(|it| given.contains_id(it)) {
+        bail!(
+            "--{option} needs the URL of a continuous backup, such as s3://bucket/prefix or \
+             file:///directory, and {} is a path",
+            dir.display()
+        );
+    }
+    Ok(())
+}
+
+pub(crate) fn restore(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
+    let from = crate::path(given, "from");
+    if let Some(url) = bucket::url_of(&from) {
+        return bucket::restore(url, given, out);
+    }
+    reject_for_directory(given, &from, &["at", "position", "broker-name", "log-id"])?;
+    restore::restore(&from, &crate::path(given, "conf"), out)
 }
 
 /// Checks a backup without changing it; true if it is intact.
-pub(crate) fn verify(dir: &Path, out: &mut Output) -> anyhow::Result<bool> {
+pub(crate) fn verify(given: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
+    let dir = &crate::path(given, "backup");
+    if let Some(url) = bucket::url_of(dir) {
+        return bucket::verify(url, given, out);
+    }
+    reject_for_directory(given, dir, &["broker-name", "log-id"])?;
     ensure!(dir.is_dir(), "{} is not a directory", dir.display());
     let manifest = Manifest::read(dir);
     let findings = match &manifest {

@@ -18,112 +18,182 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::BytesMut;
+use raftmq_broker::config::Config;
 use raftmq_broker::options::{group_options, restrict_store, store_options};
 use raftmq_proto::command::{Command, Op, Step, Write};
 use raftmq_proto::table;
 use raftmq_raft::offline::{erase_addresses, first_membership};
 use raftmq_store::entry::{HEADER, Header};
 use raftmq_store::identity::FORMAT_NEWEST;
-use raftmq_store::{CommitLog, EntryKind, FlushMode, LogId, NewEntry, NewStore, StoreOptions};
-use serde_json::json;
+use raftmq_store::{
+    CommitLog, EntryKind, FlushMode, LogBase, LogId, NewEntry, NewStore, StoreOptions,
+};
+use serde_json::{Value, json};
 
 use super::manifest::{Manifest, sync_dir};
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::{read_conf, require_space, warn};
 
-/// Key in [`table::GROUP`] of the ID to which nameservers bind the broker name.
-pub(super) const LOG_ID: &[u8] = b"logId";
 /// Bytes of entries per append.
 const BATCH_BYTES: usize = 1 << 20;
 
 pub(crate) fn restore(dir: &Path, conf: &Path, out: &mut Output) -> anyhow::Result<()> {
     let conf = read_conf(conf)?;
-    let target = StoreOptions {
-        // One flush at the end is enough: no member starts with an unfinished store.
-        flush: FlushMode::Async {
-            interval: Duration::from_millis(500),
-        },
-        ..store_options(&conf.group, &conf.node)
-    };
-    let peers = group_options(&conf.group, &conf.node).peers;
-    let members = first_membership(&peers).map_err(anyhow::Error::msg)?;
     let manifest = Manifest::read(dir)?;
+    let target = Target::new(&conf, &manifest.id)?;
     check(dir, &manifest, &target)?;
-
-    let name = &conf.group.broker_name;
-    let salt = hash(&[
-        manifest.id.as_bytes(),
-        &members,
-        target.group.as_bytes(),
-        name.as_bytes(),
-    ]);
-    // A genesis of 0 means "unknown", which members accept from anyone.
-    let base = manifest.base(((salt >> 32) as u32).max(1));
-    let store = NewStore::begin_with(&target, base, |log, state| {
-        restrict_store(&target);
+    let start = (manifest.log_start, manifest.trimmed);
+    let store = target.begin(start, manifest.last(), |log, state| {
         copy_state(dir, &manifest, state)?;
-        copy_log(dir, &manifest, salt, log)
+        copy_log(dir, &manifest, target.salt, log)
     })?;
-    warn(restrict_store(&target));
-    let last = Some(manifest.last());
-    ensure!(
-        store.state.applied() == last && store.log.last().or(base.prev) == last,
-        "the log or the state of the backup does not end at entry {}",
-        manifest.last()
-    );
-    let level = store.state.feature_level();
-    ensure!(
-        level <= FORMAT_NEWEST,
-        "the backup has feature level {level}, and this version supports up to {FORMAT_NEWEST}"
-    );
-
-    let term = manifest.last().term.saturating_add(1);
-    append(&store, term, EntryKind::Membership, &members)?;
-    // At a lower level the group has no ID yet, and generates one when it raises the level.
-    let log_id = (level >= table::FEATURE_LEVEL_STEPS).then(|| format!("{salt:016x}"));
-    if let Some(log_id) = &log_id {
-        let writes = vec![
-            Write::put(table::GROUP, LOG_ID, log_id.as_bytes()),
-            Write::put(table::GROUP, table::BROKER_NAME, name.as_bytes()),
-        ];
-        let command = Command {
-            time_ms: manifest.started_ms,
-            ops: vec![Op::Step(Step { records: 0, writes })],
-        };
-        append(&store, term, EntryKind::Data, &command.encode())?;
-    }
-    // No vote is written: if the new group has run before, this member may have acknowledged
-    // entries that the backup lacks. Without a vote it recovers as after the loss of its disk.
-    store.log.sync()?;
-    store
-        .committed
-        .save(store.log.last().context("the log is empty")?)?;
-    store.finish()?;
-
-    out.text(format!("{}: restored {manifest}", target.root.display()))?;
-    if let Some(log_id) = &log_id {
-        out.text(format!("log ID, the same on all members: {log_id}"))?;
-    }
-    out.value(&json!({"backup": manifest.summary(), "store": target.root, "logId": log_id}))?;
+    let shown = (manifest.to_string(), manifest.summary());
+    target.finish(store, manifest.started_ms, shown, out)?;
     out.flush()
 }
 
+/// The store that a restore creates, from a directory or from a bucket.
+pub(super) struct Target {
+    options: StoreOptions,
+    broker_name: String,
+    members: Vec<u8>,
+    pub(super) salt: u64,
+}
+
+impl Target {
+    /// `backup_id` must differ between restores that give different logs.
+    pub(super) fn new(conf: &Config, backup_id: &str) -> anyhow::Result<Target> {
+        let options = StoreOptions {
+            // One flush at the end is enough: no member starts with an unfinished store.
+            flush: FlushMode::Async {
+                interval: Duration::from_millis(500),
+            },
+            ..store_options(&conf.group, &conf.node)
+        };
+        let peers = group_options(&conf.group, &conf.node).peers;
+        let members = first_membership(&peers).map_err(anyhow::Error::msg)?;
+        let broker_name = conf.group.broker_name.clone();
+        let salt = hash(&[
+            backup_id.as_bytes(),
+            &members,
+            options.group.as_bytes(),
+            broker_name.as_bytes(),
+        ]);
+        Ok(Target {
+            options,
+            broker_name,
+            members,
+            salt,
+        })
+    }
+
+    fn log_dir(&self) -> &Path {
+        let own = self.options.commit_log_dir.as_deref();
+        own.unwrap_or(&self.options.root)
+    }
+
+    /// Fails unless the store can take `bytes` of a backup with segments of `segment_bytes`.
+    pub(super) fn check(&self, segment_bytes: u64, bytes: u64) -> anyhow::Result<()> {
+        ensure!(
+            self.options.segment_bytes == segment_bytes,
+            "mappedFileSizeCommitLog is {}, and has to be {segment_bytes} as in the backup",
+            self.options.segment_bytes
+        );
+        NewStore::check(&self.options)?;
+        // The files of an unfinished restore are deleted first, and their space may be needed.
+        let log = self.log_dir();
+        if !log.read_dir().is_ok_and(|mut names| names.next().is_some()) {
+            let needed = bytes.saturating_add(self.options.prepare_ahead);
+            require_space(log, needed, "restore")?;
+        }
+        Ok(())
+    }
+
+    /// Creates the store with a log that starts at a position, after the entry `trimmed`. `fill`
+    /// writes the state's directory, and the log up to the entry `last`.
+    pub(super) fn begin(
+        &self,
+        (position, trimmed): (u64, Option<(u64, u64)>),
+        last: LogId,
+        fill: impl FnOnce(&CommitLog, &Path) -> anyhow::Result<()>,
+    ) -> anyhow::Result<NewStore> {
+        // If the first entry is gone, this stands for its CRC. 0 would mean "unknown", which
+        // members accept from anyone.
+        let genesis = ((self.salt >> 32) as u32).max(1);
+        let base = trimmed.map_or_else(LogBase::default, |(term, index)| LogBase {
+            position,
+            next_index: index.saturating_add(1),
+            prev: Some(LogId::new(term, index)),
+            prev_crc: genesis,
+            genesis,
+        });
+        let store = NewStore::begin_with(&self.options, base, |log, state| {
+            restrict_store(&self.options);
+            fill(log, state)
+        })?;
+        warn(restrict_store(&self.options));
+        ensure!(
+            store.state.applied() == Some(last) && store.log.last().or(base.prev) == Some(last),
+            "the log or the state of the backup does not end at entry {last}"
+        );
+        Ok(store)
+    }
+
+    /// Gives the store its new identity, completes it, and prints `shown` as text or as JSON.
+    pub(super) fn finish(
+        &self,
+        store: NewStore,
+        time_ms: i64,
+        shown: (String, Value),
+        out: &mut Output,
+    ) -> anyhow::Result<()> {
+        let level = store.state.feature_level();
+        ensure!(
+            level <= FORMAT_NEWEST,
+            "the backup has feature level {level}, and this version supports up to {FORMAT_NEWEST}"
+        );
+        let term = store.state.applied().map_or(0, |last| last.term);
+        let term = term.saturating_add(1);
+        append(&store, term, EntryKind::Membership, &self.members)?;
+        // At a lower level the group has no ID yet, and generates one when it raises the level.
+        let log_id = (level >= table::FEATURE_LEVEL_STEPS).then(|| format!("{:016x}", self.salt));
+        if let Some(log_id) = &log_id {
+            let writes = vec![
+                Write::put(table::GROUP, table::LOG_ID, log_id.as_bytes()),
+                Write::put(table::GROUP, table::BROKER_NAME, &*self.broker_name),
+            ];
+            let command = Command {
+                time_ms,
+                ops: vec![Op::Step(Step { records: 0, writes })],
+            };
+            append(&store, term, EntryKind::Data, &command.encode())?;
+        }
+        // No vote is written: if the new group has run before, this member may have acknowledged
+        // entries that the backup lacks. Without a vote it recovers as after the loss of its disk.
+        store.log.sync()?;
+        store
+            .committed
+            .save(store.log.last().context("the log is empty")?)?;
+        store.finish()?;
+
+        let root = &self.options.root;
+        out.text(format!("{}: restored {}", root.display(), shown.0))?;
+        if let Some(log_id) = &log_id {
+            out.text(format!("log ID, the same on all members: {log_id}"))?;
+        }
+        out.value(&json!({"backup": shown.1, "store": root, "logId": log_id}))
+    }
+}
+
 /// The checks that need not read the files. Checksums are verified while copying.
-fn check(dir: &Path, manifest: &Manifest, target: &StoreOptions) -> anyhow::Result<()> {
+fn check(dir: &Path, manifest: &Manifest, target: &Target) -> anyhow::Result<()> {
     let findings = manifest.compare_listing(dir)?;
     if let Some(first) = findings.first() {
         bail!("{first}; storetool verify-backup lists all problems");
     }
-    ensure!(
-        target.segment_bytes == manifest.segment_bytes,
-        "mappedFileSizeCommitLog is {}, and has to be {} as in the backup",
-        target.segment_bytes,
-        manifest.segment_bytes
-    );
-    let log = target.commit_log_dir.as_deref().unwrap_or(&target.root);
     let backup = dir.canonicalize()?;
-    for path in [&target.root, log] {
+    for path in [&target.options.root, target.log_dir()] {
         let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
         ensure!(
             !existing.is_some_and(|existing| existing.starts_with(&backup)),
@@ -131,13 +201,7 @@ fn check(dir: &Path, manifest: &Manifest, target: &StoreOptions) -> anyhow::Resu
             path.display()
         );
     }
-    NewStore::check(target)?;
-    // The files of an unfinished restore are deleted first, and their space may be needed.
-    if !log.read_dir().is_ok_and(|mut names| names.next().is_some()) {
-        let needed = manifest.bytes().saturating_add(target.prepare_ahead);
-        require_space(log, needed, "restore")?;
-    }
-    Ok(())
+    target.check(manifest.segment_bytes, manifest.bytes())
 }
 
 /// FNV-1a. Unlike the standard library's hashers, it is the same in every build.
@@ -168,10 +232,8 @@ fn copy_log(dir: &Path, manifest: &Manifest, salt: u64, log: &CommitLog) -> anyh
     for file in &manifest.log {
         file.read(dir, |reader| {
             while !reader.fill_buf()?.is_empty() {
-                let (entries, end) = read_batch(reader, salt)?;
-                log.append(entries, Box::new(drop))?;
-                ensure!(log.end_position() == end, "entries have changed position");
-                progress.show(end.saturating_sub(manifest.log_start));
+                copy_batch(reader, salt, log)?;
+                progress.show(log.end_position().saturating_sub(manifest.log_start));
             }
             Ok(())
         })?;
@@ -180,8 +242,12 @@ fn copy_log(dir: &Path, manifest: &Manifest, salt: u64, log: &CommitLog) -> anyh
     Ok(log.sync()?)
 }
 
-/// Reads entries, for which the log will compute new CRCs. Also returns the position after them.
-fn read_batch(reader: &mut dyn BufRead, salt: u64) -> anyhow::Result<(Vec<NewEntry>, u64)> {
+/// Appends some entries of a reader that is not at its end. The log computes new CRCs for them.
+pub(super) fn copy_batch(
+    reader: &mut dyn BufRead,
+    salt: u64,
+    log: &CommitLog,
+) -> anyhow::Result<()> {
     let (mut entries, mut bytes, mut end) = (Vec::new(), 0, 0);
     while bytes < BATCH_BYTES && !reader.fill_buf()?.is_empty() {
         let mut header = [0; HEADER];
@@ -202,7 +268,9 @@ fn read_batch(reader: &mut dyn BufRead, salt: u64) -> anyhow::Result<(Vec<NewEnt
         bytes += header.size as usize;
         end = header.position.saturating_add(header.size.into());
     }
-    Ok((entries, end))
+    log.append(entries, Box::new(drop))?;
+    ensure!(log.end_position() == end, "entries have changed position");
+    Ok(())
 }
 
 /// Appends and applies an entry without messages.

@@ -5,7 +5,7 @@ use std::fs;
 
 use bytes::BytesMut;
 use raftmq_proto::command::{Command as EntryCommand, Op, Step, Write};
-use raftmq_proto::table;
+use raftmq_proto::table::{self, LOG_ID};
 use raftmq_raft::{Peer, offline};
 use raftmq_store::entry::Header;
 use raftmq_store::{EntryKind, LogId, NewEntry, Store, StoreOptions};
@@ -13,7 +13,6 @@ use tempfile::TempDir;
 
 use super::log_writer::LogWriter;
 use super::manifest::{FORMAT, FileWriter, MANIFEST, STATE, reset_dir};
-use super::restore::LOG_ID;
 use super::*;
 use crate::tests::{record, tool};
 
