@@ -76,10 +76,17 @@ fn civil(text: &str) -> Option<Civil> {
     if date.split('-').count() != 3 || parts.len() > 7 {
         return None;
     }
-    let mut civil = Civil::default();
+    let (mut civil, count) = (Civil::default(), parts.len());
     for (place, part) in civil.iter_mut().zip(parts) {
         // `parse` alone would take a sign.
         *place = part.parse().ok().filter(|_| !part.starts_with('+'))?;
+    }
+    // After a point or a comma the digits are a fraction, so that 58.2 has 200 ms and not 2.
+    if let Some((_, fraction)) = text.rsplit_once(['.', ','])
+        && count == civil.len()
+        && !fraction.contains(':')
+    {
+        civil[6] = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
     }
     Some(civil)
 }
@@ -105,6 +112,10 @@ mod tests {
             parse("2026-01-31#08:30:00:000", 0)
         );
         assert!(parse("2026-01-31", 0).is_some());
+        for (end, ms) in [(".2", 200), (",25", 250), (".123456", 123), (":2", 2)] {
+            let moment = parse(&format!("2026-01-31 08:30:58{end}"), 0);
+            assert_eq!(moment.map(|it| it % 1000), Some(ms), "{end}");
+        }
     }
 
     #[test]
