@@ -1,6 +1,9 @@
 //! A leadership, as [`raftmq_archive`] uses it.
 
+use std::time::{Duration, Instant};
+
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use raftmq_archive::{Error, Host, Options, Result};
 use raftmq_proto::command::Write;
 use raftmq_proto::retention;
@@ -10,10 +13,15 @@ use crate::config::running::Live;
 use crate::features::cluster::leader::Leadership;
 use crate::features::cluster::peers::Peers;
 
+/// Members that differ or are silent are not asked again for this long, as uploads wait meanwhile.
+const DISAGREEMENT: Duration = Duration::from_secs(10);
+
 pub(super) struct Leader {
     pub(super) group: Group,
     pub(super) leadership: Leadership,
     pub(super) options: Live<Options>,
+    /// When the members last failed to agree.
+    pub(super) disagreed: Mutex<Option<Instant>>,
 }
 
 impl Host for Leader {
@@ -31,17 +39,23 @@ impl Host for Leader {
 
     fn members_agree(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
+            let disagreed = *self.disagreed.lock();
+            if disagreed.is_some_and(|at| at.elapsed() < DISAGREEMENT) {
+                return false;
+            }
             let (own, others) = (self.options(), Peers(&self.group).settings().await);
             let wanted = [
                 ("tieredStoreFileReservedTime", own.default_retention),
                 ("backupWindowHours", own.backup_window),
             ];
-            others.len() + 1 >= self.group.peers().len()
+            let agree = others.len() + 1 >= self.group.peers().len()
                 && others.iter().all(|settings| {
                     // The member has validated its value, so whatever is no time means "none".
                     let time = |key| retention::parse(settings.get(key)?).ok()?;
                     wanted.iter().all(|(key, own)| time(*key) <= *own)
-                })
+                });
+            *self.disagreed.lock() = (!agree).then(Instant::now);
+            agree
         })
     }
 

@@ -16,12 +16,13 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::Group;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::Instrument;
 
 use crate::base::names::Names;
 use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::spawn_blocking;
+use crate::base::time::next_tick;
 use crate::config::running::Live;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use host::Leader;
@@ -132,7 +133,7 @@ impl Archive {
                 (Some(_), None) => tracing::info!("the archive's problem on this member is over"),
                 _ => {}
             }
-            sleep(pause.max(RECHECK_PERIOD)).await;
+            next_tick(pause.max(RECHECK_PERIOD)).await;
         }
     }
 
@@ -164,10 +165,16 @@ impl Archive {
 impl LeaderService for Archive {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            // Neither changes during a leadership: only a leader with a bucket creates an archive.
+            let storage = self.reader.storage();
+            if !storage.bucket.is_configured() && !storage.state.has_archive() {
+                return;
+            }
             let host = Arc::new(Leader {
                 group: self.group.clone(),
                 leadership,
                 options: self.options.clone(),
+                disagreed: Mutex::default(),
             });
             let marker = Marker {
                 cluster: self.names.cluster.clone(),
@@ -176,7 +183,7 @@ impl LeaderService for Archive {
             };
             let (requests, detaches) = mpsc::channel(1);
             *self.detaches.lock() = requests;
-            let (storage, failures) = (self.reader.storage(), Arc::clone(&self.failures));
+            let failures = Arc::clone(&self.failures);
             let backup = Backup::new(storage.clone(), Arc::clone(&host), Arc::clone(&self.backup));
             let archiver = Archiver::new(storage.clone(), host, marker, failures);
             // The leader's other services share one task, which signing a pack would hold up.
