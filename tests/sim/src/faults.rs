@@ -118,6 +118,8 @@ pub struct Plan {
     pub dedup: bool,
     /// Whether the leader runs a topic link.
     pub link: bool,
+    /// Whether the group has an archive.
+    pub archive: bool,
     /// The only fault is the loss of the leader.
     pub failover: bool,
     /// The latency between the regions, if there are two.
@@ -165,6 +167,7 @@ impl Plan {
             && !variant.outages
             && !variant.messages_only
             && !flaw.is_some_and(Flaw::is_in_members);
+        let archive = variant.archive || flaw.is_some_and(Flaw::is_in_archive);
         let mut plan = Plan {
             machines: MEMBERS + if variant.members_change { SPARE } else { 0 },
             trouble: random.range(2, 8) * SECOND,
@@ -193,7 +196,9 @@ impl Plan {
             pop: variant.pop || flaw.is_some_and(Flaw::is_in_pop),
             dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
             link: variant.link || flaw.is_some_and(Flaw::is_in_link),
-            trim_every: (may_trim && random.percent(60)).then(|| random.range(200, 1500) * MS),
+            archive,
+            trim_every: (may_trim && (archive || random.percent(60)))
+                .then(|| random.range(200, 1500) * MS),
         };
         let loses_state = flaw.is_none() && !variant.messages_only && random.percent(40);
         if loses_state || flaw == Some(Flaw::NoTermRecovery) {
@@ -236,6 +241,14 @@ impl Plan {
             plan.kinds = vec![Kind::Isolate, Kind::Kill];
             plan.at_leader_percent = 90;
         }
+        if archive {
+            // Only sealed segments are archived.
+            plan.segment_bytes = plan.segment_bytes.min(64 << 10);
+        }
+        if flaw == Some(Flaw::ArchiveTrimming) {
+            // Such a trim would also pass the records of waiting messages.
+            plan.timers = false;
+        }
         if plan.failover {
             // A data centre's network and SSDs. The leader stays down until everything is healed.
             (plan.latency, plan.disk) = ((100_000, MS), (100_000, 2 * MS));
@@ -254,7 +267,7 @@ impl Plan {
         self.trouble += SETUP;
         // Six members under this load would take most of the time of a run.
         self.think = self.think.max(40 * MS);
-        self.trim_every = None;
+        self.trim_every = self.trim_every.filter(|_| self.archive && !self.takeover);
         self.kinds.retain(|kind| *kind != Kind::OlderCopy);
         if self.takeover {
             // The machines of two operators.

@@ -9,6 +9,7 @@
 //!   … --pop               consumers pop and acknowledge meanwhile
 //!   … --dedup             producers repeat sends to a topic that deduplicates them
 //!   … --link              the leader copies a queue of another cluster
+//!   … --archive           topics move to a bucket that has faults of its own
 //!   … --regions           the group has a standby region, and switches between the two
 //!   … --takeover          a region is lost, and operators take over
 //!   … --messages-only     no message waits for its time, no trims, no lost or corrupt stores
@@ -17,6 +18,7 @@
 //! A seed decides everything, so it can be seen again. Each has a process of its own, as hash maps
 //! and the like would remember the seed before.
 
+mod archive;
 mod corruption;
 mod dedup;
 mod faults;

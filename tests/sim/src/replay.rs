@@ -9,6 +9,8 @@ use raftmq_proto::table;
 use raftmq_store::entry::Header;
 use raftmq_store::{CommitLog, EntryKind, StoredEntry};
 
+use crate::archive::ledger::Ledger;
+use crate::archive::retention_ms;
 use crate::history::{Check, EntryMark, KEYED, QUEUES, Violation, place};
 use crate::invariants::needed_records;
 use crate::violation;
@@ -56,6 +58,8 @@ pub struct Replay {
     now: Applied,
     /// What a member has after each entry.
     pub applied: Vec<Applied>,
+    /// The archived topics, which are not among the queues.
+    pub ledger: Ledger,
 }
 
 /// Attempt and number within it.
@@ -132,6 +136,7 @@ impl Replay {
         if entry.kind == EntryKind::Data {
             self.apply(&entry)?;
         }
+        self.ledger.apply(&entry)?;
         self.entries.push(entry);
         self.applied.push(self.now);
         Ok(())
@@ -229,6 +234,9 @@ fn records(entry: &StoredEntry) -> Result<Vec<(Message, Place)>, Violation> {
             Ok(record) => record,
             Err(error) => return violation!("dense_offsets", "entry {}: {error}", entry.id),
         };
+        if retention_ms(record.topic()).is_some() {
+            continue;
+        }
         let stands_in = (record.topic(), record.queue_id());
         let queue = (0..QUEUES).find(|queue| place(*queue) == stands_in);
         let Some((message, queue)) = message(record.body()).zip(queue) else {

@@ -12,18 +12,20 @@ use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
     --outages, --messages-only, --failover, --pop, --dedup, --link, --regions, --takeover, \
-    --flaw \
+    --archive, --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
-    dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|no-generations";
+    dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|no-generations|\
+    archive-trimming|archive-eager|archive-skipping|archive-shifted|archive-leaking";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
 const FAILOVER: &str = "--failover";
 const POP: &str = "--pop";
 const LINK: &str = "--link";
+const ARCHIVE: &str = "--archive";
 const DEDUP: &str = "--dedup";
 const REGIONS: &str = "--regions";
 const TAKEOVER: &str = "--takeover";
@@ -93,6 +95,16 @@ pub enum Flaw {
     LinkImpatient,
     /// Members of different generations do not reject each other.
     NoGenerations,
+    /// Trims do not wait for the archive.
+    ArchiveTrimming,
+    /// A failed write to the bucket is taken for a success.
+    ArchiveEager,
+    /// A failed read of the archive is taken for a gap.
+    ArchiveSkipping,
+    /// Archived records are shown at other offsets.
+    ArchiveShifted,
+    /// Listings of the bucket are empty.
+    ArchiveLeaking,
 }
 
 /// As on the command line.
@@ -119,6 +131,9 @@ impl fmt::Display for Variant {
         if self.link {
             write!(f, " {LINK}")?;
         }
+        if self.archive {
+            write!(f, " {ARCHIVE}")?;
+        }
         if self.regions {
             write!(f, " {REGIONS}")?;
         }
@@ -133,7 +148,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 28] = [
+    const ALL: [Flaw; 33] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -162,6 +177,11 @@ impl Flaw {
         Flaw::LinkHalved,
         Flaw::LinkImpatient,
         Flaw::NoGenerations,
+        Flaw::ArchiveTrimming,
+        Flaw::ArchiveEager,
+        Flaw::ArchiveSkipping,
+        Flaw::ArchiveShifted,
+        Flaw::ArchiveLeaking,
     ];
 
     fn word(self) -> &'static str {
@@ -194,6 +214,11 @@ impl Flaw {
             Flaw::LinkHalved => "link-halved",
             Flaw::LinkImpatient => "link-impatient",
             Flaw::NoGenerations => "no-generations",
+            Flaw::ArchiveTrimming => "archive-trimming",
+            Flaw::ArchiveEager => "archive-eager",
+            Flaw::ArchiveSkipping => "archive-skipping",
+            Flaw::ArchiveShifted => "archive-shifted",
+            Flaw::ArchiveLeaking => "archive-leaking",
         }
     }
 
@@ -228,6 +253,11 @@ impl Flaw {
     /// Whether it needs a topic link.
     pub fn is_in_link(self) -> bool {
         matches!(self, Flaw::LinkHalved | Flaw::LinkImpatient)
+    }
+
+    /// Whether it needs an archive.
+    pub fn is_in_archive(self) -> bool {
+        self.word().starts_with("archive-")
     }
 
     /// Whether members do wrong; they are then given the power cuts in which it shows.
@@ -265,6 +295,8 @@ pub struct Variant {
     pub dedup: bool,
     /// The leader runs a topic link.
     pub link: bool,
+    /// Two topics move to a bucket.
+    pub archive: bool,
     /// The group has a standby region, and switches between the two.
     pub regions: bool,
     /// A region is lost, and operators take over.
@@ -314,6 +346,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.link = true;
             continue;
         }
+        if *option == ARCHIVE {
+            command.variant.archive = true;
+            continue;
+        }
         if *option == REGIONS {
             command.variant.regions = true;
             continue;
@@ -337,11 +373,11 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         }
     }
     let variant = command.variant;
-    if (variant.pop || variant.dedup || variant.link) && (variant.outages || variant.messages_only)
-    {
+    let has_steps = variant.pop || variant.dedup || variant.link || variant.archive;
+    if has_steps && (variant.outages || variant.messages_only) {
         return Err(
-            "--pop, --dedup and --link exclude --outages, which loses acks, and --messages-only, \
-             which has no steps",
+            "--pop, --dedup, --link and --archive exclude --outages, which loses acks, and \
+             --messages-only, which has no steps",
         );
     }
     let has_own_faults =
@@ -349,7 +385,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
     if (variant.regions || variant.takeover) && has_own_faults
         || variant.takeover && (variant.regions || variant.pop || variant.dedup || variant.link)
     {
-        return Err("--regions goes only with --pop, --dedup and --link; --takeover with none");
+        return Err(
+            "--regions goes only with --pop, --dedup, --link and --archive; --takeover only with \
+             --archive",
+        );
     }
     Ok(command)
 }

@@ -7,6 +7,7 @@ fn run(seed: u64) -> Vec<u8> {
     let output = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"))
         .arg(seed.to_string())
         .args((seed >= 9).then_some("--pop"))
+        .args((seed == 1).then_some("--archive"))
         .env("RUST_LOG", "debug,raftmq_sim=trace")
         .output()
         .expect("the simulation");

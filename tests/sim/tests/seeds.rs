@@ -49,6 +49,13 @@ fn a_link_copies_each_message_once() {
 }
 
 #[test]
+fn history_survives_a_faulty_bucket() {
+    run(6, &["--archive"]);
+    run(1, &["--archive", "--regions"]);
+    run(1, &["--archive", "--takeover"]);
+}
+
+#[test]
 fn invariants_hold_through_switchovers() {
     run(8, &["--regions"]);
 }

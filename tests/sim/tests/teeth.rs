@@ -79,6 +79,19 @@ fn leaders_that_copy_wrongly() {
 }
 
 #[test]
+fn archives_that_lose_or_leak() {
+    for (flaw, invariant) in [
+        ("archive-trimming", "archived_before_trim"),
+        ("archive-eager", "no_missing_object"),
+        ("archive-skipping", "true_gaps"),
+        ("archive-shifted", "readable_history"),
+        ("archive-leaking", "no_leftovers"),
+    ] {
+        breaks(flaw, &[invariant]);
+    }
+}
+
+#[test]
 fn generations_that_accept_each_other() {
     breaks("no-generations", &["one_log", "salvage"]);
 }

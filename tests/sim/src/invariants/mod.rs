@@ -14,6 +14,12 @@
 //! | [`pop_promises`] | with `--pop`, at the end | what consumers were told |
 //! | [`exactly_once`] | with `--dedup`, at the end | what producers of a topic with `dedup.window` were told |
 //! | [`linked_once`] | with `--link`, at the end | the promise of topic links |
+//! | [`archived_before_trim`] | with `--archive`, when the log is trimmed | the promise of a topic's retention |
+//! | [`readable_history`] | with `--archive`, with every read, at the end | the same |
+//! | [`true_gaps`] | the same | a failed read never moves a consumer |
+//! | [`no_missing_object`] | with `--archive`, whenever a member ran | rows that name objects |
+//! | [`no_leftovers`] | with `--archive`, after all is healed | no object or row is left behind |
+//! | [`complete_backup`] | with `--archive`, with every upload, after all is healed | what a restore needs |
 //! | [`needed_records`] | when the log is trimmed, whenever a member begins to lead | rows that name records |
 //! | [`dense_offsets`] | at the end | RocketMQ's consume queues |
 //! | [`identical_segments`] | at the end | one log, byte for byte |
@@ -21,6 +27,8 @@
 //! | [`needless_recovery`] | whenever a member ran | only a loss of state costs a member its vote |
 //! | [`liveness`] | after all is healed | there is a leader, everything gets through |
 
+pub mod archived_before_trim;
+pub mod complete_backup;
 pub mod delivery;
 pub mod delivery_by_row;
 pub mod dense_offsets;
@@ -35,8 +43,12 @@ pub mod log_matching;
 pub mod needed_records;
 pub mod needless_recovery;
 pub mod no_acknowledged_loss;
+pub mod no_leftovers;
+pub mod no_missing_object;
 pub mod one_log;
 pub mod pop_promises;
+pub mod readable_history;
 pub mod single_delivery;
 pub mod state_machine_order;
+pub mod true_gaps;
 pub mod whole_steps;

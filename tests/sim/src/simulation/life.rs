@@ -6,6 +6,7 @@ use raftmq_raft::{Role, RoleState};
 
 use super::process::PANICKED;
 use super::{Due, Simulation};
+use crate::archive;
 use crate::history::Check;
 use crate::invariants::{
     election_safety, leader_completeness, liveness, needed_records, needless_recovery,
@@ -62,6 +63,12 @@ impl Simulation {
                         life.runtime
                             .spawn(link::run(group.clone(), random, self.plan.flaw));
                     }
+                    if let Some(world) = self.archive.clone() {
+                        let random = self.random.fork();
+                        life.runtime
+                            .spawn(archive::run(group.clone(), world, random));
+                        member.wakes = Some(os::now());
+                    }
                     if self.plan.pop {
                         let (jobs, inbox) = tokio::sync::mpsc::unbounded_channel();
                         life.runtime
@@ -93,9 +100,10 @@ impl Simulation {
             self.after(delay, due);
         }
         match self.plan.takeover {
-            true => self.look_at_fork(id),
-            false => self.look_at_group(id),
+            true => self.look_at_fork(id)?,
+            false => self.look_at_group(id)?,
         }
+        self.check_archive()
     }
 
     fn look_at_group(&mut self, id: usize) -> Check {

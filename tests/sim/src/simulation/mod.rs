@@ -1,5 +1,6 @@
 //! The loop: each task that has something to do runs until it waits; then time jumps to the next event.
 
+mod archived;
 mod consumers;
 mod failover;
 mod keyed;
@@ -30,6 +31,7 @@ use partial::Stage;
 use process::Time;
 pub use process::run;
 
+use crate::archive::World;
 use crate::corruption::Snapshot;
 use crate::dedup::Named;
 use crate::faults::{Plan, SETUP};
@@ -138,6 +140,8 @@ struct Simulation {
     wrong_clocks: BTreeSet<usize>,
     /// Terms and unknown outcomes before the first fault.
     disturbances: Option<(usize, u64)>,
+    archive: Option<Arc<World>>,
+    checked: archived::Checked,
     forks: Forks,
     takeovers: takeover::Takeovers,
     counts: BTreeMap<&'static str, u64>,
@@ -166,6 +170,7 @@ impl Simulation {
             has_regions: plan.wan.is_some(),
             limits_lag: plan.limits_lag,
         };
+        let archive = plan.archive.then(|| Arc::new(World::new(random, &plan)));
         let clients = (0..CLIENTS).map(|id| Client::new(id, &plan, random.fork()));
         Simulation {
             trace,
@@ -191,6 +196,8 @@ impl Simulation {
             proof: Vec::new(),
             wrong_clocks: BTreeSet::new(),
             disturbances: None,
+            archive,
+            checked: archived::Checked::default(),
             forks: Forks::default(),
             takeovers: takeover::Takeovers::default(),
             counts: BTreeMap::new(),
@@ -422,6 +429,7 @@ impl Simulation {
             if self.closing {
                 self.check_pops()?;
             }
+            self.check_overdue_archive()?;
             let members: Vec<String> = self
                 .members
                 .iter()
@@ -475,7 +483,8 @@ impl Simulation {
             let copies = self.plan.link && link::cursor(state)?.next < link::MESSAGES;
             Some(copies || !state.rows(table::TIMERS, &[], 1).ok()?.is_empty())
         };
-        Ok(is_quiet && leader.and_then(waits) == Some(false) && self.is_all_acked())
+        let is_quiet = is_quiet && leader.and_then(waits) == Some(false) && self.is_all_acked();
+        Ok(is_quiet && leader.is_some_and(|id| self.is_archive_settled(*id)))
     }
 
     fn check_end(&mut self) -> Check {
@@ -516,7 +525,8 @@ impl Simulation {
             no_acknowledged_loss::check(&self.history, member.id, state)?;
             equal.push((member.id, &member.disk, log, state));
         }
-        identical_segments::check(&equal)
+        identical_segments::check(&equal)?;
+        self.check_history(&belong)
     }
 }
 

@@ -184,13 +184,13 @@ impl Simulation {
 
     /// True once all members have one log again, and every client has got through.
     pub(super) fn is_reunited(&mut self, healed: Nanos) -> Result<bool, Violation> {
-        let members = &self.members[..REGION_MEMBERS];
         if os::now() > healed + WITHIN {
+            self.check_overdue_archive()?;
             let state = |it: &Member| {
                 let group = it.group();
                 group.map(|it| (*it.role().borrow(), it.watermarks().last, it.recovering()))
             };
-            let states: Vec<_> = members.iter().map(state).collect();
+            let states: Vec<_> = self.members[..REGION_MEMBERS].iter().map(state).collect();
             liveness::broken(format!("not reunited in time: {states:?}"))?;
         }
         let proven = |(it, proof): (&crate::workload::Client, &u64)| it.acknowledged >= *proof;
@@ -198,6 +198,7 @@ impl Simulation {
         let Some(leader) = self.serving().filter(|_| self.closing) else {
             return Ok(false);
         };
+        let members = &self.members[..REGION_MEMBERS];
         let last = members[leader].group().map(|it| it.watermarks().last);
         let is_current = |member: &Member| {
             let group = member.group().filter(|it| !it.recovering());
@@ -205,7 +206,8 @@ impl Simulation {
         };
         Ok(members.iter().all(is_current)
             && self.clients.iter().all(|it| it.open.is_empty())
-            && self.are_regions_settled(leader))
+            && self.are_regions_settled(leader)
+            && self.is_archive_settled(leader))
     }
 
     pub(super) fn check_reunited(&mut self) -> Check {
@@ -219,6 +221,6 @@ impl Simulation {
         let lost = self.forks.check_end(&self.history, equal[0].2, limit)?;
         self.counts.insert("salvaged-sends", lost);
         self.counts.insert("limited-losses", is_limited.into());
-        Ok(())
+        self.check_history(&Vec::from_iter(0..REGION_MEMBERS))
     }
 }

@@ -36,11 +36,15 @@ impl Simulation {
         if first > last {
             return;
         }
-        let position = self.random.range(first, last) * segment;
+        let position = match self.plan.archive && self.closing {
+            // The run ends only once the log is trimmed.
+            true => last * segment,
+            false => self.random.range(first, last) * segment,
+        };
         let (said, flaw) = (self.said.clone(), self.plan.flaw);
         self.ask(id, move |group, alive| async move {
             let trimmed = match flaw {
-                Some(Flaw::Trimming) => {
+                Some(Flaw::Trimming | Flaw::ArchiveTrimming) => {
                     let ops = vec![Op::TrimLog(TrimLog { position })];
                     group.propose(ops, Duration::MAX).await.map(|_| ())
                 }

@@ -223,6 +223,9 @@ impl Simulation {
             }
         }
         self.healed = Some(os::now());
+        if let Some(world) = &self.archive {
+            self.counts.insert("bucket-faults", world.bucket.heal());
+        }
         if self.plan.takeover {
             self.after(0, Due::RepairRegions);
         }
