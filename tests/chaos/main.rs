@@ -1,5 +1,6 @@
 //! Chaos in short, from fixed seeds: each total fault alone, some at a time, liveness on small
-//! disks, the partial faults with TLS, access control, backups and deduplication, and switchovers.
+//! disks with an archive, the partial faults with TLS, access control, backups and deduplication,
+//! and switchovers.
 //! `cargo run --release --bin chaos` is the long form.
 //!
 //! This process moves into namespaces of its own before it starts any thread, so nothing outside is touched. Where that is not
@@ -15,6 +16,7 @@ use raftmq_tests::disk::enter_private_mounts;
 use raftmq_tests::figures::say;
 use raftmq_tests::linearizability;
 use raftmq_tests::network;
+use raftmq_tests::s3;
 use raftmq_tests::suite::Suite;
 
 /// The faults that bear most on retention and pending messages.
@@ -35,6 +37,7 @@ fn cases() -> [(&'static str, RunOptions); 5] {
     let options = |seed, kinds: &[Kind], mixed, rounds| RunOptions {
         original: false,
         small_disks: false,
+        archive: false,
         secure: false,
         backups: false,
         dedup: false,
@@ -49,6 +52,7 @@ fn cases() -> [(&'static str, RunOptions); 5] {
     };
     let small_disks = RunOptions {
         small_disks: true,
+        archive: true,
         ..options(3_899, &STORAGE, true, 2)
     };
     let partial = RunOptions {
@@ -79,7 +83,9 @@ fn main() -> ExitCode {
         .and_then(|()| enter_private_mounts())
         .context("no namespace can be made here");
     for (name, wanted) in cases() {
-        suite.run(name, namespaces.as_ref().err(), || {
+        let no_server = wanted.archive.then(s3::find).and_then(Result::err);
+        let obstacle = namespaces.as_ref().err().or(no_server.as_ref());
+        suite.run(name, obstacle, || {
             let again = || format!("to run it again: cargo run --release --bin chaos -- {wanted}");
             let report = run(&wanted).with_context(again)?;
             say(&report);

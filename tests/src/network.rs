@@ -3,6 +3,8 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::AsRawFd;
 use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context, Result, ensure};
@@ -155,6 +157,21 @@ impl Network {
             nameserver_host: NAMESERVER.to_owned(),
             ..Options::default()
         }
+    }
+
+    /// Listens at an address in each member's namespace.
+    pub fn listen_in_each(&self, address: SocketAddr) -> Result<Vec<TcpListener>> {
+        let keepers: Vec<u32> = self.ends.iter().map(|end| end.keeper.id()).collect();
+        let listen = move |keeper| {
+            let namespace = std::fs::File::open(format!("/proc/{keeper}/ns/net"))?;
+            // SAFETY: a plain system call, which moves only the thread below.
+            if unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } != 0 {
+                return Err(std::io::Error::last_os_error()).context("setns");
+            }
+            Ok(TcpListener::bind(address)?)
+        };
+        let thread = std::thread::spawn(move || keepers.into_iter().map(listen).collect());
+        thread.join().ok().context("the thread panicked")?
     }
 
     /// Drops everything that `from` sends to `to`, until healed. Neither side gets an error: packets vanish.

@@ -5,6 +5,7 @@
 //! chaos --minutes 20 --alone             one at a time, so that what each costs shows
 //! chaos --minutes 10 --original          the same for RocketMQ in DLedger mode, from its published jars
 //! chaos --minutes 10 --small-disks       with retention at work, and liveness checks
+//! chaos --minutes 10 --archive           the same, with history in a bucket that has faults
 //! chaos --minutes 30 --secure --backups  with TLS and access control, and backups during the faults
 //! chaos --minutes 10 --dedup             with a topic that stores each message exactly once
 //! chaos --minutes 10 --regions           with a standby region, and a switchover in every round
@@ -43,7 +44,8 @@ fn main() -> Result<ExitCode> {
     let original = matches.get_flag("original");
     let wanted = RunOptions {
         original,
-        small_disks: matches.get_flag("small-disks"),
+        small_disks: matches.get_flag("small-disks") || matches.get_flag("archive"),
+        archive: matches.get_flag("archive"),
         secure: matches.get_flag("secure"),
         backups: matches.get_flag("backups"),
         dedup: matches.get_flag("dedup"),
@@ -131,6 +133,13 @@ fn command() -> Command {
                 "Small disks with pending messages; checks liveness after each round",
             )
             .conflicts_with("original"),
+        )
+        .arg(
+            flag(
+                "archive",
+                "As --small-disks, and topics move to a bucket that has faults",
+            )
+            .conflicts_with_all(["original", "dedup", "regions"]),
         )
         .arg(flag("secure", "TLS on all ports, and access control").conflicts_with("original"))
         .arg(

@@ -31,6 +31,8 @@ pub struct Stream {
     pub history: History,
     /// The consumers that read while the producers sent; `None` once they are judged.
     pub tail: Option<Tail>,
+    /// What other consumers have read.
+    pub replayed: Vec<Observation>,
     /// One producer for each queue, in order.
     pub ordered: bool,
     /// Whether the log may have been trimmed.
@@ -84,7 +86,8 @@ pub fn judge(subject: &mut dyn Subject, mut work: Work, findings: &mut Findings)
     let mut read = Vec::new();
     for stream in &mut work.streams {
         let there = read_through(subject, leader, stream)?;
-        let observed = stop_tail(stream, &there, findings);
+        let mut observed = stop_tail(stream, &there, findings);
+        observed.append(&mut stream.replayed);
         // Read after the consumers ended, so that all they saw has to be there: a late attempt may have been stored meanwhile.
         let contents = read_through(subject, leader, stream)?;
         judge_messages(stream, &contents, &observed, findings);

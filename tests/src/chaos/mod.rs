@@ -8,10 +8,11 @@
 //!                      ├── clients: producers, producers in order, a consumer group, topics made, readers,
 //!                      │            the clients of messages that come later, and consumers that pop
 //!                      ├── health: /availz against sends; backups; an intruder under access control
-//!                      ├── liveness: on small disks, checks after each round
+//!                      ├── liveness: on small disks, checks after each round; an archive whose bucket has faults
 //!                      └─▶ judge ─▶ findings
 //! ```
 
+pub mod archive;
 pub mod backups;
 pub mod clocks;
 pub mod corruption;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::archive::Archive;
 use super::backups::Backups;
 use super::clocks::{self, ClockHistory, GroupTime};
 use super::faults::{FaultInjector, Lasting};
@@ -111,6 +112,8 @@ pub struct RunOptions {
     pub original: bool,
     /// Small disks whose log is trimmed all the time, with the checks of [`liveness`].
     pub small_disks: bool,
+    /// Moves the main topics to an [archive](super::archive). Needs `small_disks`.
+    pub archive: bool,
     /// TLS on all ports, and access control.
     pub secure: bool,
     /// Takes [backups](super::backups) during the faults.
@@ -138,6 +141,7 @@ impl fmt::Display for RunOptions {
         for (is_set, flag) in [
             (self.original, "--original "),
             (self.small_disks, "--small-disks "),
+            (self.archive, "--archive "),
             (self.secure, "--secure "),
             (self.backups, "--backups "),
             (self.dedup, "--dedup "),
@@ -210,6 +214,7 @@ struct Run {
     health: Option<Health>,
     has_regions: bool,
     backups: Option<Backups>,
+    archive: Option<Archive>,
     once: Option<Once>,
     /// `None` without access control.
     intruder: Option<Intruder>,
@@ -255,7 +260,11 @@ impl Run {
         // RaftMQ's followers answer pulls from what they have applied, with or without a leader. RocketMQ's followers are
         // not asked.
         let own_reads = (!wanted.original).to_string();
-        let options = later::options(options.with("slaveReadEnable", &own_reads));
+        let mut options = later::options(options.with("slaveReadEnable", &own_reads));
+        let archive = wanted
+            .archive
+            .then(|| Archive::start(&network, &mut options, wanted.wishes.seed))
+            .transpose()?;
         let needs_links = wanted.regions || kinds.iter().any(|kind| kind.needs_links());
         let links = needs_links.then(Links::new).transpose()?;
         let mut subject: Box<dyn Subject> = match &links {
@@ -265,6 +274,10 @@ impl Run {
         say(subject.name());
         subject.create_topic(TOPIC, QUEUES)?;
         subject.create_topic(ORDERED, ORDERED_QUEUES)?;
+        if wanted.archive {
+            Archive::retain(subject.as_mut(), TOPIC, QUEUES)?;
+            Archive::retain(subject.as_mut(), ORDERED, ORDERED_QUEUES)?;
+        }
         let liveness = trims
             .then(|| Liveness::start(subject.as_mut()))
             .transpose()?;
@@ -317,7 +330,8 @@ impl Run {
             Tail::start_through(&members, TOPIC, &[0; QUEUES as usize]),
             Tail::start_through(&members, ORDERED, &[0; ORDERED_QUEUES as usize]),
         ];
-        if trims {
+        let loses_history = trims && !wanted.archive;
+        if loses_history {
             tails.iter().for_each(Tail::allow_trims);
         }
         Ok(Run {
@@ -329,11 +343,12 @@ impl Run {
             health: health.transpose()?,
             has_regions: wanted.regions,
             backups: wanted.backups.then(|| Backups::new(&history, trims)),
+            archive,
             once: once.transpose()?,
             intruder: intruder.transpose()?,
             clocks: ClockHistory::default(),
             ordered: Ordered::start(&addresses, ORDERED, ORDERED_QUEUES, PACE),
-            group: GroupProgress::start(&members, TOPIC, QUEUES, trims),
+            group: GroupProgress::start(&members, TOPIC, QUEUES, loses_history),
             topics: Topics::start(&members),
             registers,
             leadership,
@@ -352,14 +367,24 @@ impl Run {
             regions::order(self.ground.subject.as_ref(), number)?;
         }
         let (started, sends) = (Nanos::now(), self.history.len());
-        self.inflict(&round.faults, |planned| {
+        let (mut archive, addresses) = (self.archive.take(), self.ground.subject.addresses());
+        let replay = archive.as_ref().map(|_| {
+            let through = [&addresses[number % MEMBERS..], &addresses].concat();
+            (Tail::start(&through, TOPIC, QUEUES), self.tails[0].seen())
+        });
+        let tell = |planned: &Planned| {
             say(format!(
                 "{:7.1} s  round {number}: {:?} for {}",
                 begin.elapsed().as_secs_f64(),
                 planned.fault,
                 ms(planned.lasting)
             ));
-        })?;
+        };
+        match &mut archive {
+            Some(archive) => archive.during(|| self.inflict(&round.faults, tell))?,
+            None => self.inflict(&round.faults, tell)?,
+        }
+        self.archive = archive;
         self.start_ended(number);
         self.ground.heal().context("heal")?;
         let healed = Nanos::now();
@@ -426,6 +451,11 @@ impl Run {
             liveness
                 .check(subject, round)
                 .with_context(|| format!("liveness after round {number}"))?;
+        }
+        if let (Some(archive), Some((replay, count))) = (&mut self.archive, replay) {
+            let replayed = archive.finish_replay(replay, count);
+            self.findings
+                .note(&format!("round {number}, history"), replayed);
         }
         Ok(())
     }
@@ -529,7 +559,7 @@ impl Run {
         if let Some(once) = self.once.take() {
             once.finish(self.ground.subject.as_mut(), &mut self.findings)?;
         }
-        let trims = self.liveness.is_some();
+        let trims = self.liveness.is_some() && self.archive.is_none();
         if let Some(liveness) = &mut self.liveness {
             liveness.expire_log(self.ground.subject.as_ref(), &mut self.clocks)?;
         }
@@ -563,6 +593,10 @@ impl Run {
             }
         });
         let [tail, ordered_tail] = self.tails;
+        let replayed = self
+            .archive
+            .as_mut()
+            .map(|it| std::mem::take(&mut it.replayed));
         let work = Work {
             streams: vec![
                 Stream {
@@ -570,6 +604,7 @@ impl Run {
                     queues: QUEUES,
                     history: self.history,
                     tail: Some(tail),
+                    replayed: replayed.unwrap_or_default(),
                     ordered: false,
                     trims,
                 },
@@ -578,6 +613,7 @@ impl Run {
                     queues: ORDERED_QUEUES,
                     history: ordered,
                     tail: Some(ordered_tail),
+                    replayed: Vec::new(),
                     ordered: !trims, // the check needs each queue from its beginning
                     trims,
                 },
@@ -586,6 +622,9 @@ impl Run {
             progress,
         };
         judge(subject, work, &mut self.findings)?;
+        if let Some(archive) = &self.archive {
+            self.findings.note("archive", archive.finish(subject));
+        }
         // `judge` has restarted all members, so waiting messages have to survive that.
         if let Some(later) = self.later {
             later.finish(subject, &self.clocks, &mut self.findings)?;
