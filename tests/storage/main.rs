@@ -6,6 +6,7 @@
 //!
 //! `cargo test … --test storage -- NAME` runs the tests whose names contain NAME.
 
+mod archive;
 mod backlog;
 mod damaged;
 #[path = "../upgrade/earlier.rs"]
@@ -14,6 +15,7 @@ mod earlier;
 mod flush;
 mod full;
 mod pending;
+mod restored;
 mod seeded;
 mod small;
 mod standby;
@@ -47,6 +49,12 @@ const ALL: &[(&str, Case, bool)] = &[
         backlog::delays_no_other_request,
         false,
     ),
+    (
+        "restored::to_the_end_and_to_a_time",
+        restored::to_the_end_and_to_a_time,
+        false,
+    ),
+    ("restored::frozen_backup", restored::frozen_backup, false),
     ("flush::hanging", flush::hanging, false),
     ("flush::failing", flush::failing, false),
     (
@@ -89,6 +97,7 @@ fn main() -> ExitCode {
     for (name, case, mounting) in ALL {
         suite.run(name, mounts.as_ref().err().filter(|_| *mounting), case);
     }
+    archive::run(&mut suite, mounts.as_ref().err());
     suite.verdict()
 }
 

@@ -46,8 +46,7 @@ public final class RemotingDriver {
         Commands.serve(RemotingDriver::run);
     }
 
-    private static void run(Commands.Command command, Map<String, Object> response)
-        throws Exception {
+    static void run(Commands.Command command, Map<String, Object> response) throws Exception {
         String name = command.text("client");
         switch (command.verb) {
             case "producer":
@@ -57,7 +56,11 @@ public final class RemotingDriver {
                 CONSUMERS.put(name, consumer(name, command));
                 break;
             case "send":
-                response.put("id", send(PRODUCERS.get(name), command).getMsgId());
+                SendResult sent = send(PRODUCERS.get(name), command);
+                response.put("id", sent.getMsgId());
+                response.put("offsetId", sent.getOffsetMsgId());
+                response.put("queue", sent.getMessageQueue().getQueueId());
+                response.put("offset", sent.getQueueOffset());
                 break;
             case "request":
                 byte[] reply = PRODUCERS.get(name).request(message(command), 10_000).getBody();
@@ -75,7 +78,7 @@ public final class RemotingDriver {
         }
     }
 
-    private static RPCHook signer(Commands.Command command) {
+    static RPCHook signer(Commands.Command command) {
         return !command.has("user") ? null : new AclClientRPCHook(
             new SessionCredentials(command.text("user"), command.text("password")));
     }
@@ -155,6 +158,8 @@ public final class RemotingDriver {
         fields.put("keys", message.getKeys());
         fields.put("group", message.getProperty(SHARDING_KEY));
         fields.put("due", message.getProperty(DELIVERY_TIME));
+        fields.put("queue", message.getQueueId());
+        fields.put("offset", message.getQueueOffset());
         fields.put("attempt", attempt);
         fields.put("mode", fields.containsKey("p.POP_CK") ? "POP" : "PULL");
         Commands.print("got", fields);

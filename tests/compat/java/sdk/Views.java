@@ -7,6 +7,7 @@ import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
 import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Transaction;
 import org.apache.rocketmq.client.apis.producer.TransactionResolution;
+import org.apache.rocketmq.client.java.message.MessageViewImpl;
 
 /** What the drivers of the Java SDK and of its Spring starter do with messages. */
 final class Views {
@@ -58,6 +59,7 @@ final class Views {
         fields.put("keys", String.join(" ", message.getKeys()));
         fields.put("group", message.getMessageGroup().orElse(null));
         fields.put("due", message.getDeliveryTimestamp().orElse(null));
+        fields.put("offset", ((MessageViewImpl) message).getOffset());
         fields.put("attempt", message.getDeliveryAttempt());
         try {
             Object priority = MessageView.class.getMethod("getPriority").invoke(message);
