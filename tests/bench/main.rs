@@ -19,6 +19,7 @@
 //! between members. Only with `--sides`: `dedup`, whose topic for sends has a `dedup.window`;
 //! `beside-dedup`, in which only another topic has one.
 
+mod archive;
 mod cost;
 mod dedup;
 mod echo;
@@ -165,6 +166,13 @@ fn main() -> Result<()> {
             Err(error) => say(format!("  standby failed: {error:#}")),
         }
     }
+    if let Some(ms) = matches.get_one::<u64>("archive") {
+        let (delay, rounds) = (Duration::from_millis(*ms), number(&matches, "rounds"));
+        match archive::tables(&runtime, delay, seconds, rounds) {
+            Ok(tables) => text += &tables,
+            Err(error) => say(format!("  archive failed: {error:#}")),
+        }
+    }
     println!("{text}");
     if let Some(folder) = matches.get_one::<PathBuf>("out") {
         report.write(folder, &text)?;
@@ -257,6 +265,13 @@ fn command() -> Command {
                 .value_name("MS")
                 .value_parser(value_parser!(u64).range(..=1000))
                 .help("Last measures the lag of a standby region with this round trip"),
+        )
+        .arg(
+            Arg::new("archive")
+                .long("archive")
+                .value_name("MS")
+                .value_parser(value_parser!(u64).range(..=1000))
+                .help("Last measures the archive, with this time added to each request to its bucket"),
         )
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(

@@ -76,7 +76,7 @@ def programs(scratch: Path, full: bool) -> list[Job]:
     run: list[str | Path] = [SCRIPTS / "run.sh", "--stop", "--port-base", "19600"]
     compat = [f"{PROJECT}/tests/compat/run.sh", *([] if full else ["--short"])]
     bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1", "--link", "100"]
-    bench += ["--standby", "100"]
+    bench += ["--standby", "100", "--archive", "30"]
     pressure = [f"{BINARIES}/pressure", "--seconds", "1"]
     release = {"RAFTMQ_BIN_DIR": str(TARGET / "release")} if full else {}
     # Without this variable, run.sh builds the binaries itself.

@@ -50,7 +50,10 @@ def program(name: str, _output: str) -> list[Verdict]:
 def benchmark(name: str, output: str) -> list[Verdict]:
     """`bench` continues after a failure, so that a long comparison still gives its table."""
     problem = re.search(r".*(failed|left out): .*", output)
-    return [Verdict(name, Status.FAIL, problem[0])] if problem else program(name, output)
+    if problem:
+        return [Verdict(name, Status.FAIL, problem[0])]
+    skipped = re.search(r"SKIPPED: (.*)", output)
+    return [Verdict(name, Status.SKIP, skipped[1])] if skipped else program(name, output)
 
 
 def rust(name: str, output: str) -> list[Verdict]:
