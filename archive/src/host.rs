@@ -19,6 +19,8 @@ pub trait Host: Send + Sync + 'static {
     fn options(&self) -> Options;
     /// Whether all members have this member's `tieredStoreFileReservedTime`.
     fn members_agree(&self) -> BoxFuture<'_, bool>;
+    /// Whether every member, learners and standbys included, has an entry of this term.
+    fn all_members_follow(&self) -> bool;
     /// Applies rows as one step of this term. Fails with [`Error::Rejected`] or [`Error::Deposed`].
     fn apply(&self, writes: Vec<Write>) -> BoxFuture<'_, Result<()>>;
 }

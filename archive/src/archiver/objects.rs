@@ -25,9 +25,12 @@ const LISTED: usize = 1000;
 ///
 /// That leader has applied every step of earlier terms that was ever committed. So the answer
 /// holds even if it has been deposed meanwhile. But the other side of a takeover has its own rows,
-/// and its packs may be the only copy of messages that it has trimmed.
-fn may_be_committed(id: PackId, term: u64, settled: u64) -> bool {
-    (id.term, id.number) >= (term, settled) || generation(id.term) != generation(term)
+/// and its packs may be the only copy of messages that it has trimmed. And a takeover can commit a
+/// step that only a standby has, until all members follow this leader.
+fn may_be_committed(id: PackId, term: u64, settled: u64, all_follow: bool) -> bool {
+    (id.term, id.number) >= (term, settled)
+        || generation(id.term) != generation(term)
+        || (id.term < term && !all_follow)
 }
 
 /// The upper half of a term, which a takeover raises.
@@ -173,6 +176,7 @@ impl<H: Host> Archiver<H> {
         let Storage { state, bucket, .. } = &self.storage;
         // Before any row is read.
         let (term, settled) = (self.host.term(), self.settled.load(SeqCst));
+        let all_follow = self.host.all_members_follow();
         let Some(settings) = rows::settings(state)? else {
             return Ok(());
         };
@@ -190,7 +194,7 @@ impl<H: Host> Archiver<H> {
                     let name = listed?.name;
                     if let Some(id) = PackId::of_object(&name)
                         && id.object(&prefix) == name
-                        && !may_be_committed(id, term, settled)
+                        && !may_be_committed(id, term, settled, all_follow)
                         && rows::pack(&it.state, id)?.is_none()
                     {
                         orphans.push(name);
@@ -210,7 +214,7 @@ impl<H: Host> Archiver<H> {
         }
         let directory = marker::directory(&settings.prefix);
         let markers: Vec<_> = bucket.list(&directory).try_collect().await?;
-        let is_over = |of: u64| of < term && generation(of) == generation(term);
+        let is_over = |of: u64| all_follow && of < term && generation(of) == generation(term);
         for name in markers.into_iter().map(|it| it.name) {
             if name != settings.marker && marker::term_of(&name).is_some_and(is_over) {
                 bucket.delete(&name).await?;

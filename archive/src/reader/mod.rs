@@ -26,8 +26,11 @@ pub use search::{Matches, Query};
 
 /// Concurrent requests of a member.
 const REQUESTS: usize = 32;
-/// Chunks that are fetched ahead of a sequential reader.
-const PREFETCH: usize = 8;
+/// A sequential reader is this many ms ahead, at the rate at which it has read the last chunk. With
+/// a fixed distance, a hundred slow consumers would displace each other's chunks.
+const PREFETCH_MS: u64 = 1000;
+/// And at most this many chunks.
+const PREFETCH_MAX: usize = 16;
 /// A failure is repeated from memory for this long, so that consumers do not flood the bucket.
 const FAILURE_MS: i64 = 1000;
 const BAD_OBJECTS_MAX: usize = 32;
@@ -60,8 +63,8 @@ struct Slot {
     fetch: Fetch,
     /// A chunk's first offset, or the ID of a record's topic.
     first: u64,
-    /// A sequential reader has reached it, and prefetched its successors.
-    is_reached: bool,
+    /// When a sequential reader first reached it, and at which offset.
+    reached: Option<(i64, u64)>,
 }
 
 /// What the archive has at an offset.
@@ -168,7 +171,7 @@ impl Reader {
         let (Key::Chunk(of, end), Fetch::Done(Content::Chunk(chunk))) = (key, &slot.fetch) else {
             return None;
         };
-        if of != queue || slot.first > offset || !slot.is_reached {
+        if of != queue || slot.first > offset || slot.reached.is_none() {
             return None;
         }
         let chunk = Arc::clone(chunk);
@@ -179,7 +182,7 @@ impl Reader {
     /// Begins to read a queue at an offset, and prefetches for a sequential reader. Reads rows.
     pub fn request(self: &Arc<Self>, queue: QueueKey, offset: u64, is_sequential: bool) -> Request {
         let begin = || {
-            let max = if is_sequential { 1 + PREFETCH } else { 1 };
+            let max = if is_sequential { 1 + PREFETCH_MAX } else { 1 };
             let chunks = self.storage.state.chunks(queue, offset, max)?;
             let [chunk, next @ ..] = &chunks[..] else {
                 return Ok(Begun::Gap(u64::MAX));
@@ -188,19 +191,29 @@ impl Reader {
                 return Ok(Begun::Gap(chunk.first));
             }
             let pending = self.fetch_chunk(queue, chunk, false)?;
-            if is_sequential {
-                if let Some(slot) = self.cache.lock().get(Key::Chunk(queue, chunk.end())) {
-                    slot.is_reached = true;
-                }
-                // A failing bucket gets no further requests.
-                if !matches!(pending.clone().now_or_never(), Some(Err(_))) {
-                    let mut next = next.iter();
-                    next.all(|chunk| self.fetch_chunk(queue, chunk, true).is_ok());
-                }
+            // A failing bucket gets no further requests.
+            if is_sequential && !matches!(pending.clone().now_or_never(), Some(Err(_))) {
+                let until = self.reach(queue, chunk, offset);
+                let mut next = next.iter().take_while(|chunk| chunk.first < until);
+                next.all(|chunk| self.fetch_chunk(queue, chunk, true).is_ok());
             }
             Ok(Begun::Chunk(pending))
         };
         Request(begin())
+    }
+
+    /// Notes that a sequential reader is in a chunk. Returns the offset that it will soon be at.
+    fn reach(&self, queue: QueueKey, chunk: &ChunkRow, offset: u64) -> u64 {
+        let (now_ms, mut cache) = (self.now_ms(), self.cache.lock());
+        if let Some(slot) = cache.get(Key::Chunk(queue, chunk.end())) {
+            slot.reached.get_or_insert((now_ms, offset));
+        }
+        let before = cache.get(Key::Chunk(queue, chunk.first));
+        let Some((then_ms, from)) = before.and_then(|slot| slot.reached) else {
+            return offset;
+        };
+        let read = offset.saturating_sub(from).saturating_mul(PREFETCH_MS);
+        offset.saturating_add(read / now_ms.abs_diff(then_ms).max(1))
     }
 
     fn fetch_chunk(
@@ -262,7 +275,7 @@ impl Reader {
         let slot = Slot {
             fetch: Fetch::Running(pending.clone()),
             first,
-            is_reached: false,
+            reached: None,
         };
         cache.begin(key, slot, weight);
         Ok(pending)

@@ -214,7 +214,7 @@ impl Reader {
         let slot = Slot {
             fetch: Fetch::Done(Content::Bytes(record.clone())),
             first: topic,
-            is_reached: false,
+            reached: None,
         };
         cache.begin(key, slot, record.len());
         cache.end(key, record.len(), now_ms);

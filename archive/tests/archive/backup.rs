@@ -46,6 +46,10 @@ impl Host for Site {
         Box::pin(async { self.agree.load(SeqCst) })
     }
 
+    fn all_members_follow(&self) -> bool {
+        true
+    }
+
     fn apply(&self, writes: Vec<Write>) -> BoxFuture<'_, Result<()>> {
         self.member.apply(writes)
     }

@@ -276,3 +276,31 @@ async fn the_sides_of_a_takeover_do_not_delete_each_others_packs() {
     old.lead(old.bucket()).until_failed("takeover").await;
     assert_eq!(old.stored(), packs);
 }
+
+/// The standby may have the step that commits the pack, and a takeover would apply it.
+#[tokio::test]
+async fn a_deposed_leaders_pack_stays_until_all_members_follow() {
+    let member = archived(1).await;
+    member.has_lagging_standby.store(true, SeqCst);
+    let leader = member.lead(member.bucket());
+    let orphan = |term| {
+        let (segment, number) = (u64::MAX, 0);
+        let id = PackId {
+            segment,
+            term,
+            number,
+        };
+        let name = id.object("first");
+        member.objects.0.lock().insert(name.clone(), Bytes::new());
+        name
+    };
+    let term = member.term.load(SeqCst);
+    let (earlier, own) = (orphan(term - 1), orphan(term));
+    // Uses up the number of `own`.
+    member.fill("T", 5);
+    let is_gone = |name| !member.stored().contains(name);
+    leader.until("the listing", || is_gone(&own)).await;
+    assert!(!is_gone(&earlier));
+    member.has_lagging_standby.store(false, SeqCst);
+    leader.until("the next listing", || is_gone(&earlier)).await;
+}

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -54,6 +54,7 @@ pub(crate) struct Member {
     pub(crate) objects: Memory,
     pub(crate) now_ms: AtomicI64,
     pub(crate) term: AtomicU64,
+    pub(crate) has_lagging_standby: AtomicBool,
     pub(crate) options: Mutex<Options>,
     pub(crate) before_commit: Mutex<Option<Interference>>,
     /// The records of each queue, as the log had them.
@@ -82,6 +83,7 @@ impl Member {
                 delete_delay: Duration::from_secs(1),
                 backup_window: None,
             }),
+            has_lagging_standby: false.into(),
             before_commit: Mutex::default(),
             sent: Mutex::default(),
             _dir: dir,
@@ -313,6 +315,10 @@ impl Host for Member {
     /// The other members have another default retention.
     fn members_agree(&self) -> BoxFuture<'_, bool> {
         Box::pin(async { false })
+    }
+
+    fn all_members_follow(&self) -> bool {
+        !self.has_lagging_standby.load(SeqCst)
     }
 
     fn apply(&self, writes: Vec<Write>) -> BoxFuture<'_, Result<()>> {

@@ -7,6 +7,7 @@ use raftmq_tests::archive::{log_range, status, to_leader, wait_status, wait_trim
 use raftmq_tests::cluster::{Cluster, GROUP};
 use raftmq_tests::disk::wipe;
 use raftmq_tests::link::Links;
+use raftmq_tests::s3::Mode;
 use raftmq_tests::s3::{S3, Stage};
 use raftmq_tests::wait::{pause, wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -140,8 +141,11 @@ pub(super) fn misconfigured() -> Result<()> {
     let mut ledger = Ledger::create(&mut broker, "Orders", Some("1"))?;
     ledger.send(&mut broker, 100)?;
     evict(&mut broker)?;
-    let rejection = format!("{:?}", detach(&cluster));
-    ensure!(rejection.contains("can reach this archive"), "{rejection}");
+    for mode in [Mode::Failing, Mode::Healthy] {
+        s3.proxy.set_mode(mode);
+        let rejection = format!("{:?}", detach(&cluster));
+        ensure!(rejection.contains("may still lead to"), "{rejection}");
+    }
     let good = cluster.wait_leader()?;
     let [wrong, without] = [1, 2].map(|nth| (good + nth) % 3);
     reconfigure(&mut cluster, wrong, Some("s3://raftmq/history/typo"))?;

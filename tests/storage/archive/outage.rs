@@ -113,7 +113,14 @@ fn until_full(broker: &mut Connection, ledger: &mut Ledger) -> Result<()> {
         if let Err(error) = ledger.send(broker, 10).and_then(|()| seal(broker)) {
             let Refusal { code, remark } = error.downcast()?;
             ensure!(code == response::SERVICE_NOT_AVAILABLE, "{code}: {remark}");
-            return Ok(());
+            // The next look at the disks adds the cause.
+            let cause = || {
+                let error = calls::send(broker, &filler()).err()?;
+                format!("{error:#}")
+                    .contains("not in the archive yet")
+                    .then_some(())
+            };
+            return wait_for("a rejection that names the archive", WITHIN, STEP, cause);
         }
     }
     bail!("no send was rejected")

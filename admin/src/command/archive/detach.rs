@@ -68,7 +68,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         write_topics(call.out, &status.topics)?;
         let place = visible(place);
         writeln!(call.out, "messages that are still local stay readable")?;
-        writeln!(call.out, "the objects below {place} are not deleted")?;
+        writeln!(
+            call.out,
+            "the objects below {place} stay, unless the group is given this URL again"
+        )?;
     }
     ensure!(
         is_confirmed || place.is_none(),

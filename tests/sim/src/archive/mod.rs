@@ -231,6 +231,14 @@ impl Host for Leadership {
         Box::pin(async { true })
     }
 
+    fn all_members_follow(&self) -> bool {
+        let (members, term) = (self.group.progress(), self.term());
+        !members.is_empty()
+            && members
+                .iter()
+                .all(|it| it.matched.is_some_and(|id| id.term == term))
+    }
+
     fn apply(&self, writes: Vec<Write>) -> BoxFuture<'_, raftmq_archive::Result<()>> {
         let step = Step {
             term: Some(self.term),

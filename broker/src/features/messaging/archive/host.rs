@@ -59,6 +59,14 @@ impl Host for Leader {
         })
     }
 
+    fn all_members_follow(&self) -> bool {
+        let (members, term) = (self.group.progress(), self.term());
+        !members.is_empty()
+            && members
+                .iter()
+                .all(|it| it.matched.is_some_and(|id| id.term == term))
+    }
+
     fn apply(&self, writes: Vec<Write>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             let step = Step {

@@ -103,15 +103,15 @@ impl Archive {
     }
 
     /// `None` while the group has no archive whose marker could be looked for.
-    async fn check_bucket(&self, within: Duration) -> Option<Result<(), String>> {
+    async fn check_bucket(&self) -> Option<Result<(), String>> {
         let storage = self.reader.storage();
         let settings = rows::settings(&storage.state).ok()??;
         if settings.marker.is_empty() && storage.bucket.is_configured() {
             return None;
         }
-        let (url, seconds) = (storage.bucket.url(), within.as_secs());
+        let (url, seconds) = (storage.bucket.url(), CHECK_WITHIN.as_secs());
         Some(
-            match timeout(within, marker::check(&storage.bucket, &settings)).await {
+            match timeout(CHECK_WITHIN, marker::check(&storage.bucket, &settings)).await {
                 Ok(checked) => checked.map_err(|error| error.to_string()),
                 Err(_elapsed) => Err(format!("{url} has not responded within {seconds} s")),
             },
@@ -121,7 +121,7 @@ impl Archive {
     /// Runs on every member, until it is dropped.
     pub(crate) async fn run_checks(self: Arc<Self>) {
         loop {
-            let checked = self.check_bucket(CHECK_WITHIN).await;
+            let checked = self.check_bucket().await;
             let pause = match checked {
                 Some(Ok(())) => CHECK_PERIOD.min(self.options.get().delete_delay),
                 _ => RECHECK_PERIOD,
@@ -139,14 +139,20 @@ impl Archive {
 
     /// Handles `RAFT_DETACH_ARCHIVE` (41034).
     pub(crate) async fn detach(&self) -> Outcome {
-        let settings = rows::settings(&self.reader.storage().state);
-        if settings.is_ok_and(|it| it.is_none()) {
+        let storage = self.reader.storage();
+        let settings = rows::settings(&storage.state);
+        let Some(settings) = settings.map_err(|error| Refusal::error(error.to_string()))? else {
             return Ok(RemotingCommand::success());
-        }
-        if self.check_bucket(DETACH_CHECK_WITHIN).await == Some(Ok(())) {
+        };
+        // During an outage too: once the bucket is back, a new archive would replace the old one.
+        let check = timeout(
+            DETACH_CHECK_WITHIN,
+            marker::check(&storage.bucket, &settings),
+        );
+        if !matches!(check.await, Ok(Err(Error::Unusable(_)))) {
             return Err(Refusal::invalid(
-                "the leader can reach this archive, and would create it again: first remove or \
-                 change archiveUrl on all members",
+                "the leader's archiveUrl may still lead to this archive, and it would create it \
+                 again: first remove or change archiveUrl on all members",
             ));
         }
         let (reply, outcome) = oneshot::channel();

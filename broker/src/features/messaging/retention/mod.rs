@@ -17,7 +17,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftmq_proto::table;
 use raftmq_raft::{Group, is_future};
-use raftmq_store::budget::WriteClass;
 use raftmq_store::disk::DiskSpace;
 use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
 use raftmq_store::{CommitLog, SegmentInfo, Store};
@@ -297,9 +296,8 @@ impl Retention {
         });
         // A small disk is full at its reserve, below the warning ratio.
         let at_reserve = || {
-            let budget = log.budget();
-            let is_full = !budget.fits_locally(WriteClass::Send, log.end_position());
-            is_full.then(|| Arc::from("the disk of the commit log is full"))
+            log.set_full(None);
+            log.full()
         };
         let why = why.or_else(|| held.as_ref().and_then(|_| at_reserve()));
         log.set_full(match (why, held.or_else(|| self.pinned())) {
