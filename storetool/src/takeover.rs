@@ -83,7 +83,10 @@ fn describe(plan: &TakeoverPlan, out: &mut Output) -> anyhow::Result<()> {
             format!("n{}, up to entry {}", plan.founder, plan.last),
         ),
         ("its last message", stored),
-        ("last seen complete", ago(plan.lag_ms, "unknown")),
+        (
+            "last seen complete",
+            ago(plan.lag_ms, "not since it started"),
+        ),
     ] {
         out.text(format!("  {label:<20}{value}"))?;
     }

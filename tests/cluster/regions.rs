@@ -102,6 +102,25 @@ fn the_lag_limit_rejects_sends_until_the_standby_is_back() -> Result<()> {
     cluster.passed()
 }
 
+/// It cannot know for how long it was down, so its uptime must not pass for its lag.
+#[test]
+fn a_restarted_standby_does_not_understate_what_a_takeover_loses() -> Result<()> {
+    let (mut cluster, proxies) = (Cluster::start(east())?, Links::new()?);
+    standby::add(&mut cluster, &proxies, Duration::ZERO)?;
+    require_identical(&mut cluster)?;
+    cluster.kill_all();
+    (3..6).try_for_each(|member| cluster.start_member(member))?;
+    let mut tool = takeover(&cluster)?;
+    let plan = wait_ok("the plan", 30 * SECOND, ROUND_TRIP, || {
+        let text = String::from_utf8(tool.output()?.stdout)?;
+        ensure!(text.contains("last seen complete"), "{text}");
+        Ok(text)
+    })?;
+    ensure!(plan.contains("not since it started"), "{plan}");
+    cluster.kill_all();
+    cluster.passed()
+}
+
 #[test]
 fn a_takeover_keeps_timers_and_transactions_and_an_unforked_site_rejoins() -> Result<()> {
     const TOPIC: &str = "Orders";

@@ -176,10 +176,8 @@ impl Generations {
         let raft = self.network.raft.get();
         let survey = self.repair_source.survey(VoterState::Full, raft);
         let (lease, regions) = self.running.get().cloned().unzip();
-        let members = regions.and_then(|it| Some(it.upgrade()?.status().members));
-        let mut members = members.into_iter().flatten();
-        let own = members.find(|member| member.id == self.options.self_id);
-        let lag_ms = own.and_then(|own| u64::try_from(own.lag?.as_millis()).ok());
+        let lag = regions.and_then(|it| it.upgrade()?.own_lag());
+        let lag_ms = lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
         let fenced_by = state.fence(lineage).map_or(0, |later| later.number);
         let established = lineage.is_established().then(|| lineage.number());
         let mut reply = pb::GenerationReply {

@@ -94,7 +94,7 @@ impl Lags {
         *times.get(times.len() / 2)?
     }
 
-    fn synced_at(&self, id: u64) -> Option<Instant> {
+    pub(super) fn synced_at(&self, id: u64) -> Option<Instant> {
         self.members.get(&id)?.synced_at
     }
 }

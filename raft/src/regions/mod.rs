@@ -220,6 +220,13 @@ impl Regions {
         Err(ProposeError::StandbyBehind { limit_ms })
     }
 
+    /// This standby member's lag, if it has been complete since its start. The age of the process,
+    /// which [`status`](Self::status) reports otherwise, would understate what a takeover loses.
+    pub(crate) fn own_lag(&self) -> Option<Duration> {
+        let own = Some(self.self_id()).filter(|id| self.layout().is_standby(*id))?;
+        Some(self.lags.lock().synced_at(own)?.elapsed())
+    }
+
     pub(crate) fn status(&self) -> RegionStatus {
         let (layout, own, now) = (self.layout(), self.self_id(), Instant::now());
         let lags = self.lags.lock();
