@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
+use raftmq_proto::archive::PackId;
 
 use crate::{Error, Result};
 
@@ -25,8 +26,6 @@ pub trait Objects: Send + Sync + 'static {
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> BoxFuture<'a, Result<()>>;
     /// Reads an object or a range of it. Only a definite response gives [`Error::Missing`].
     fn get<'a>(&'a self, name: &'a str, range: Option<Range<u64>>) -> BoxFuture<'a, Result<Bytes>>;
-    /// Copies an object within the bucket, and replaces the target.
-    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>>;
     /// Deletes an object. Succeeds if there is none.
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
     /// All objects below a directory such as `ID/pack`, in any order.
@@ -38,7 +37,7 @@ pub trait Objects: Send + Sync + 'static {
 /// The kinds of requests, as they are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// An upload or a copy.
+    /// An upload.
     Put,
     /// A download.
     Get,
@@ -140,9 +139,21 @@ impl Bucket {
         self.count(Operation::Get, bytes, result)
     }
 
-    /// See [`Objects::copy`].
-    pub async fn copy(&self, from: &str, to: &str) -> Result<()> {
-        self.count(Operation::Put, 0, self.objects()?.copy(from, to).await)
+    /// Reads a pack under the first of some prefixes that has it. Also returns its name there.
+    pub(crate) async fn get_pack(
+        &self,
+        id: PackId,
+        prefixes: &[&str],
+        range: Option<Range<u64>>,
+    ) -> Result<(String, Bytes)> {
+        for prefix in prefixes {
+            let object = id.object(prefix);
+            match self.get(&object, range.clone()).await {
+                Err(Error::Missing(_)) => {}
+                outcome => return Ok((object, outcome?)),
+            }
+        }
+        Err(Error::Missing(id.object(prefixes.first().unwrap_or(&""))))
     }
 
     /// See [`Objects::delete`].

@@ -33,10 +33,6 @@ impl Objects for Memory {
         })
     }
 
-    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.put(to, vec![self.get(from, None).await?]).await })
-    }
-
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.0.lock().remove(name);

@@ -1,6 +1,7 @@
 //! What a member's rows say about the archive, for operators.
 
 use raftmq_proto::archive::{self, ArchiveStatus, ArchivedTopic, BackupRow, BackupStatus};
+use raftmq_proto::table;
 
 use crate::archiver::sealed_end;
 use crate::{Reader, Result, Storage, rows};
@@ -21,6 +22,13 @@ pub fn status(reader: &Reader, now_ms: i64, with_topics: bool) -> Result<Archive
     let totals = rows::totals(state)?;
     (status.packs, status.bytes) = (totals.packs, totals.bytes);
     status.dropped_messages = totals.dropped;
+    let log_id = state.row(table::GROUP, table::LOG_ID)?.unwrap_or_default();
+    if !settings.origins.is_empty() || settings.prefix.as_bytes() != log_id {
+        rows::packs(state, 0, |_, pack| {
+            status.inherited_packs += u64::from(pack.live > 0 && pack.prefix.as_bytes() != log_id);
+            true
+        })?;
+    }
     status.bad_objects = reader.bad_objects();
     let backup: Option<BackupRow> = state.archive_row(archive::BACKUP)?;
     status.backup = backup.map(|row| BackupStatus {

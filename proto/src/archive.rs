@@ -59,6 +59,10 @@ pub struct Settings {
     /// `tieredStoreFileReservedTime`; 0 if it is not set.
     #[prost(uint64, tag = "4")]
     pub default_seconds: u64,
+    /// The prefixes of the groups from which this one was restored, oldest first, until it has
+    /// copied their packs.
+    #[prost(string, repeated, tag = "5")]
+    pub origins: Vec<String>,
 }
 
 impl Settings {
@@ -71,6 +75,19 @@ impl Settings {
                 false => self.local_seconds,
             })
         })
+    }
+
+    /// The prefixes under which a pack may be. A backup that was taken while its group copied
+    /// packs names their former prefix, which may have been deleted since. Earlier origins do not
+    /// count: they may have gone on and given the name to another pack.
+    pub fn prefixes<'a>(&'a self, pack: &'a PackRow) -> Vec<&'a str> {
+        let chain = self.origins.iter().chain([&self.prefix]);
+        let later = chain.skip_while(|it| **it != pack.prefix).skip(1);
+        [&pack.prefix]
+            .into_iter()
+            .chain(later)
+            .map(String::as_str)
+            .collect()
     }
 
     /// Whether a topic's messages must be in the bucket before the log may lose them.
@@ -303,6 +320,8 @@ pub struct ArchiveStatus {
     pub bytes: u64,
     /// See [`Totals`].
     pub dropped_messages: u64,
+    /// Packs that a restored group has not copied to its own prefix yet.
+    pub inherited_packs: u64,
     /// Bytes of sealed segments that wait for the archive, and cannot be trimmed.
     pub backlog_bytes: u64,
     /// For how long the oldest of them has been sealed.

@@ -281,7 +281,9 @@ impl<H: Host> Archiver<H> {
         self.unless_urgent(self.storage.bucket.put(&name, vec![content.into()]))
             .await?;
         let is_restored = settings.prefix != prefix;
-        (settings.prefix, settings.marker) = (prefix, name);
+        let former = std::mem::replace(&mut settings.prefix, prefix);
+        settings.origins.extend(is_restored.then_some(former));
+        settings.marker = name;
         let mut writes = vec![rows::put(archive::SETTINGS, settings)];
         writes.extend(is_restored.then(|| Write::delete(table::ARCHIVE, archive::BACKUP)));
         self.apply(writes).await?;

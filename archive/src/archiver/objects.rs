@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt};
-use raftmq_proto::archive::{self, BackupRow, PackId, Settings};
+use raftmq_proto::archive::{self, BackupRow, PackId, PackRow, Settings};
 use raftmq_proto::command::Write;
 use raftmq_proto::table;
 use tokio::time::sleep;
 
-use super::{Archiver, EXPIRY_PERIOD_MAX, Job, Progress, RETRY_PAUSE};
+use super::{Archiver, EXPIRY_PERIOD_MAX, Job, Progress, RETRY_PAUSE, UPLOADS};
 use crate::host::millis;
-use crate::{Error, Host, Result, Storage, marker, rows};
+use crate::{Error, Host, Result, Storage, marker, pack, rows};
 
-/// Objects that are deleted or copied concurrently, and whose rows are one step.
+/// Objects that are deleted concurrently, and whose rows are one step.
 const BATCH: usize = 16;
 /// Objects whose rows are looked up together.
 const LISTED: usize = 1000;
@@ -133,11 +133,10 @@ impl<H: Host> Archiver<H> {
             Ok(foreign)
         };
         let foreign = self.storage.blocking(find).await?;
-        for packs in foreign.chunks(BATCH) {
-            let copies = packs.iter().map(|(id, pack)| {
-                let (from, to) = (id.object(&pack.prefix), id.object(&settings.prefix));
-                async move { self.storage.bucket.copy(&from, &to).await }
-            });
+        for packs in foreign.chunks(UPLOADS) {
+            let copies = packs
+                .iter()
+                .map(|(id, pack)| self.copy(settings, *id, pack));
             let copies: Vec<_> = copies.collect();
             let copies = async { Ok(join_all(copies).await) };
             let mut writes = Vec::new();
@@ -147,14 +146,39 @@ impl<H: Host> Archiver<H> {
                 pack.prefix.clone_from(&settings.prefix);
                 match copied {
                     Ok(()) => writes.push(rows::put_pack(*id, &pack)),
-                    Err(missing @ Error::Missing(_)) => progress.not_adopted = Some(missing),
+                    Err(bad @ (Error::Missing(_) | Error::Corrupt { .. })) => {
+                        progress.not_adopted = Some(bad);
+                    }
                     Err(error) => return Err(error),
                 }
             }
             self.apply(writes).await?;
         }
         progress.adopt_from = foreign.first().map(|(id, _)| id.segment + 1);
+        if foreign.is_empty() && progress.not_adopted.is_none() && !settings.origins.is_empty() {
+            let done = Settings {
+                origins: Vec::new(),
+                ..settings.clone()
+            };
+            self.apply(vec![rows::put(archive::SETTINGS, &done)])
+                .await?;
+            tracing::info!(from = ?settings.origins, "all inherited packs are copied");
+        }
         Ok(progress.adopt_from.is_some())
+    }
+
+    /// Not a copy within the bucket, because the operator deletes the source afterwards: a corrupt
+    /// pack has to be found while it can be put back.
+    async fn copy(&self, settings: &Settings, id: PackId, row: &PackRow) -> Result<()> {
+        let bucket = &self.storage.bucket;
+        let (object, bytes) = bucket.get_pack(id, &settings.prefixes(row), None).await?;
+        let check = move |_: &Storage| match pack::verify(&bytes) {
+            Ok(footer) if footer.chunks.iter().all(|it| it.chunk.pack == id) => Ok(bytes),
+            Ok(_) => Err(Error::corrupt(&object, "it is another pack")),
+            Err(defect) => Err(Error::corrupt(&object, defect)),
+        };
+        let bytes = self.storage.blocking(check).await?;
+        bucket.put(&id.object(&settings.prefix), vec![bytes]).await
     }
 
     /// Lists the bucket regularly, for uploads that failed or whose leader was deposed.

@@ -290,9 +290,11 @@ impl Reader {
         let id = wanted.pack;
         let pack = self.storage.blocking(move |it| rows::pack(&it.state, id));
         let expired = || Error::Store("the messages have expired meanwhile".to_owned());
-        let object = id.object(&pack.await?.ok_or_else(expired)?.prefix);
-        let range = wanted.range.start.into()..wanted.range.end.into();
-        let block = self.storage.bucket.get(&object, Some(range)).await?;
+        let pack = pack.await?.ok_or_else(expired)?;
+        let settings = rows::settings(&self.storage.state)?.unwrap_or_default();
+        let range = Some(wanted.range.start.into()..wanted.range.end.into());
+        let (bucket, prefixes) = (&self.storage.bucket, settings.prefixes(&pack));
+        let (object, block) = bucket.get_pack(id, &prefixes, range).await?;
         decode(&block).map_err(|defect| Error::corrupt(&object, defect))
     }
 

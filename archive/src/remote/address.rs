@@ -165,6 +165,9 @@ pub(super) fn server(location: &Location, place: &Place) -> Result<Server, Strin
         }
     };
     // Consoles show the endpoint both with and without the bucket.
+    if url.path().trim_matches('/') == bucket {
+        url.set_path("");
+    }
     if is_virtual && !host.starts_with(&format!("{bucket}.")) {
         let named = url.set_host(Some(&format!("{bucket}.{host}")));
         named.ok().ok_or_else(invalid)?;
@@ -209,6 +212,7 @@ mod tests {
             ("s3://b//x/y/", "", "eu-west-1", "https://b.s3.eu-west-1.amazonaws.com virtual x/y/"),
             ("s3://a.b", "", "cn-north-1", "https://s3.cn-north-1.amazonaws.com.cn path "),
             ("S3://b/x", "http://[::1]:9000/", "", "http://[::1]:9000 path x/"),
+            ("s3://b/x", "http://[::1]:9000/b/", "", "http://[::1]:9000 path x/"),
             ("s3://b", "b.example:9000", "", "https://b.example:9000 path "),
             ("oss://b", "oss-cn-hangzhou.aliyuncs.com", "", oss),
             ("s3://b", "b.oss-cn-hangzhou.aliyuncs.com", "", oss),

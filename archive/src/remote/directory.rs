@@ -237,16 +237,6 @@ impl Objects for Directory {
         })
     }
 
-    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let open = self.run(from, 0, |root, name| found(File::open(root.join(name))));
-            let mut source = open.await?.ok_or_else(|| Error::Missing(from.to_owned()))?;
-            let fill = move |file: &mut File| io::copy(&mut source, file).map(drop);
-            self.run(to, USUAL_BYTES, |root, name| store(root, name, fill))
-                .await
-        })
-    }
-
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(self.run(name, 0, remove))
     }

@@ -25,7 +25,7 @@ type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The longest silence during a download.
 const STALL_MAX: Duration = Duration::from_secs(10);
-/// The limit of a copy, and of one page of a listing.
+/// The limit of one page of a listing.
 const SERVER_WORK_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(400)];
 /// No retry begins later than this after the first attempt.
@@ -187,21 +187,6 @@ impl Objects for S3 {
             let path = self.path(name);
             self.retrying(name, || self.download(&path, range.clone()))
                 .await
-        })
-    }
-
-    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let (source, target) = (self.path(from), self.path(to));
-            let copy = || within(SERVER_WORK_MAX, self.client.copy(&source, &target));
-            let Err(error) = self.retrying(from, copy).await else {
-                return Ok(());
-            };
-            // Servers differ in their response to a missing source.
-            match self.get(from, Some(0..1)).await {
-                Err(missing @ Error::Missing(_)) => Err(missing),
-                _ => Err(error),
-            }
         })
     }
 

@@ -31,8 +31,8 @@ async fn a_directory_stores_objects_for_its_owner_only() {
     let root = tempfile::tempdir().unwrap();
     let bucket = directory(root.path());
     let parts = vec!["ab".into(), "cd".into()];
-    bucket.put("id/a/1", parts).await.unwrap();
-    bucket.copy("id/a/1", "id/a/deep/2").await.unwrap();
+    bucket.put("id/a/1", Vec::clone(&parts)).await.unwrap();
+    bucket.put("id/a/deep/2", parts).await.unwrap();
     assert_eq!(bucket.get("id/a/deep/2", Some(1..3)).await.unwrap(), "bc");
     assert_eq!(names(&bucket, "id/a").await, ["id/a/1", "id/a/deep/2"]);
     assert_eq!(bucket.directories().await.unwrap(), ["id"]);
@@ -49,8 +49,7 @@ async fn a_directory_stores_objects_for_its_owner_only() {
     }
     assert!(!root.path().join("id/a/deep").exists());
     let missing = Error::Missing("id/a/deep/2".into());
-    assert_eq!(bucket.get("id/a/deep/2", None).await, Err(missing.clone()));
-    assert_eq!(bucket.copy("id/a/deep/2", "id/b").await, Err(missing));
+    assert_eq!(bucket.get("id/a/deep/2", None).await, Err(missing));
     bucket.get("id/../id/a/1", None).await.unwrap_err();
 }
 

@@ -75,10 +75,6 @@ impl Objects for Site {
         self.member.objects.get(name, range)
     }
 
-    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>> {
-        self.member.objects.copy(from, to)
-    }
-
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         self.member.objects.delete(name)
     }

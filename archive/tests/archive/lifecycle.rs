@@ -171,6 +171,12 @@ async fn a_restored_group_copies_the_packs_and_never_deletes_the_originals() {
         .until("the packs after a missing one", || own() == 2)
         .await;
     leader.until_failed(lost).await;
+    let mut flipped = content.to_vec();
+    flipped[9] ^= 1;
+    member.objects.0.lock().insert(lost.clone(), flipped.into());
+    leader.until_failed(&format!("{lost} is corrupt")).await;
+    let status = raftmq_archive::status(&member.reader(1 << 20), 0, false);
+    assert_eq!((own(), status.unwrap().inherited_packs), (2, 1));
     member.objects.0.lock().insert(lost.clone(), content);
     assert_eq!(member.history("T").await, member.sent("T", 0));
     leader.until("the last copy", || own() == 3).await;
@@ -303,4 +309,30 @@ async fn a_deposed_leaders_pack_stays_until_all_members_follow() {
     assert!(!is_gone(&earlier));
     member.has_lagging_standby.store(false, SeqCst);
     leader.until("the next listing", || is_gone(&earlier)).await;
+}
+
+/// The second group's backup predates its copies, and the first group's objects are deleted.
+#[tokio::test]
+async fn a_group_that_is_restored_twice_finds_the_copies_of_its_parent() {
+    let member = archived(2).await;
+    let mut settings = rows::settings(member.state()).unwrap().unwrap();
+    settings.origins = vec![std::mem::replace(&mut settings.prefix, "second".into())];
+    settings.marker = settings.marker.replace("first", "second");
+    member.write(vec![
+        rows::put(raftmq_proto::archive::SETTINGS, &settings),
+        Write::put(table::GROUP, table::LOG_ID, "third"),
+    ]);
+    let objects = std::mem::take(&mut *member.objects.0.lock()).into_iter();
+    let copies = objects.map(|(name, bytes)| (name.replace("first", "second"), bytes));
+    *member.objects.0.lock() = copies.collect();
+    assert_eq!(member.history("T").await, member.sent("T", 0));
+
+    let is_copied = || {
+        let settings = rows::settings(member.state()).unwrap().unwrap();
+        settings.prefix == "third" && settings.origins.is_empty()
+    };
+    member.lead_until("the copies", is_copied).await;
+    let is_own = |name: &String, _: &mut Bytes| name.starts_with("third/");
+    member.objects.0.lock().retain(is_own);
+    assert_eq!(member.history("T").await, member.sent("T", 0));
 }

@@ -196,6 +196,32 @@ pub(super) fn misconfigured() -> Result<()> {
     finish(cluster)
 }
 
+/// A leader that cannot use the archive passes over a member that cannot either.
+pub(super) fn handover() -> Result<()> {
+    let (_s3, mut cluster, mut broker) = start(options(3))?;
+    let mut ledger = Ledger::create(&mut broker, "Orders", Some("1"))?;
+    ledger.send(&mut broker, 100)?;
+    evict(&mut broker)?;
+    let good = cluster.wait_leader()?;
+    let [wrong, without] = [1, 2].map(|nth| (good + nth) % 3);
+    reconfigure(&mut cluster, wrong, Some("s3://raftmq/history/typo"))?;
+    reconfigure(&mut cluster, without, None)?;
+    broker = lead(&mut cluster, wrong)?;
+    ledger.send(&mut broker, 100)?;
+    let end = seal(&mut broker)?;
+    let transfer = format!("transferring leadership to use the archive to={good}");
+    wait_for("a transfer", 3 * WITHIN, STEP, || {
+        (cluster.said(wrong, &transfer) > 0).then_some(())
+    })?;
+    wait_for("the member with the archive", WITHIN, STEP, || {
+        (cluster.wait_leader().ok()? == good).then_some(())
+    })?;
+    broker = lead(&mut cluster, good)?;
+    wait_trimmed(&mut broker, end)?;
+    ledger.require_from(&mut broker, 0)?;
+    finish(cluster)
+}
+
 fn detach(cluster: &Cluster) -> Result<String> {
     cluster.admin(&["detachArchive", "-g", GROUP, "--confirm"])
 }

@@ -24,6 +24,7 @@ const ALL: &[(&str, Case, bool)] = &[
     ("archive::bad_objects", reads::bad_objects, false),
     ("archive::killed_leaders", leaders::killed, false),
     ("archive::misconfigured", leaders::misconfigured, false),
+    ("archive::handover", leaders::handover, false),
     ("archive::standby", leaders::standby, false),
     ("archive::outage", outage::under_load, false),
     ("archive::full_disk", outage::full_disk, true),

@@ -88,6 +88,7 @@ fn as_json(
         "prefix": status.prefix,
         "packs": status.packs,
         "bytes": status.bytes,
+        "inheritedPacks": status.inherited_packs,
         "backlogBytes": status.backlog_bytes,
         "backlogMs": status.backlog_ms,
         "droppedMessages": status.dropped_messages,
@@ -107,6 +108,13 @@ fn lines(group: &Group) -> Vec<String> {
         "stored",
         format!("{} in {} pack(s)", size(status.bytes), status.packs),
     );
+    if status.inherited_packs > 0 {
+        let count = status.inherited_packs;
+        add(
+            "inherited",
+            format!("{count} pack(s) are not copied yet: keep the original's objects"),
+        );
+    }
     let (backlog, seconds) = (size(status.backlog_bytes), status.backlog_ms / 1000);
     add("backlog", format!("{backlog} for {seconds} s"));
     if let Some(error) = &status.upload_error {
@@ -122,6 +130,7 @@ fn lines(group: &Group) -> Vec<String> {
         );
         let state = match backup.earliest_timestamp {
             _ if !group.is_from_leader => "only the leader knows its progress".to_owned(),
+            0 if backup.error.is_some() => "its range is unknown".to_owned(),
             0 => "no checkpoint yet".to_owned(),
             _ => format!(
                 "restores {from} to {to}; {} wait",

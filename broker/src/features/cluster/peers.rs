@@ -35,6 +35,9 @@ const STALLED_FIELD: &str = "raftmqStalled";
 const GROUP_FIELD: &str = "consumerGroup";
 /// In `RAFT_AWAIT_RULES`, the counter of the version to wait for; in the response, the one in force.
 pub(crate) const VERSION_FIELD: &str = "version";
+/// Makes a `RAFT_ARCHIVE_STATUS` only check the bucket. Its response has [`MEMBER_FIELD`].
+pub(crate) const PROBE_FIELD: &str = "raftmqProbe";
+pub(crate) const MEMBER_FIELD: &str = "memberId";
 
 /// A request about stalled consumers.
 #[derive(Debug, Clone, Copy)]
@@ -191,6 +194,15 @@ impl Peers<'_> {
         };
         let responses = self.0.ask_others(&request, PATIENT).await;
         responses.into_iter().map(decode).collect()
+    }
+
+    /// The members that reach the group's archive.
+    pub(crate) async fn with_archive(self) -> Vec<u64> {
+        let request = RemotingCommand::request(request::RAFT_ARCHIVE_STATUS);
+        let request = request.with_field(PROBE_FIELD, "true");
+        let responses = self.0.ask_others(&request, REPLY_WITHIN).await;
+        let id = |it: RemotingCommand| it.ext_fields.get(MEMBER_FIELD)?.parse().ok();
+        responses.into_iter().filter_map(id).collect()
     }
 
     /// Each member's counters from a time on.

@@ -131,7 +131,7 @@ impl Remote {
         if all.is_empty() {
             bail!(
                 "{url} has no continuous backup: give the archiveUrl of a broker group that has \
-                 backupWindowHours"
+                 backupWindowHours, without the log ID that archiveStatus appends"
             );
         }
         let wanted = name.map(str::to_owned).into_iter();

@@ -1,6 +1,6 @@
 //! `storetool restore --from URL`: a checkpoint, and a replay of the log up to the chosen time.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
@@ -215,28 +215,24 @@ fn apply(store: &NewStore, first: u64) -> anyhow::Result<()> {
 
 /// What would keep the new group from reading its archived messages. The rest is worth restoring.
 fn pack_warnings(remote: &Remote, state: &State, own_url: &str) -> anyhow::Result<Vec<String>> {
-    let mut needed = BTreeMap::<String, Vec<_>>::new();
+    let settings = rows::settings(state)?.unwrap_or_default();
+    let mut listed = BTreeSet::new();
+    for prefix in settings.origins.iter().chain([&settings.prefix]) {
+        listed.append(&mut remote.names(&format!("{prefix}/pack"))?);
+    }
+    let (mut first, mut count) = (None, 0);
     rows::packs(state, 0, |id, pack| {
-        needed
-            .entry(pack.prefix)
-            .or_default()
-            .extend((pack.live > 0).then_some(id));
+        let is_there = |prefix: &&str| listed.contains(&id.object(prefix));
+        if pack.live > 0 && !settings.prefixes(&pack).iter().any(is_there) {
+            first.get_or_insert_with(|| id.object(&pack.prefix));
+            count += 1;
+        }
         true
     })?;
-    let mut warnings = Vec::new();
-    for (prefix, ids) in &needed {
-        let listed = remote.names(&format!("{prefix}/pack"))?;
-        let mut missing = ids
-            .iter()
-            .map(|id| id.object(prefix))
-            .filter(|it| !listed.contains(it));
-        if let Some(first) = missing.next() {
-            let more = missing.count();
-            warnings.push(format!(
-                "archive object {first} and {more} more are missing; their messages are lost"
-            ));
-        }
-    }
+    let mut warnings = Vec::from_iter(first.map(|first| {
+        let more = count - 1;
+        format!("archive object {first} and {more} more are missing; their messages are lost")
+    }));
     let url = remote.bucket.url();
     if own_url.trim_end_matches('/') != url.trim_end_matches('/') {
         warnings.push(format!(

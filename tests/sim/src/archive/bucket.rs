@@ -199,13 +199,6 @@ impl Objects for FaultyBucket {
         })
     }
 
-    fn copy<'a>(&'a self, from: &'a str, to: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let content = self.objects.get(from, None).await?;
-            self.write(to, Some(content)).await
-        })
-    }
-
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(self.write(name, None))
     }

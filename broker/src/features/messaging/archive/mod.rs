@@ -1,5 +1,6 @@
 //! Runs [`raftmq_archive`] in a member: the leader's services, the status, and the detachment.
 
+mod handover;
 mod host;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::base::runtime::spawn_blocking;
 use crate::base::time::next_tick;
 use crate::config::running::Live;
 use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::cluster::peers::PROBE_FIELD;
 use host::Leader;
 
 /// Between two checks of the bucket, so that a follower reports a problem before it is elected.
@@ -94,6 +96,9 @@ impl Archive {
 
     /// Handles `RAFT_ARCHIVE_STATUS` (41033).
     pub(crate) async fn report(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+        if request.ext_fields.get(PROBE_FIELD).is_some() {
+            return self.probe().await;
+        }
         let with_topics = request.ext_fields.get("topics") != Some("false");
         let archive = Arc::clone(self);
         let status = spawn_blocking(move || archive.status(with_topics)).await;
@@ -103,15 +108,15 @@ impl Archive {
     }
 
     /// `None` while the group has no archive whose marker could be looked for.
-    async fn check_bucket(&self) -> Option<Result<(), String>> {
+    async fn check_bucket(&self, within: Duration) -> Option<Result<(), String>> {
         let storage = self.reader.storage();
         let settings = rows::settings(&storage.state).ok()??;
         if settings.marker.is_empty() && storage.bucket.is_configured() {
             return None;
         }
-        let (url, seconds) = (storage.bucket.url(), CHECK_WITHIN.as_secs());
+        let (url, seconds) = (storage.bucket.url(), within.as_secs());
         Some(
-            match timeout(CHECK_WITHIN, marker::check(&storage.bucket, &settings)).await {
+            match timeout(within, marker::check(&storage.bucket, &settings)).await {
                 Ok(checked) => checked.map_err(|error| error.to_string()),
                 Err(_elapsed) => Err(format!("{url} has not responded within {seconds} s")),
             },
@@ -121,7 +126,7 @@ impl Archive {
     /// Runs on every member, until it is dropped.
     pub(crate) async fn run_checks(self: Arc<Self>) {
         loop {
-            let checked = self.check_bucket().await;
+            let checked = self.check_bucket(CHECK_WITHIN).await;
             let pause = match checked {
                 Some(Ok(())) => CHECK_PERIOD.min(self.options.get().delete_delay),
                 _ => RECHECK_PERIOD,
@@ -197,7 +202,7 @@ impl LeaderService for Archive {
             let mut tasks = JoinSet::new();
             tasks.spawn(archiver.run(detaches).in_current_span());
             tasks.spawn(Box::pin(backup.run()).in_current_span());
-            tasks.join_all().await;
+            self.hand_over_if_cut_off().await;
         })
     }
 }
