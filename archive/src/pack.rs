@@ -48,7 +48,8 @@ pub fn block(content: &[u8]) -> Bytes {
     let mut out = vec![0; HEAD + room + 4];
     out[1..HEAD].copy_from_slice(&(content.len() as u32).to_be_bytes());
     match lz4_flex::block::compress_into(content, &mut out[HEAD..]) {
-        Ok(size) if size < content.len() => {
+        // A smaller saving is not worth a second buffer in every read.
+        Ok(size) if size < content.len() - content.len() / 8 => {
             out[0] = 1;
             out.truncate(HEAD + size);
         }
@@ -237,11 +238,25 @@ impl Chunk {
 
     /// The record at a physical offset. A copy, so that no response keeps the chunk in memory.
     pub fn record_at(&self, position: u64) -> Option<Bytes> {
+        self.slice(position).map(Bytes::copy_from_slice)
+    }
+
+    fn slice(&self, position: u64) -> Option<&[u8]> {
         let by_position = |unit: &Unit| unit.physical_offset;
         let nth = self.units.binary_search_by_key(&position, by_position);
         let nth = nth.ok()?;
-        let record = &self.records[self.starts[nth] as usize..][..self.units[nth].size as usize];
-        Some(Bytes::copy_from_slice(record))
+        Some(&self.records[self.starts[nth] as usize..][..self.units[nth].size as usize])
+    }
+
+    /// The records of some of its units, copied into one buffer.
+    pub fn records_of(&self, units: &[Unit]) -> Option<Vec<Bytes>> {
+        let mut buffer = Vec::with_capacity(units.iter().map(|it| it.size as usize).sum());
+        for unit in units {
+            buffer.extend_from_slice(self.slice(unit.physical_offset)?);
+        }
+        let mut buffer = Bytes::from(buffer);
+        let each = units.iter().map(|it| buffer.split_to(it.size as usize));
+        Some(each.collect())
     }
 
     /// All its records.

@@ -6,7 +6,7 @@ use raftmq_proto::archive::{self, PackId, QueueKey, QueueRow, Row, Settings};
 use raftmq_proto::command::Write;
 use raftmq_proto::table;
 use raftmq_store::state::Unarchived;
-use raftmq_store::{CommitLog, State};
+use raftmq_store::{CommitLog, State, cached};
 
 use crate::pack::{Builder, CHUNK_BYTES, Pack};
 use crate::{Error, Result, rows};
@@ -138,8 +138,11 @@ fn read_chunk(state: &State, head: &Unarchived, end: u64, out: &mut Vec<u8>) -> 
         while let [first, ..] = rest {
             let mut records = state.cached_records(rest).each;
             if records.is_empty() {
-                state.prefetch(rest.iter());
-                records.push(state.record(first)?);
+                let in_memory = cached::only(|| state.record(first));
+                records.push(in_memory.unwrap_or_else(|| {
+                    state.prefetch(rest.iter());
+                    state.record(first)
+                })?);
             }
             for (unit, record) in rest.iter().zip(&records) {
                 let start = out.len();

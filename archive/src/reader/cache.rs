@@ -10,6 +10,8 @@ use std::ops::Bound;
 const WEIGHT_MIN: usize = 16 * 1024;
 /// A prefetch displaces only what has been unused for this many ms, or was read to its end.
 const STALE_MS: i64 = 10_000;
+/// Such slots stay only while less than this fraction of the capacity is used.
+const SPARE_SHARE: usize = 3;
 
 struct Slot<V> {
     value: V,
@@ -54,6 +56,13 @@ impl<K: Ord + Copy, V> Cache<K, V> {
 
     /// Evicts slots until `weight` more fits; false if it does not.
     pub(super) fn make_room(&mut self, weight: usize, is_prefetch: bool, now_ms: i64) -> bool {
+        // One consumer's replay would otherwise fill all memory with chunks that nobody reads again.
+        while self.weight > self.capacity / SPARE_SHARE
+            && let Some((used_ms, key)) = self.by_use.first().copied()
+            && used_ms <= now_ms - STALE_MS
+        {
+            self.remove(key);
+        }
         while self.weight + weight.max(WEIGHT_MIN) > self.capacity {
             match self.by_use.first().copied() {
                 Some((used_ms, key)) if !is_prefetch || used_ms <= now_ms - STALE_MS => {
@@ -144,6 +153,18 @@ mod tests {
         assert!(cache.get(2).is_none());
         assert!(!cache.make_room(2 * WEIGHT_MIN, true, STALE_MS - 1));
         assert!(cache.make_room(2 * WEIGHT_MIN, true, STALE_MS));
+    }
+
+    #[test]
+    fn a_replay_does_not_fill_the_cache_with_finished_slots() {
+        let mut cache = Cache::new(30 * WEIGHT_MIN);
+        for key in 0..100 {
+            assert!(cache.make_room(1, false, key));
+            cache.begin(key, (), 1);
+            cache.end(key, 1, key);
+            cache.touch(key, true, key);
+        }
+        assert_eq!(cache.weight(), 11 * WEIGHT_MIN);
     }
 
     #[test]

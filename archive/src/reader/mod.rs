@@ -190,10 +190,14 @@ impl Reader {
             if chunk.first > offset {
                 return Ok(Begun::Gap(chunk.first));
             }
+            // First, as a fetch may evict the chunk before.
+            let until = self.horizon(queue, chunk, offset);
             let pending = self.fetch_chunk(queue, chunk, false)?;
             // A failing bucket gets no further requests.
             if is_sequential && !matches!(pending.clone().now_or_never(), Some(Err(_))) {
-                let until = self.reach(queue, chunk, offset);
+                if let Some(slot) = self.cache.lock().get(Key::Chunk(queue, chunk.end())) {
+                    slot.reached.get_or_insert((self.now_ms(), offset));
+                }
                 let mut next = next.iter().take_while(|chunk| chunk.first < until);
                 next.all(|chunk| self.fetch_chunk(queue, chunk, true).is_ok());
             }
@@ -202,12 +206,9 @@ impl Reader {
         Request(begin())
     }
 
-    /// Notes that a sequential reader is in a chunk. Returns the offset that it will soon be at.
-    fn reach(&self, queue: QueueKey, chunk: &ChunkRow, offset: u64) -> u64 {
+    /// The offset at which a sequential reader that enters a chunk will soon be.
+    fn horizon(&self, queue: QueueKey, chunk: &ChunkRow, offset: u64) -> u64 {
         let (now_ms, mut cache) = (self.now_ms(), self.cache.lock());
-        if let Some(slot) = cache.get(Key::Chunk(queue, chunk.end())) {
-            slot.reached.get_or_insert((now_ms, offset));
-        }
         let before = cache.get(Key::Chunk(queue, chunk.first));
         let Some((then_ms, from)) = before.and_then(|slot| slot.reached) else {
             return offset;

@@ -109,7 +109,8 @@ pub(super) fn tables(setup: &Setup<'_>) -> Result<String> {
     say(format!("  {segments} segments are archived"));
 
     let mut plain = setup.group(None, true, &TOPICS)?;
-    with_trimmed(setup, &mut plain, 1)?;
+    // The same traffic, because the state database keeps trimmed units until it compacts them.
+    with_trimmed(setup, &mut plain, segments)?;
     let mut text = members(setup, [&mut plain, &mut archived], segments)?;
     plain.passed()?;
     drop(plain);
@@ -117,7 +118,13 @@ pub(super) fn tables(setup: &Setup<'_>) -> Result<String> {
     let (mut local, mut backlog) = (setup.group(None, false, &TOPICS)?, Filled::default());
     backlog.until(&mut local, segments.min(20) * setup.segment_bytes())?;
     let filled = [backlog, history];
-    text += &replay(setup, &s3, [&mut local, &mut archived], backlog.dense())?;
+    let count = backlog.dense();
+    text += &replay(setup, &s3, [&mut local, &mut archived], count, "SeaweedFS")?;
+    s3.proxy.set_remembering(true);
+    let warm_up = drain(&archived, TOPIC, "warmup".to_owned(), count);
+    setup.runtime.block_on(warm_up)?;
+    text += &replay(setup, &s3, [&mut local, &mut archived], count, "memory")?;
+    s3.proxy.set_remembering(false);
     text += &sparse(setup, &s3, &mut archived, history.sparse)?;
     text += &crowd(setup, &s3, [&mut local, &mut archived], filled)?;
     local.passed().and_then(|()| archived.passed())?;
@@ -201,20 +208,27 @@ fn restart(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// One consumer of the dense topic. Both sides have at least `count` messages.
-fn replay(setup: &Setup<'_>, s3: &S3, sides: [&mut Cluster; 2], count: u64) -> Result<String> {
+fn replay(
+    setup: &Setup<'_>,
+    s3: &S3,
+    sides: [&mut Cluster; 2],
+    count: u64,
+    server: &str,
+) -> Result<String> {
     let mut turns = [Vec::new(), Vec::new()];
     for (turn, side) in (0..setup.rounds).flat_map(order).enumerate() {
         restart(sides[side])?;
+        let group = format!("replay{server}{turn}");
         let (brokers, server) = (processes(sides[side]), [s3.process.pid()]);
         let before = [Cost::now(&brokers, None)?, Cost::now(&server, None)?];
-        let drain = drain(sides[side], TOPIC, format!("replay{turn}"), count);
+        let drain = drain(sides[side], TOPIC, group, count);
         let rate = count as f64 / setup.runtime.block_on(drain)?.as_secs_f64();
         let brokers = Cost::now(&brokers, None)?.since(&before[0]);
         let server = Cost::now(&server, None)?.since(&before[1]);
         turns[side].push((rate, [brokers.servers, server.servers, brokers.client]));
     }
     let mut text = format!(
-        "\n| one consumer, {count} random bodies of 1 KiB, bucket +{:?} | messages/s | ratio | \
+        "\n| one consumer, {count} random bodies of 1 KiB, {server} +{:?} | messages/s | ratio | \
          brokers' CPU per message | S3 server's | client's and proxy's | rounds |\n\
          |---|---|---|---|---|---|---|\n",
         setup.delay

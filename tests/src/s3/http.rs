@@ -5,6 +5,7 @@ use std::io::{BufRead, Read, Write};
 use anyhow::{Context, Result, ensure};
 
 /// A request or a response.
+#[derive(Debug)]
 pub(super) struct Message {
     /// The first line and the headers, with the empty line.
     pub(super) head: String,
@@ -53,6 +54,12 @@ impl Message {
             to.write_all(&[size.as_bytes(), &self.body, b"\r\n"].concat())?;
         }
         Ok(to.write_all(b"0\r\n\r\n")?)
+    }
+
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        let mut headers = self.head.lines().filter_map(|line| line.split_once(':'));
+        let (_, value) = headers.find(|it| it.0.eq_ignore_ascii_case(name))?;
+        Some(value.trim())
     }
 
     /// A word of the first line: a request's method and path, or a response's version and status.

@@ -1,5 +1,6 @@
 //! An HTTP proxy in front of the S3 server, which counts, delays and breaks requests.
 
+use std::collections::HashMap;
 use std::io::{BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -56,6 +57,8 @@ struct State {
     armed: Option<(&'static str, Stage)>,
     /// The path of the request that is being held.
     held: Option<String>,
+    /// Responses by path and range, while the proxy remembers them.
+    remembered: Option<HashMap<String, Arc<Message>>>,
     is_closed: bool,
 }
 
@@ -144,6 +147,13 @@ impl Proxy {
         self.shared.change(|state| state.delay = delay);
     }
 
+    /// While this is on, a repeated read of a pack is served from the proxy's memory. That stands
+    /// for a server on another host, which takes none of the brokers' CPU time.
+    pub fn set_remembering(&self, is_on: bool) {
+        self.shared
+            .change(|state| state.remembered = is_on.then(HashMap::new));
+    }
+
     /// Holds the next request of this method for a pack.
     pub fn trap(&self, method: &'static str, stage: Stage) -> Trap<'_> {
         self.shared.change(|it| it.armed = Some((method, stage)));
@@ -181,8 +191,19 @@ fn relay(mut client: &TcpStream, server: u16, shared: &Shared) -> Result<()> {
             continue;
         }
         shared.pass(&request, Stage::Request);
-        request.write(&mut { server })?;
-        let response = Message::read(&mut responses, request.word(0) != "HEAD")?;
+        let (path, range) = (request.word(1), request.header("range").unwrap_or_default());
+        let key = format!("{} {path} {range}", request.word(0));
+        let known = (shared.lock().remembered.as_ref()).and_then(|it| it.get(&key).cloned());
+        let response = match known {
+            Some(response) => response,
+            None => {
+                request.write(&mut { server })?;
+                Arc::new(Message::read(&mut responses, request.word(0) != "HEAD")?)
+            }
+        };
+        if let (Some(remembered), "206") = (&mut shared.lock().remembered, response.word(1)) {
+            remembered.insert(key, Arc::clone(&response));
+        }
         if request.word(1).contains("/pack/") && response.word(1).starts_with('2') {
             let counts = &mut shared.lock().counts;
             counts.uploaded += request.body.len() as u64;

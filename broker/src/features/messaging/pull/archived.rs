@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftmq_archive::pack::Chunk;
 use raftmq_remoting::log_limited;
+use raftmq_store::Records;
 use raftmq_store::state::Unit;
 
 use super::read::{self, Queue, ReadLimits, Reading, Status};
@@ -29,6 +30,11 @@ impl Queue for ChunkQueue<'_> {
 
     fn record(&self, unit: &Unit, _next: &[Unit]) -> Result<Option<Bytes>, String> {
         Ok(self.chunk.record_at(unit.physical_offset))
+    }
+
+    fn records(&self, units: &[Unit]) -> Result<Option<Records>, String> {
+        let has_copies = true;
+        Ok((self.chunk.records_of(units)).map(|each| Records { each, has_copies }))
     }
 }
 
