@@ -237,7 +237,7 @@ impl Chunk {
     }
 
     /// The record at a physical offset. A copy, so that no response keeps the chunk in memory.
-    pub fn record_at(&self, position: u64) -> Option<Bytes> {
+    pub fn record(&self, position: u64) -> Option<Bytes> {
         self.slice(position).map(Bytes::copy_from_slice)
     }
 

@@ -56,7 +56,7 @@ impl<K: Ord + Copy, V> Cache<K, V> {
 
     /// Evicts slots until `weight` more fits; false if it does not.
     pub(super) fn make_room(&mut self, weight: usize, is_prefetch: bool, now_ms: i64) -> bool {
-        // One consumer's replay would otherwise fill all memory with chunks that nobody reads again.
+        // A replay would otherwise fill the cache with chunks that nobody reads again.
         while self.weight > self.capacity / SPARE_SHARE
             && let Some((used_ms, key)) = self.by_use.first().copied()
             && used_ms <= now_ms - STALE_MS

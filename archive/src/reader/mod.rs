@@ -196,7 +196,7 @@ impl Reader {
             // A failing bucket gets no further requests.
             if is_sequential && !matches!(pending.clone().now_or_never(), Some(Err(_))) {
                 if let Some(slot) = self.cache.lock().get(Key::Chunk(queue, chunk.end())) {
-                    slot.reached.get_or_insert((self.now_ms(), offset));
+                    slot.reached.get_or_insert_with(|| (self.now_ms(), offset));
                 }
                 let mut next = next.iter().take_while(|chunk| chunk.first < until);
                 next.all(|chunk| self.fetch_chunk(queue, chunk, true).is_ok());

@@ -179,7 +179,7 @@ impl Reader {
         let search = |(id, pack): (PackId, PackRow)| async move {
             let hash = pack::position_hash(position);
             for it in self.candidates(id, &pack, hash).await? {
-                let record = self.chunk(it.key(), &it.chunk).await?.record_at(position);
+                let record = self.chunk(it.key(), &it.chunk).await?.record(position);
                 let topic = it.topic_id;
                 let is_live =
                     |it: &Bytes| RecordRef::parse(it).is_ok_and(|it| self.is_live(&it, topic));

@@ -285,7 +285,7 @@ impl Member {
                     let units = chunk.units(offset, 7);
                     assert!(!units.is_empty(), "a chunk lacks offset {offset}");
                     let positions = units.iter().map(|it| it.physical_offset);
-                    records.extend(positions.map(|it| chunk.record_at(it).unwrap()));
+                    records.extend(positions.map(|it| chunk.record(it).unwrap()));
                     offset + units.len() as u64
                 }
             };

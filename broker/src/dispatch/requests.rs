@@ -693,8 +693,8 @@ mod tests {
                     RAFT_PURGE_TOPIC,
                     RAFT_UPDATE_QUOTA,
                     RAFT_RETIRE,
-                    RAFT_DETACH_ARCHIVE,
                     RAFT_RESIZE_TOPIC,
+                    RAFT_DETACH_ARCHIVE,
                 ],
             ),
             (
@@ -725,7 +725,6 @@ mod tests {
             (
                 Here,
                 vec![
-                    RAFT_ARCHIVE_STATUS,
                     GET_ALL_TOPIC_CONFIG,
                     UPDATE_BROKER_CONFIG,
                     GET_BROKER_CONFIG,
@@ -762,6 +761,7 @@ mod tests {
                     RAFT_MEMBER_CLIENTS,
                     RAFT_FORGET_GROUP,
                     RAFT_PERMISSIONS,
+                    RAFT_ARCHIVE_STATUS,
                 ],
             ),
         ];

@@ -269,7 +269,7 @@ impl History {
     }
 
     /// Brings the message at a physical offset into memory if it is archived, for
-    /// [`message_at`](Self::message_at) and [`record_at`](Self::record_at).
+    /// [`message_at`](Self::message_at) and [`view`](Self::view).
     pub(crate) async fn load(&self, position: u64) -> Result<(), Refusal> {
         if self.state().has_archive() && position < self.state().log_start() {
             let fetch = || self.0.fetch_record(position);
@@ -289,7 +289,7 @@ impl History {
     }
 
     /// The record at a physical offset, unless it has expired. It need not be in a queue.
-    pub(crate) fn record_at(&self, position: u64) -> Option<Bytes> {
+    pub(crate) fn view(&self, position: u64) -> Option<Bytes> {
         read::unexpired_record_at(self.state(), position).or_else(|| self.loaded(position))
     }
 

@@ -51,7 +51,7 @@ impl Admin {
             Refusal::error(text)
         })?;
         let state = &self.group.store().state;
-        let record = self.pulls.history.record_at(offset).ok_or_else(|| {
+        let record = self.pulls.history.view(offset).ok_or_else(|| {
             Refusal::error(format!("can not find message by the offset, {offset}"))
         })?;
         let mut question = RemotingCommand::request(request.code);

@@ -54,7 +54,7 @@ impl Admin {
             if let Place::Chunk(chunk) = place {
                 for unit in chunk.units(from, count) {
                     if body.len() < BYTES_MAX {
-                        body.extend(chunk.record_at(unit.physical_offset).unwrap_or_default());
+                        body.extend(chunk.record(unit.physical_offset).unwrap_or_default());
                     }
                 }
                 return Ok(body);

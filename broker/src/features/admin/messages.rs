@@ -112,7 +112,7 @@ impl Admin {
     fn record(&self, pending: &PendingRequest) -> Result<Result<Bytes, i64>, Refusal> {
         let header: ViewMessageRequestHeader = pending.header()?;
         let offset = u64::try_from(header.offset).ok();
-        let record = offset.and_then(|offset| self.pulls.history.record_at(offset));
+        let record = offset.and_then(|offset| self.pulls.history.view(offset));
         Ok(record.ok_or(header.offset))
     }
 }

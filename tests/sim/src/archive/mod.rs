@@ -1,4 +1,4 @@
-//! Members run the crate `archive`: the leader its `Archiver` and `Backup`, and each one a `Reader`.
+//! Members run the crate `archive`: the leader its `Archiver` and `Backup`, and all a `Reader`.
 //! The leader also sends to two archived topics, and now and then purges or deletes one.
 
 pub mod bucket;

@@ -60,7 +60,7 @@ async fn find(reader: &Arc<Reader>, topic: &str, queue_id: i32, offset: u64) -> 
         Found::Gap(next) => Outcome::Gap(next.min(min)),
         Found::Chunk(chunk) => {
             let units = chunk.units(offset, COUNT).iter();
-            let records = units.map(|it| chunk.record_at(it.physical_offset).unwrap_or_default());
+            let records = units.map(|it| chunk.record(it.physical_offset).unwrap_or_default());
             Outcome::Archived(records.collect())
         }
     })

@@ -98,7 +98,7 @@ impl Stored<'_> {
             return Ok(None);
         }
         let bytes = match chunk {
-            Some(chunk) => chunk.record_at(unit.physical_offset),
+            Some(chunk) => chunk.record(unit.physical_offset),
             None => queues::record(self.state, unit, next.iter().filter(passes))
                 .map_err(|error| error.to_string())?,
         };
@@ -171,7 +171,7 @@ impl Stored<'_> {
     /// The record at an offset. It may have been trimmed, or wait for its repair or the archive.
     pub(super) fn read(&self, queue: i32, offset: u64) -> Option<Bytes> {
         if let Place::Chunk(chunk) = self.place(queue, offset, None).ok()?? {
-            return chunk.record_at(chunk.units(offset, 1).first()?.physical_offset);
+            return chunk.record(chunk.units(offset, 1).first()?.physical_offset);
         }
         let (min, max) = self.bounds(queue);
         let units = (min..max)

@@ -29,7 +29,7 @@ impl Queue for ChunkQueue<'_> {
     }
 
     fn record(&self, unit: &Unit, _next: &[Unit]) -> Result<Option<Bytes>, String> {
-        Ok(self.chunk.record_at(unit.physical_offset))
+        Ok(self.chunk.record(unit.physical_offset))
     }
 
     fn records(&self, units: &[Unit]) -> Result<Option<Records>, String> {
