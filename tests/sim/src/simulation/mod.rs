@@ -425,7 +425,10 @@ impl Simulation {
         if self.plan.takeover {
             return self.is_reunited(healed);
         }
-        if os::now() > healed + liveness::WITHIN {
+        // A slow bucket first gets a backlog of hundreds of tiny segments, one at a time, and their
+        // packs then wait for their retention and the backup window.
+        let periods = 1 + u64::from(self.archive.is_some());
+        if os::now() > healed + periods * liveness::WITHIN {
             if self.closing {
                 self.check_pops()?;
             }
