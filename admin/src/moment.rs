@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use raftmq_client::local_time::{LocalTime, now_ms};
+use jiff::civil::{DateTime, date};
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use raftmq_client::local_time::now_ms;
 
-/// A moment after the year 9999, the last one that the text form can express.
-const END_MS: i64 = 253_402_300_800_000;
 /// Numbers that are no milliseconds: a year, a date without separators, or seconds since 1970. As
 /// milliseconds they would be before 2001 or in the 27th century.
 const MISTAKEN: [Range<i64>; 2] = [
@@ -23,21 +23,20 @@ pub fn parse(text: &str, now_ms: i64) -> Option<i64> {
     if let Ok(ms) = text.parse() {
         return Some(ms).filter(|ms| !MISTAKEN.iter().any(|range| range.contains(ms)));
     }
-    let wanted = civil(text)?;
-    // The local time grows with the moment, so the moment at which a clock shows `wanted` is found
-    // by halving. Of a time that the clock shows twice in autumn, this finds one of the two
-    // moments.
-    let (mut before, mut after) = (0, END_MS);
-    while after - before > 1 {
-        let middle = before + (after - before) / 2;
-        if shown(middle) < wanted {
-            before = middle;
-        } else {
-            after = middle;
+    epoch_ms(civil(text)?, &TimeZone::system())
+}
+
+/// A time that occurs twice in autumn means the first one. One that is skipped in spring is none.
+fn epoch_ms(time: DateTime, zone: &TimeZone) -> Option<i64> {
+    let offset = match zone.to_ambiguous_timestamp(time).offset() {
+        AmbiguousOffset::Unambiguous { offset } | AmbiguousOffset::Fold { before: offset, .. } => {
+            offset
         }
-    }
-    // A day that its month does not have, or an hour that is left out in spring, is never shown.
-    (shown(after) == wanted).then_some(after)
+        AmbiguousOffset::Gap { .. } => return None,
+    };
+    let local = time.duration_since(date(1970, 1, 1).at(0, 0, 0, 0));
+    let ms = i64::try_from(local.as_millis()).ok()? - i64::from(offset.seconds()) * 1000;
+    (ms >= 0).then_some(ms)
 }
 
 /// The moment that was given for an option.
@@ -54,29 +53,14 @@ pub fn of_option(key: &str, text: &str) -> anyhow::Result<i64> {
     }
 }
 
-type Civil = [u32; 7];
-
-fn shown(epoch_ms: i64) -> Civil {
-    let time = LocalTime::from_epoch_ms(epoch_ms);
-    [
-        u32::try_from(time.year).unwrap_or_default(),
-        time.month,
-        time.day,
-        time.hour,
-        time.minute,
-        time.second,
-        time.millisecond,
-    ]
-}
-
-fn civil(text: &str) -> Option<Civil> {
+fn civil(text: &str) -> Option<DateTime> {
     let (date, clock) = text.split_once(['#', ' ']).unwrap_or((text, ""));
     let clock = clock.split([':', '.', ',']).filter(|part| !part.is_empty());
     let parts: Vec<&str> = date.split('-').chain(clock).collect();
     if date.split('-').count() != 3 || parts.len() > 7 {
         return None;
     }
-    let (mut civil, count) = (Civil::default(), parts.len());
+    let (mut civil, count) = ([0_u16; 7], parts.len());
     for (place, part) in civil.iter_mut().zip(parts) {
         // `parse` alone would take a sign.
         *place = part.parse().ok().filter(|_| !part.starts_with('+'))?;
@@ -88,19 +72,39 @@ fn civil(text: &str) -> Option<Civil> {
     {
         civil[6] = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
     }
-    Some(civil)
+    let [year, month, day, hour, minute, second, milli] = civil;
+    let small = |part: u16| i8::try_from(part).ok();
+    DateTime::new(
+        year.try_into().ok()?,
+        small(month)?,
+        small(day)?,
+        small(hour)?,
+        small(minute)?,
+        small(second)?,
+        i32::from(milli).checked_mul(1_000_000)?,
+    )
+    .ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use raftmq_client::local_time::LocalTime;
+
     use super::*;
+
+    #[test]
+    fn daylight_saving_time_skips_and_repeats_an_hour() {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let moment = |text| epoch_ms(civil(text).unwrap(), &zone);
+        assert_eq!(moment("2026-03-29#02:30"), None);
+        assert_eq!(moment("2026-10-25#02:30"), Some(1_792_888_200_000));
+        assert_eq!(moment("9999-12-31#01:00"), Some(253_402_214_400_000));
+    }
 
     #[test]
     fn what_the_clock_shows_leads_back_to_the_moment() {
         for ms in [951_782_400_123, 1_709_164_800_000, 1_767_225_599_999] {
-            let [year, month, day, hour, minute, second, milli] = shown(ms);
-            let text =
-                format!("{year}-{month:02}-{day:02}#{hour:02}:{minute:02}:{second:02}:{milli:03}");
+            let text = LocalTime::from_epoch_ms(ms).to_millis_text();
             assert_eq!(parse(&text, 0), Some(ms), "{text}");
         }
         assert_eq!(parse("now", 7), Some(7));

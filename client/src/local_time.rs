@@ -1,5 +1,9 @@
 //! Local civil time. RocketMQ's tools print times in the machine's zone and its unique keys count
-//! from the local start of the month; the standard library knows no zones, the C library does.
+//! from the local start of the month.
+
+use jiff::civil::date;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 
 /// A moment in the machine's time zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,37 +25,23 @@ pub struct LocalTime {
 }
 
 impl LocalTime {
-    /// The local time of `epoch_ms` milliseconds since 1970-01-01 UTC; the epoch itself when the
-    /// value is outside what the C library can express.
+    /// The local time of `epoch_ms` milliseconds since 1970-01-01 UTC, limited to the years -9999
+    /// to 9999.
     #[must_use]
     pub fn from_epoch_ms(epoch_ms: i64) -> LocalTime {
-        let seconds = epoch_ms.div_euclid(1000);
-        let millisecond = epoch_ms.rem_euclid(1000) as u32;
-        // SAFETY: an all-zero `tm` is a valid value of the C struct: integers and a nullable pointer.
-        let mut tm: libc::tm = unsafe { std::mem::zeroed() };
-        let time: libc::time_t = seconds;
-        // SAFETY: both pointers are to live locals of the right types for the length of the call;
-        // `localtime_r` writes only through the second one.
-        let answer = unsafe { libc::localtime_r(&raw const time, &raw mut tm) };
-        if answer.is_null() {
-            return LocalTime {
-                year: 1970,
-                month: 1,
-                day: 1,
-                hour: 0,
-                minute: 0,
-                second: 0,
-                millisecond: 0,
-            };
-        }
+        let moment = Timestamp::from_millisecond(epoch_ms).unwrap_or(Timestamp::MAX);
+        let offset = TimeZone::system().to_offset(moment);
+        let local_ms = epoch_ms.saturating_add(i64::from(offset.seconds()) * 1000);
+        let epoch = date(1970, 1, 1).at(0, 0, 0, 0);
+        let time = epoch.saturating_add(SignedDuration::from_millis(local_ms));
         LocalTime {
-            year: tm.tm_year + 1900,
-            month: tm.tm_mon as u32 + 1,
-            day: tm.tm_mday as u32,
-            hour: tm.tm_hour as u32,
-            minute: tm.tm_min as u32,
-            second: tm.tm_sec as u32,
-            millisecond,
+            year: time.year().into(),
+            month: time.month().unsigned_abs().into(),
+            day: time.day().unsigned_abs().into(),
+            hour: time.hour().unsigned_abs().into(),
+            minute: time.minute().unsigned_abs().into(),
+            second: time.second().unsigned_abs().into(),
+            millisecond: time.millisecond().unsigned_abs().into(),
         }
     }
 
@@ -115,8 +105,8 @@ mod tests {
     }
 
     #[test]
-    fn absurd_times_do_not_panic() {
-        let _epoch = LocalTime::from_epoch_ms(i64::MAX);
-        let _before = LocalTime::from_epoch_ms(i64::MIN);
+    fn absurd_times_are_limited() {
+        assert_eq!(LocalTime::from_epoch_ms(i64::MAX).year, 9999);
+        assert_eq!(LocalTime::from_epoch_ms(i64::MIN).year, -9999);
     }
 }

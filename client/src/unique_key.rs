@@ -1,11 +1,11 @@
 //! Unique keys of messages (property `UNIQ_KEY`), in the layout that RocketMQ's tools take apart.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use raftmq_proto::message::id::{UniqueIdParts, unique_id};
+use raftmq_proto::random::random;
 
 use crate::identity::local_ip;
 use crate::local_time::{LocalTime, now_ms};
@@ -26,7 +26,7 @@ impl UniqueKeys {
         UniqueKeys {
             ip: local_ip(),
             pid: std::process::id() as u16,
-            seed: RandomState::new().build_hasher().finish() as u32,
+            seed: random() as u32,
             counter: AtomicU32::new(0),
             second: Mutex::new((i64::MIN, 0)),
         }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use parking_lot::{Mutex, RwLock};
-use raftmq_metrics::replace_file;
+use raftmq_server::replace_file;
 use serde_json::{Value, json};
 
 /// Largest size of the file. Limited because every change writes the whole file.

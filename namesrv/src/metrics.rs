@@ -6,11 +6,11 @@ use std::net::ToSocketAddrs;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftmq_metrics::{Check, CheckError, Exporter, Page, Scope, Source};
 use raftmq_proto::body::MASTER_ID;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_remoting::{Connection, Handler, Responder};
+use raftmq_server::{Check, CheckError, Exporter, Page, Scope, Source};
 
 use crate::config::Settings;
 use crate::processor::Processor;

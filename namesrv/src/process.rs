@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use raftmq_metrics::WorkerGuard;
+use raftmq_server::WorkerGuard;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
@@ -83,7 +83,7 @@ fn start_log(settings: &Settings) -> io::Result<Option<WorkerGuard>> {
     let dir = Some(&settings.log_dir).filter(|dir| !dir.is_empty());
     let filter = EnvFilter::try_new(&settings.log_level);
     let bad_filter = filter.as_ref().err().map(ToString::to_string);
-    let guard = raftmq_metrics::start_log(
+    let guard = raftmq_server::start_log(
         "namesrv",
         dir.map(Path::new),
         usize::try_from(settings.log_files_max).unwrap_or(usize::MAX),

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmq_metrics::Exporter;
 use raftmq_remoting::{Handler, Server, ServerOptions};
+use raftmq_server::Exporter;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 

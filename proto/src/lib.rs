@@ -28,6 +28,7 @@ pub mod message;
 pub mod permissions;
 pub mod properties_file;
 pub mod quota;
+pub mod random;
 mod read;
 pub mod reason;
 pub mod region;

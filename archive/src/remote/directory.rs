@@ -4,7 +4,6 @@
 //! others, and hides the remains of interrupted uploads from listings.
 
 use std::fs::{self, DirBuilder, File, ReadDir};
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -15,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use raftmq_proto::random::random;
 use tokio::sync::Semaphore;
 
 use super::time_limit;
@@ -119,7 +119,7 @@ fn store(
         })
     };
     create_parents()?;
-    let unique = RandomState::new().hash_one(name);
+    let unique = random();
     let top = parents.get(1).unwrap_or(&parents[0]);
     let staging = top.join(format!("{STAGING}{unique:016x}"));
     let mut options = File::options();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::RwLock;
-use raftmq_metrics::Distribution;
+use raftmq_server::Distribution;
 
 /// Most buckets of a histogram, including the one without an upper bound.
 const BUCKETS_MAX: usize = 10;

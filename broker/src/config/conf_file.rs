@@ -31,5 +31,5 @@ pub(super) fn set(
         keys::resolve(properties_file::trim_blanks(written)).0 == name
     };
     let after = properties_file::update(&before, &settings, is_key)?;
-    Ok(raftmq_metrics::replace_file(path, &after)?)
+    Ok(raftmq_server::replace_file(path, &after)?)
 }

@@ -94,7 +94,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
         let asked = std::env::var("RUST_LOG").unwrap_or_default();
         let filter = EnvFilter::try_new(format!("{usual},{asked}"))
             .unwrap_or_else(|_| EnvFilter::new(usual));
-        raftmq_metrics::start_log("broker", dir.as_deref(), *keep, filter, false)
+        raftmq_server::start_log("broker", dir.as_deref(), *keep, filter, false)
     };
     let _flushed_at_exit = logging.map(start_log).transpose()?;
     for member in &members {

@@ -9,11 +9,11 @@ use std::time::Duration;
 use raftmq_broker::Broker;
 use raftmq_broker::config::checked::{self, Environment};
 use raftmq_broker::metrics::ProcessFigures;
-use raftmq_metrics::{Page, Source as _};
 use raftmq_proto::body::KvTable;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_remoting::{Client, ClientOptions, Handler, Responder};
+use raftmq_server::{Page, Source as _};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 

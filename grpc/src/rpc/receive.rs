@@ -1,6 +1,5 @@
 //! ReceiveMessage.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{PopLiteMessageRequestHeader, PopMessageRequestHeader};
+use raftmq_proto::random::random;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -117,10 +117,6 @@ pub(super) fn check_invisible_time(duration: Option<v2::Duration>, min_ms: i64) 
     Err(Code::IllegalInvisibleTime.because(format!(
         "the invisibleTime is {fault}: it is {ms} ms; {min_ms} to {INVISIBLE_MAX_MS} ms are allowed"
     )))
-}
-
-fn random() -> u64 {
-    RandomState::new().hash_one(Instant::now())
 }
 
 impl<'a> Receive<'a> {

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
-use raftmq_metrics::replace_file;
 use raftmq_proto::body::KvTable;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
@@ -16,6 +15,7 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::properties_file;
 use raftmq_remoting::log_limited;
+use raftmq_server::replace_file;
 use tracing::info;
 
 use super::{Answer, Failure};

@@ -11,7 +11,7 @@ use super::plan::{
     require_lost,
 };
 use super::rules;
-use crate::network::{Identity, Lane, Links, OUTSIDER, random};
+use crate::network::{Identity, Lane, Links, OUTSIDER};
 use crate::options::GroupOptions;
 use crate::pb::{self, generation_request::Action};
 
@@ -59,7 +59,7 @@ impl Takeover {
             let reports = self.inspect().await;
             self.check(&reports)?;
             let round = next_round(&reports).ok_or_else(|| interrupted("no round is left"))?;
-            let lineage = random().max(1);
+            let lineage = raftmq_proto::random::random().max(1);
             let promise = pb::Promise { round, lineage };
             let local = reports.iter().filter(|(_, it)| it.region == self.region);
             let local: Vec<u64> = local.map(|(id, _)| *id).collect();

@@ -80,7 +80,7 @@ impl Identity {
         Identity {
             group,
             id,
-            process: random(),
+            process: raftmq_proto::random::random(),
             log,
             genesis: OnceLock::new(),
             lineage: Lineage::default(),
@@ -334,14 +334,6 @@ impl Identity {
 
 fn show(remote: Option<SocketAddr>) -> String {
     remote.map_or_else(|| "an unknown address".to_owned(), |a| a.ip().to_string())
-}
-
-/// A number that no other process of the group is likely to have.
-pub(crate) fn random() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    let mut hasher = std::collections::hash_map::RandomState::new().build_hasher();
-    hasher.write_u32(std::process::id());
-    hasher.finish()
 }
 
 #[cfg(test)]

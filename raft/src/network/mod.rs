@@ -34,7 +34,7 @@ pub(crate) use client::Network;
 pub use forward::{ForwardError, ForwardHandler, Origin};
 pub(crate) use forward::{Forwarded, all_responses, first_response};
 pub(crate) use forward::{Forwarder, cause};
-pub(crate) use identity::{Identity, OUTSIDER, random};
+pub(crate) use identity::{Identity, OUTSIDER};
 pub(crate) use link::{Lane, Links, PeerAddress};
 pub(crate) use repair_source::RepairSource;
 pub(crate) use round_trip::RoundTrip;

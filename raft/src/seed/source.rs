@@ -80,7 +80,7 @@ impl Source {
             )));
         }
         let number = loop {
-            let number = crate::network::random();
+            let number = raftmq_proto::random::random();
             if number != 0 && !self.seeds.lock().contains_key(&number) {
                 break number;
             }

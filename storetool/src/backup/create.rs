@@ -1,13 +1,13 @@
 //! `storetool backup`: fetches a checkpoint and the log from a running member, as seeding does.
 
 use std::fs;
-use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::ArgMatches;
 use raftmq_broker::options::{group_options, restrict};
+use raftmq_proto::random::random;
 use raftmq_proto::table;
 use raftmq_raft::{SeedClient, SeedCopy, now_ms};
 use raftmq_store::LogId;
@@ -225,7 +225,7 @@ impl Backup<'_> {
         let pair = |id: LogId| (id.term, id.index);
         Ok(Manifest {
             format: FORMAT,
-            id: format!("{:016x}", RandomState::new().hash_one(self.started_ms)),
+            id: format!("{:016x}", random()),
             started_ms: self.started_ms,
             group: self.group.clone(),
             confirmed: self.barrier.is_some(),

@@ -1,10 +1,10 @@
 //! Unique keys for messages whose client gave none.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use raftmq_proto::message::id::{UniqueIdParts, unique_id};
+use raftmq_proto::random::random;
 
 use crate::base::time::now_ms;
 
@@ -22,7 +22,7 @@ pub(crate) struct UniqueKeys {
 
 impl UniqueKeys {
     pub(crate) fn new(ip: IpAddr) -> UniqueKeys {
-        let seed = RandomState::new().build_hasher().finish();
+        let seed = random();
         UniqueKeys {
             ip,
             pid: (std::process::id() & 0xFFFF) as u16,

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use raftmq_archive::{Bucket, Operation};
-use raftmq_metrics::Page;
 use raftmq_proto::archive::BackupStatus;
+use raftmq_server::Page;
 
 use crate::features::messaging::archive::Archive;
 

@@ -1,8 +1,8 @@
 //! The health checks of one member. None of them reads the store unless the Raft thread runs, so
 //! they respond while a disk is frozen.
 
-use raftmq_metrics::Check;
 use raftmq_raft::{Group, QuorumState, RoleState, Trouble};
+use raftmq_server::Check;
 
 /// A follower that still has to apply more committed entries than this is not ready.
 const ENTRIES_BEHIND_MAX: u64 = 1000;

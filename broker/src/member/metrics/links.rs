@@ -1,6 +1,6 @@
 //! The metrics of topic links, which only the leader has.
 
-use raftmq_metrics::Page;
+use raftmq_server::Page;
 
 use crate::features::messaging::links::Links;
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
 use raftmq_lite::Counts;
-use raftmq_metrics::Page;
+use raftmq_server::Page;
 
 use super::top::{NAMES_TOLD, OTHERS};
 use crate::features::messaging::lite::Lites;

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use raftmq_metrics::{Check, Distribution, Page};
 use raftmq_proto::message::name::DLQ_TOPIC_PREFIX;
 use raftmq_proto::table;
 use raftmq_raft::{Group, QuorumState, RoleState, Trouble};
 use raftmq_remoting::Server;
+use raftmq_server::{Check, Distribution, Page};
 use raftmq_store::durations::BOUNDS_US;
 use raftmq_store::{DurationCounts, State};
 

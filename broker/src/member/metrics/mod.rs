@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raftmq_metrics::{Check, CheckError, Exporter, Page, Scope, Source};
 use raftmq_remoting::Budget;
+use raftmq_server::{Check, CheckError, Exporter, Page, Scope, Source};
 
 pub use member::MemberFigures;
 

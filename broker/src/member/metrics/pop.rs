@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftmq_metrics::Page;
+use raftmq_server::Page;
 
 use crate::features::messaging::pop::Pops;
 

@@ -1,7 +1,7 @@
 //! The metrics of a standby region.
 
-use raftmq_metrics::Page;
 use raftmq_raft::Group;
+use raftmq_server::Page;
 
 pub(super) fn write_regions(page: &mut Page, group: &Group) {
     let status = group.region_status();

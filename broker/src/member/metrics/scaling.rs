@@ -1,6 +1,6 @@
 //! The metrics of a broker group that joins, retires or resizes topics.
 
-use raftmq_metrics::Page;
+use raftmq_server::Page;
 use raftmq_store::State;
 
 use crate::features::cluster::lifecycle::{Lifecycle, resize, resized_topics};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_metrics::Page;
 use raftmq_proto::body::SecurityStatus;
+use raftmq_server::Page;
 
 use crate::dispatch::Dispatch;
 

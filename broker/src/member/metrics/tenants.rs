@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftmq_metrics::Page;
 use raftmq_proto::quota::RATE_FIELDS;
+use raftmq_server::Page;
 
 use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::quota::Quotas;

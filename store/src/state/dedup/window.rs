@@ -5,7 +5,8 @@
 //! hashing). A general hash map would stall apply whenever it rehashes millions of keys.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::hash::{BuildHasher, RandomState};
+
+use raftmq_proto::random::random;
 
 use crate::entry::{u32_at, u64_at};
 
@@ -39,7 +40,7 @@ struct Multiplier(u64);
 
 impl Default for Multiplier {
     fn default() -> Self {
-        Multiplier(RandomState::new().hash_one(0) | 1)
+        Multiplier(random() | 1)
     }
 }
 

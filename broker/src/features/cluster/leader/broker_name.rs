@@ -4,12 +4,12 @@
 //! Conversely, one broker is one group: the log gets a random ID, to which nameservers bind the
 //! name. The ID is replicated state, so it survives failovers and the loss of a member.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftmq_proto::command::Write;
+use raftmq_proto::random::random;
 use raftmq_proto::table;
 use raftmq_raft::{Group, Step};
 
@@ -43,8 +43,7 @@ impl LeaderService for BrokerName {
                 let mut writes = vec![Write::put(table::GROUP, table::BROKER_NAME, name)];
                 // A read error must not replace an existing ID.
                 if matches!(state.row(table::GROUP, LOG_ID), Ok(None)) {
-                    // The hasher's keys come from the operating system's random source.
-                    let id = format!("{:016x}", RandomState::new().hash_one(SystemTime::now()));
+                    let id = format!("{:016x}", random());
                     writes.push(Write::put(table::GROUP, LOG_ID, id.as_bytes()));
                 } else if of_group(&self.group).as_deref() == Some(&*self.name) {
                     return;

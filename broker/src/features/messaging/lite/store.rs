@@ -1,11 +1,11 @@
 //! The applied state, as the core reads it. These reads may wait for the disk.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicBool;
 
 use raftmq_lite::{Error, Place, Read, Store};
 use raftmq_pop::rows::Row;
 use raftmq_pop::{Scan, Source};
+use raftmq_proto::random::random;
 use raftmq_store::State;
 
 use super::Lites;
@@ -85,7 +85,7 @@ impl Store for Applied<'_> {
     }
 
     fn random(&self) -> u64 {
-        RandomState::new().hash_one(self.topic)
+        random()
     }
 }
 

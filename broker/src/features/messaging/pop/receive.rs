@@ -1,6 +1,5 @@
 //! Requests that look for messages: pops, notifications, peeks and polling info.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -19,6 +18,7 @@ use raftmq_proto::header::{
 use raftmq_proto::message::name;
 use raftmq_proto::message::receipt::ORDERLY;
 use raftmq_proto::message::record::{self, RecordRef};
+use raftmq_proto::random::random;
 use raftmq_remoting::{log_limited, weight};
 use tokio::sync::oneshot;
 
@@ -51,8 +51,7 @@ struct Caller<'a> {
 /// this one is lost.
 pub(crate) fn add_attempt_id(request: &mut RemotingCommand) {
     if request.ext_fields.get(ATTEMPT_ID).is_none_or(str::is_empty) {
-        let random = RandomState::new().hash_one(());
-        request.ext_fields.insert_display(ATTEMPT_ID, random);
+        request.ext_fields.insert_display(ATTEMPT_ID, random());
     }
 }
 

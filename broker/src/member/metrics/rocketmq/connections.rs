@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
-use raftmq_metrics::Page;
+use raftmq_server::Page;
 
 use super::{flag, is_system_group, labels_of, largest};
 use crate::dispatch::Dispatch;

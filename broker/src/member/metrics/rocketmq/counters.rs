@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftmq_metrics::Page;
 use raftmq_proto::message::name;
+use raftmq_server::Page;
 
 use super::{OVERFLOW, consumption, flag, labels_of, stored_topic};
 use crate::base::latencies::{CREATION_BOUNDS_MS, Latencies, RPC_BOUNDS_MS};

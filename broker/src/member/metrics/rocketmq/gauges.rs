@@ -1,8 +1,8 @@
 //! Gauges of the store, the metadata and the consumers' progress.
 
-use raftmq_metrics::Page;
 use raftmq_proto::message::name;
 use raftmq_raft::Group;
+use raftmq_server::Page;
 
 use super::{OVERFLOW, STORAGE, consumption};
 use crate::dispatch::Dispatch;

@@ -9,8 +9,8 @@ mod counters;
 mod gauges;
 mod pending;
 
-use raftmq_metrics::Page;
 use raftmq_proto::message::name;
+use raftmq_server::Page;
 
 use super::checks;
 use crate::config::rocketmq_metrics::Part;

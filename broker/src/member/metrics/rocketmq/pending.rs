@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use raftmq_metrics::Page;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties};
 use raftmq_proto::table;
 use raftmq_raft::Group;
+use raftmq_server::Page;
 use raftmq_store::State;
 
 use super::{STORAGE, labels_of, largest, stored_topic};
