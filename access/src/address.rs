@@ -35,10 +35,12 @@ impl WhiteList {
         }
         let Some(ranges) = ranges(pattern) else {
             let (pattern, advice) = (shown(pattern), advice(pattern));
-            return Err(Error(format!("{pattern} is no address pattern: {advice}")));
+            return Err(Error(format!(
+                "{pattern} is not a valid address pattern: {advice}"
+            )));
         };
         if self.ranges.len() + ranges.len() > RANGES_MAX {
-            let text = format!("a white list has at most {RANGES_MAX} addresses or ranges");
+            let text = format!("a white list may have at most {RANGES_MAX} addresses or ranges");
             return Err(Error(text));
         }
         self.ranges.extend(ranges);

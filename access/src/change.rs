@@ -171,7 +171,8 @@ impl Rules {
         let conflicts = |pair: &&[Entry]| matches!(pair, [a, b] if a.key() == b.key() && a != b);
         if let Some([entry, _]) = entries.windows(2).find(conflicts) {
             let resource = &entry.resource;
-            let text = format!("two entries for {resource}; a policy has one for each resource");
+            let text =
+                format!("two entries for {resource}; a policy may have only one per resource");
             return Err(Error(text));
         }
         entries.extend_from_slice(user.policies.entries());

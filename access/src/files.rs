@@ -38,7 +38,9 @@ impl Files {
         for account in &file.accounts {
             let name = &account.name;
             if self.accounts.contains_key(name) {
-                let text = format!("{path}: account {name} is ignored, as an earlier file has it");
+                let text = format!(
+                    "{path}: account {name} is ignored, because an earlier file defines it"
+                );
                 self.warnings.push(text);
             } else {
                 self.accounts.insert(name.clone(), account.clone().into());

@@ -155,7 +155,10 @@ impl AclFile {
         if word.is_empty() || perm(word).is_some() {
             return word.to_owned();
         }
-        let text = format!("permission {} is not {PERMS}, so it denies", shown(word));
+        let text = format!(
+            "permission {} is not {PERMS}, so it denies access",
+            shown(word)
+        );
         self.warnings.push((node.line, text));
         "DENY".to_owned()
     }

@@ -93,7 +93,7 @@ impl Entry {
         };
         if info.source_ips.len() > SOURCES_MAX {
             return Err(Error(format!(
-                "an entry has at most {SOURCES_MAX} sourceIps"
+                "an entry may have at most {SOURCES_MAX} sourceIps"
             )));
         }
         let sources = info.source_ips.iter().map(|text| source(text));

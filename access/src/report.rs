@@ -48,7 +48,7 @@ impl Rules {
             users(|user| SAMPLE_SECRETS.contains(&user.secret().expose())),
         );
         warn(
-            "the global white list lets these addresses do everything without credentials",
+            "the global white list gives these addresses full access without credentials",
             base.white.patterns.iter().map(String::as_str).collect(),
         );
         warn(
@@ -65,8 +65,8 @@ impl Rules {
         );
         let replaced = (files.white.patterns.iter()).filter(|it| !base.white.patterns.contains(it));
         warn(
-            "these patterns of globalWhiteRemoteAddresses are not in force, as aclEnable is off or \
-             updateGlobalWhiteAddr has replaced the list",
+            "these patterns of globalWhiteRemoteAddresses have no effect, because aclEnable is off \
+             or updateGlobalWhiteAddr has replaced the list",
             replaced.map(String::as_str).collect(),
         );
         let demoted = base.accounts.values().filter(|it| {

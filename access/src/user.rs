@@ -21,7 +21,8 @@ const SECRET_BYTES_MAX: usize = 1024;
 pub fn check_credentials(name: &str, secret: &str) -> Result<(), Error> {
     check_name(name)?;
     if secret.trim().is_empty() || secret.len() > SECRET_BYTES_MAX {
-        let text = format!("a password has 1 to {SECRET_BYTES_MAX} bytes and is not blank");
+        let text =
+            format!("a password must have 1 to {SECRET_BYTES_MAX} bytes and must not be blank");
         return Err(Error(text));
     }
     Ok(())
@@ -31,8 +32,8 @@ pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     let is_plain = name == name.trim() && !name.contains(char::is_control);
     if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Err(Error(format!(
-            "name {} is not valid: it has 1 to {NAME_BYTES_MAX} bytes, no control characters and \
-             no whitespace at its ends",
+            "name {} is not valid: it must have 1 to {NAME_BYTES_MAX} bytes, no control characters \
+             and no leading or trailing whitespace",
             shown(name)
         )));
     }

@@ -142,7 +142,7 @@ impl Watcher {
             let problem = watched.problem.as_ref()?;
             match watched.content {
                 Some(_) => Some(format!(
-                    "{problem}; its previous rules stay in force (write 'accounts: []' to remove \
+                    "{problem}; its previous rules stay in effect (write 'accounts: []' to remove \
                      them)"
                 )),
                 None => (!watched.is_empty).then(|| format!("{problem}; the file is ignored")),
@@ -234,7 +234,7 @@ fn read(path: &Path, max: usize) -> Result<Option<Vec<u8>>, Error> {
         let mut bytes = Vec::new();
         let mut file = File::open(path)?.take(max as u64 + 1);
         if file.read_to_end(&mut bytes)? > max {
-            let text = format!("all files together may have {BYTES_MAX} bytes");
+            let text = format!("the ACL files exceed the limit of {BYTES_MAX} bytes in total");
             return Err(io::Error::other(text));
         }
         Ok(bytes)

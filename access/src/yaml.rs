@@ -63,7 +63,12 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Node, Problem> {
             (event, line) => match (reader.node(event, line, 0)?, &root.value) {
                 (node, Value::Null) => root = node,
                 (node, _) if matches!(node.value, Value::Null) => {}
-                _ => return Err((line, "a second YAML document; remove the ---".into())),
+                _ => {
+                    return Err((
+                        line,
+                        "a second YAML document is not allowed; remove the ---".into(),
+                    ));
+                }
             },
         }
     }
@@ -103,13 +108,14 @@ impl Reader<'_> {
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
                 let known = self.anchors.get(&anchor);
-                let (node, bytes) =
-                    known.ok_or_else(|| (line, "an alias within its anchor".to_owned()))?;
+                let (node, bytes) = known.ok_or_else(|| {
+                    (line, "an alias within its anchor is not allowed".to_owned())
+                })?;
                 self.bytes += bytes;
                 (node.value.clone(), 0)
             }
             Event::Scalar(_, _, _, Some(tag)) if tag.suffix != "str" => {
-                return Err((line, format!("a YAML tag; {QUOTE}")));
+                return Err((line, format!("a YAML tag is not allowed; {QUOTE}")));
             }
             Event::Scalar(text, style, anchor, _) => {
                 self.bytes += text.len();
@@ -151,7 +157,7 @@ impl Reader<'_> {
                 break;
             }
             let Value::Text { text: key, .. } = self.node(event, line, depth)?.value else {
-                return Err((line, "a key is not plain text".into()));
+                return Err((line, "a key is not a plain string".into()));
             };
             if !keys.insert(Rc::clone(&key)) {
                 let text = "this key occurs twice; does the next account lack its leading '- '?";
@@ -160,7 +166,12 @@ impl Reader<'_> {
             let (event, value_line) = self.next()?;
             match (&*key, self.node(event, value_line, depth)?.value) {
                 ("<<", Value::Map(base)) => merged.extend_from_slice(&base),
-                ("<<", _) => return Err((line, "<< takes the alias of one mapping".into())),
+                ("<<", _) => {
+                    return Err((
+                        line,
+                        "the merge key << needs an alias of a single mapping".into(),
+                    ));
+                }
                 (_, value) => fields.push(Field {
                     key,
                     node: Node { line, value },
