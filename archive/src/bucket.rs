@@ -113,7 +113,7 @@ impl Bucket {
 
     fn objects(&self) -> Result<&dyn Objects> {
         self.objects.as_deref().ok_or_else(|| {
-            let text = "the broker group has an archive, and this member has no archiveUrl";
+            let text = "the broker group has an archive, but this member has no archiveUrl";
             Error::Unusable(text.to_owned())
         })
     }

@@ -29,16 +29,16 @@ pub enum Error {
     #[error("{0}")]
     Unusable(String),
     /// Fetches in flight fill the cache.
-    #[error("the archive's cache is full of fetches in flight (archiveCacheBytes); try again")]
+    #[error("the archive cache is full of in-flight fetches (archiveCacheBytes); try again")]
     Busy,
     /// Reading the local store failed.
     #[error("{0}")]
     Store(String),
     /// The group has not applied a step, and never will.
-    #[error("the archive's rows were rejected: {0}")]
+    #[error("the archive's metadata update was rejected: {0}")]
     Rejected(String),
     /// The leadership is over. The outcome of its last step is unknown.
-    #[error("another member leads")]
+    #[error("this member is no longer the leader")]
     Deposed,
 }
 

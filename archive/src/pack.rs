@@ -78,7 +78,7 @@ pub fn unblock(block: &Bytes) -> Result<Bytes, Defect> {
             .map_err(|error| error.to_string())?
             .into(),
         1 => return Err(short()),
-        _ => return Err(format!("this version does not know codec {codec}")),
+        _ => return Err(format!("codec {codec} is not supported by this version")),
     };
     (content.len() == size).then_some(content).ok_or_else(short)
 }
@@ -171,7 +171,7 @@ impl Described {
 impl Footer {
     /// Reads the content of the footer's block.
     pub fn decode(content: &[u8]) -> Result<Footer, Defect> {
-        serde_json::from_slice(content).map_err(|error| format!("its footer: {error}"))
+        serde_json::from_slice(content).map_err(|error| format!("invalid footer: {error}"))
     }
 }
 
@@ -333,7 +333,10 @@ impl Builder {
         for record in record::records(records) {
             let record = record.map_err(|error| error.to_string())?;
             if (record.queue_id(), record.queue_offset()) != (key.queue_id, row.end()) {
-                return Err(format!("the record at offset {} is another", row.end()));
+                return Err(format!(
+                    "the record at offset {} has an unexpected queue ID or queue offset",
+                    row.end()
+                ));
             }
             if row.count == 0 {
                 row.first_ms = record.store_timestamp();
@@ -410,7 +413,7 @@ impl Builder {
 pub fn verify(pack: &Bytes) -> Result<Footer, Defect> {
     let slice = |start: usize, end: usize| match start <= end && end <= pack.len() {
         true => Ok(pack.slice(start..end)),
-        false => Err(format!("it has no bytes {start} to {end}")),
+        false => Err(format!("the byte range {start} to {end} is out of bounds")),
     };
     let rest = pack.strip_suffix(MAGIC);
     let (rest, size) = rest

@@ -13,7 +13,7 @@ use crate::{Error, Result};
 const PAGE: usize = 1024;
 
 fn malformed() -> Error {
-    Error::Store("a row of the archive is malformed".to_owned())
+    Error::Store("an archive metadata row is malformed".to_owned())
 }
 
 fn decode<T: Row + Default>(value: &[u8]) -> Result<T> {

@@ -383,7 +383,7 @@ impl<H: Host> Archiver<H> {
             loop {
                 sleep(TICK).await;
                 if self.segment_to_give_up().await?.is_some() {
-                    let text = "the disk has filled up before the bucket responded";
+                    let text = "the disk filled up before the bucket responded";
                     return Err(Error::Unusable(text.to_owned()));
                 }
             }

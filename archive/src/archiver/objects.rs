@@ -174,7 +174,10 @@ impl<H: Host> Archiver<H> {
         let (object, bytes) = bucket.get_pack(id, &settings.prefixes(row)).await?;
         let check = move |_: &Storage| match pack::verify(&bytes) {
             Ok(footer) if footer.chunks.iter().all(|it| it.chunk.pack == id) => Ok(bytes),
-            Ok(_) => Err(Error::corrupt(&object, "it is another pack")),
+            Ok(_) => Err(Error::corrupt(
+                &object,
+                "it contains the chunks of a different pack",
+            )),
             Err(defect) => Err(Error::corrupt(&object, defect)),
         };
         let bytes = self.storage.blocking(check).await?;

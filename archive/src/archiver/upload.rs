@@ -150,7 +150,9 @@ fn read_chunk(state: &State, head: &Unarchived, end: u64, out: &mut Vec<u8>) -> 
                 // The record may be a slice of the map, which can change after it was verified.
                 if unit.checksum != 0 && crc32c::crc32c(&out[start..]) != unit.checksum {
                     let at = unit.physical_offset;
-                    return Err(Error::Store(format!("the record at {at} has changed")));
+                    return Err(Error::Store(format!(
+                        "the record at position {at} changed after its checksum was verified"
+                    )));
                 }
             }
             rest = &rest[records.len()..];

@@ -272,7 +272,9 @@ impl Files {
         // In this order, as a purge may be in progress.
         let (before, base) = (log.last_before(taken.log_start)?, log.base());
         if base.position > taken.log_start {
-            return Err(Error::Store("a trim has passed the checkpoint".to_owned()));
+            return Err(Error::Store(
+                "the commit log was trimmed past the checkpoint".to_owned(),
+            ));
         }
         let bytes = files.write_packs(storage)?;
         taken.files.push((PACKS.to_owned(), bytes));

@@ -61,7 +61,7 @@ impl Directory {
             let part = part?;
             crc = crc32c::crc32c_append(crc, &part);
             if nth as u64 + 1 == checkpoint.parts && crc != expected {
-                let what = "its parts have another checksum";
+                let what = "the checksum of its parts does not match";
                 return Err(self.corrupt(Object::Manifest(checkpoint), what));
             }
             Ok(part)

@@ -310,7 +310,7 @@ impl Reader {
         let download = async move {
             let (_request, storage) = (reader.requests.acquire().await, &reader.storage);
             let pack = storage.blocking(move |it| rows::pack(&it.state, id));
-            let expired = || Error::Store("the messages have expired meanwhile".to_owned());
+            let expired = || Error::Store("the messages expired during the read".to_owned());
             let pack = pack.await?.ok_or_else(expired)?;
             let settings = rows::settings(&storage.state)?.unwrap_or_default();
             let prefixes = settings.prefixes(&pack);

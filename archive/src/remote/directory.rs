@@ -77,7 +77,7 @@ impl Directory {
 /// Names also come from manifests and rows, and must stay below the root.
 fn check_name(name: &str) -> io::Result<()> {
     match name.starts_with('/') || name.split('/').any(|part| part == "..") {
-        true => Err(io::Error::other("not the name of an object")),
+        true => Err(io::Error::other("invalid object name")),
         false => Ok(()),
     }
 }

@@ -137,7 +137,7 @@ fn of_lines(text: &str) -> io::Result<[String; 3]> {
         let mut known = NAMES.iter().zip(&mut values);
         if let Some((name, slot)) = known.find(|(it, _)| it.eq_ignore_ascii_case(name)) {
             if !slot.is_empty() {
-                let text = format!("{name} is there twice; the file must have one profile");
+                let text = format!("{name} occurs twice; the file must have a single profile");
                 return Err(io::Error::other(text));
             }
             *slot = properties_file::clean_value(value).to_owned();
@@ -179,7 +179,10 @@ impl CredentialProvider for Keys {
         {
             match read {
                 Ok(keys) => self.current.lock().1 = Arc::new(keys),
-                Err(error) => tracing::warn!(error, "keeping the archive's previous keys"),
+                Err(error) => tracing::warn!(
+                    error,
+                    "cannot reload archiveKeyPath; keeping the previous keys"
+                ),
             }
         }
         Ok(Arc::clone(&self.current.lock().1))
@@ -204,7 +207,7 @@ mod tests {
             assert_eq!(of_file(text), Ok(("id".into(), "a/b=".into())));
         }
         for (text, part) in [
-            (profile.repeat(2), "one profile"),
+            (profile.repeat(2), "a single profile"),
             ("AWS_ACCESS_KEY_ID=id".into(), "ACCESS_KEY is missing"),
             (profile.replace("= id", "= i\u{e9}"), "only ASCII"),
         ] {
