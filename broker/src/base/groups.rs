@@ -59,7 +59,7 @@ fn checked(name: &str, value: &str) -> Result<String, Refusal> {
         found.map(|it| (*it).to_owned()).ok_or_else(|| {
             let [first, second] = allowed;
             Refusal::error(format!(
-                "attribute {name} = '{value}' is not allowed: {first}, {second}"
+                "attribute {name} = '{value}' is not allowed: use {first} or {second}"
             ))
         })
     };
@@ -67,7 +67,7 @@ fn checked(name: &str, value: &str) -> Result<String, Refusal> {
         let number = text.parse().ok().filter(|it| (min..=max).contains(it));
         number.map(|it: i64| it.to_string()).ok_or_else(|| {
             Refusal::error(format!(
-                "value is not in range({min}, {max}): {name} = '{value}' must be a whole number"
+                "value is not in range({min}, {max}): {name} = '{value}' must be an integer"
             ))
         })
     };

@@ -168,7 +168,7 @@ impl Drop for Callback {
     fn drop(&mut self) {
         if let Some(reply) = self.0.take() {
             reply(
-                Refusal::error("outcome unknown: the request was dropped without an answer")
+                Refusal::error("outcome unknown: the request was dropped without a response")
                     .into_response(),
             );
         }
@@ -351,7 +351,7 @@ impl PendingRequest {
             client = %self.client,
             answer = refusal.code,
             remark = refusal.remark,
-            "request refused"
+            "request rejected"
         );
         let answer = refusal.into_response();
         self.answer(match is_marked {

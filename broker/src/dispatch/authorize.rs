@@ -37,7 +37,10 @@ impl Dispatch {
             [Resource::Topic(topic), Resource::Group(group)] => {
                 self.subscriptions.read_ban(group, topic)
             }
-            _ => Some(Refusal::error("the request names no subscription").into_response()),
+            _ => Some(
+                Refusal::error("the request does not specify a topic and a consumer group")
+                    .into_response(),
+            ),
         }
     }
 

@@ -131,7 +131,7 @@ impl Forwarder {
         let kib = u32::try_from(TASK_KIB + weight(&pending.request) / 1024).unwrap_or(u32::MAX);
         let Ok(permit) = Arc::clone(&self.room).try_acquire_many_owned(kib) else {
             return Err(Unanswered::Refused(Refusal::busy(format!(
-                "requests that wait for the leader hold more than {} MiB on this member",
+                "requests waiting for the leader exceed {} MiB on this member",
                 ROOM_KIB / 1024
             ))));
         };
@@ -261,7 +261,7 @@ impl Forwarder {
                 return Err(Unanswered::Refused(Refusal::error(why)));
             }
             Err(NoReply::NotDone(error)) => {
-                tracing::debug!(%error, "request not forwarded, looking for the leader again");
+                tracing::debug!(%error, "cannot forward the request; looking for the leader again");
                 *cause = Some(error);
             }
         }
@@ -292,7 +292,7 @@ impl Forwarder {
             let found = contact.wait_for(is_gone).await;
             match found.map(|contact| contact.clone()) {
                 Ok(QuorumState::Lost(loss)) => NoReply::Unknown(self.text(&loss)),
-                Ok(_) => NoReply::Unknown("the leader is not heard any more".to_owned()),
+                Ok(_) => NoReply::Unknown("lost contact with the leader".to_owned()),
                 Err(_) => NoReply::Ending,
             }
         };
@@ -321,7 +321,7 @@ impl Forwarder {
                 Ok(Ok(_)) => {}
                 // This member's part in the group is over, which ends the request through `quorum_state`.
                 Ok(Err(_)) => break,
-                Err(_elapsed) => return "another member leads by now".to_owned(),
+                Err(_elapsed) => return "the leader has changed".to_owned(),
             }
         }
         std::future::pending().await
@@ -363,7 +363,7 @@ fn can_relay(response: &RemotingCommand) -> bool {
 fn not_reached(leader: Option<u64>, cause: Option<ForwardError>) -> Unanswered {
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     Unanswered::NoLeader(Refusal::busy(format!(
-        "{} and was not reached within {} ms{cause}; nothing was done, try again",
+        "{}; the request did not reach a leader within {} ms{cause}; nothing was done, try again",
         not_leader_text(leader),
         LEADER_WAIT.as_millis()
     )))
@@ -371,8 +371,8 @@ fn not_reached(leader: Option<u64>, cause: Option<ForwardError>) -> Unanswered {
 
 fn not_leader_text(leader: Option<u64>) -> String {
     match leader {
-        Some(leader) => format!("this member is not the leader, n{leader} is"),
-        None => "the group has no leader at the moment".to_owned(),
+        Some(leader) => format!("this member is not the leader (n{leader} is)"),
+        None => "the group has no leader".to_owned(),
     }
 }
 

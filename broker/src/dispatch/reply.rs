@@ -132,7 +132,7 @@ async fn push(
     tracing::info!(
         client_id,
         remark = not_here.remark,
-        "a reply did not reach the client that asked"
+        "cannot deliver a reply message to the requester through any member"
     );
     Err(not_here)
 }
@@ -156,10 +156,12 @@ async fn push_here(
                 tracing::info!(
                     client_id,
                     remark = answer.remark,
-                    "a client refuses a reply"
+                    "the requester rejected a reply message"
                 );
             }
-            Err(error) => tracing::debug!(client_id, %error, "a reply did not reach its client"),
+            Err(error) => {
+                tracing::debug!(client_id, %error, "cannot push a reply message to the requester")
+            }
         }
     }
     Err(Refusal::error(format!(
@@ -227,7 +229,7 @@ async fn store(
         .filter(|answer| answer.code == response::SUCCESS);
     if stored.is_none() {
         let remark = answer.as_ref().and_then(|answer| answer.remark.as_deref());
-        tracing::info!(remark, "a reply is not stored");
+        tracing::info!(remark, "cannot store a reply message");
     }
     stored.and_then(|answer| SendMessageResponseHeader::decode(&answer.ext_fields).ok())
 }

@@ -9,17 +9,21 @@ use raftmq_proto::code::response::REQUEST_CODE_NOT_SUPPORTED;
 use crate::base::request::Refusal;
 
 const COLD: &str =
-    "reads of old messages are not slowed down: followers can take them, with slaveReadEnable=true";
-const READ_AHEAD: &str = "the log is read as its readers go, which the system's own read-ahead follows; there is no mode to set";
-const CONTROLLER: &str = "there is no controller: the members of a group elect their leader themselves; \
-     mqadmin memberStatus shows them, mqadmin transferLeader hands leadership over";
-const HA: &str =
-    "the group's Raft log is the replication: mqadmin memberStatus shows how far each member is";
-const CONTAINER: &str = "there is no broker container: mqbroker takes one -c for each group that is to run in its process";
-const STATIC: &str = "topics have no queues that move between groups: mqadmin updateTopic makes a topic in each group of a cluster";
+    "cold reads are not throttled: set slaveReadEnable=true to move them to followers";
+const READ_AHEAD: &str =
+    "the commit log relies on the operating system's read-ahead; there is no mode to set";
+const CONTROLLER: &str = "there is no controller: the members of a broker group elect their leader \
+    with Raft; mqadmin memberStatus lists them, and mqadmin transferLeader transfers leadership";
+const HA: &str = "replication uses the broker group's Raft log: mqadmin memberStatus shows each \
+    member's progress";
+const CONTAINER: &str = "there is no broker container: to run several broker groups in one \
+    process, give mqbroker one -c for each";
+const STATIC: &str = "queues cannot move between broker groups: mqadmin updateTopic creates a \
+    topic in each broker group of a cluster";
 const ROCKSDB: &str =
     "consume queues are always in the state database, so there are no files to compare them with";
-const ROCKSDB_EXPORT: &str = "topics, groups and offsets are the group's replicated state: mqadmin exportMetadata writes them as JSON";
+const ROCKSDB_EXPORT: &str = "topics, consumer groups and offsets are replicated state: mqadmin \
+    exportMetadata exports them as JSON";
 
 /// Why the requests of a code have no meaning here; `None` for all others.
 #[rustfmt::skip]
@@ -62,7 +66,7 @@ pub(crate) fn why(code: i32) -> Option<&'static str> {
 
 /// The refusal of a request that has no meaning here, with the reason.
 pub(crate) fn refusal(code: i32) -> Refusal {
-    let why = why(code).unwrap_or("this broker does not know it");
+    let why = why(code).unwrap_or("this broker does not know the request code");
     Refusal::new(
         REQUEST_CODE_NOT_SUPPORTED,
         format!("not supported here, because {why}"),

@@ -41,7 +41,7 @@ impl Member for FrontMember {
 
     fn rejection(&self, request: RemotingCommand, session: &Session) -> Option<RemotingCommand> {
         let Some(row) = requests::row_of(&request) else {
-            return Some(Refusal::error("no such request").into_response());
+            return Some(Refusal::error("unknown request code").into_response());
         };
         let (session, counters) = (session.clone(), &self.dispatch.counters);
         let mut pending = PendingRequest::from_session(request, session, Box::new(drop), counters);
@@ -147,7 +147,7 @@ pub(crate) fn start(nodes: &[&NodeConfig]) -> anyhow::Result<(Front, Option<Acce
     };
     match listen(&ServerOptions::new(address)).and_then(|listener| front.serve(listener)) {
         Ok(acceptor) => {
-            tracing::info!("gRPC clients connect to {address}");
+            tracing::info!("listening for gRPC clients on {address}");
             Ok((front, Some(acceptor)))
         }
         Err(error) if config.is_given => Err(bind_error(address, PORT_KEY, error).into()),

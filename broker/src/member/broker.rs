@@ -357,11 +357,11 @@ async fn hand_over(group: &Group, offsets: &Offsets) -> bool {
     drop(timeout(offsets::SAVE_WITHIN, offsets.save_all()).await);
     match group.transfer_leader(None).await {
         Ok(leader) => {
-            tracing::info!(leader, "leadership handed over");
+            tracing::info!(leader, "leadership transferred");
             true
         }
         Err(error) => {
-            tracing::info!(%error, "leadership not handed over");
+            tracing::info!(%error, "cannot transfer leadership");
             false
         }
     }

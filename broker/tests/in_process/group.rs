@@ -76,7 +76,7 @@ async fn any_member_takes_any_request() {
     assert_eq!(beyond.code, response::SYSTEM_ERROR);
     assert_eq!(
         beyond.remark.as_deref(),
-        Some("queueId = 99 is outside of topic T: 0 to 3")
+        Some("queueId = 99 is out of range for topic T: 0 to 3")
     );
     assert_eq!(query(&leader, None).await.1.as_deref(), Some("2"));
     assert_eq!(query(&others[1], None).await.1.as_deref(), Some("2"));

@@ -47,7 +47,7 @@ impl Admin {
         let header: ConsumeMessageDirectlyResultRequestHeader = header(request)?;
         let id = header.msg_id.unwrap_or_default();
         let (_, offset) = parse_offset_message_id(&id).map_err(|error| {
-            let text = format!("msgId = '{id}' is no offset message id: {error}");
+            let text = format!("msgId = '{id}' is not an offset message ID: {error}");
             Refusal::error(text)
         })?;
         let state = &self.group.store().state;
@@ -87,7 +87,8 @@ impl Admin {
         };
         if client.version < VERSION_WITH_RUNNING_INFO {
             return Err(Refusal::error(format!(
-                "The Consumer <{client_id}> Version <{}> too low to finish, please upgrade it to V3_1_8_SNAPSHOT",
+                "The Consumer <{client_id}> Version <{}> too low to finish, please upgrade it to \
+                 V3_1_8_SNAPSHOT",
                 client.version
             )));
         }
@@ -99,7 +100,7 @@ impl Admin {
             }
             Err(ClientError::Timeout { .. }) => {
                 let text = format!(
-                    "consumer {who} Timeout: no answer within {} s",
+                    "consumer {who} Timeout: no response within {} s",
                     ASK_TIMEOUT.as_secs()
                 );
                 Err(Refusal::new(response::CONSUME_MSG_TIMEOUT, text))

@@ -30,7 +30,7 @@ impl Admin {
     pub(crate) async fn clean_unused_topics(&self) -> Outcome {
         let unused = self.group.store().state.unused_topics();
         let delete = |topic: &std::sync::Arc<str>| {
-            tracing::info!(topic = &**topic, "queues of a deleted topic cleaned");
+            tracing::info!(topic = &**topic, "deleting the queues of a deleted topic");
             Change::UnusedTopic(topic.to_string())
         };
         let changes: Vec<Change> = unused.iter().map(delete).collect();
@@ -43,7 +43,7 @@ impl Admin {
     /// Answers `DELETE_EXPIRED_COMMITLOG` (329): the next rounds of retention remove expired
     /// segments at any hour of the day.
     pub(crate) fn delete_expired_log(&self) -> Outcome {
-        tracing::info!("an operator asks for expired segments to go");
+        tracing::info!("deletion of expired segments requested");
         self.retention.start_manually();
         Ok(RemotingCommand::success())
     }

@@ -54,7 +54,7 @@ impl Admin {
     /// Handles `DELETE_TOPIC_IN_BROKER_LIST` (5002).
     pub(crate) async fn delete_topic_list(&self, request: &RemotingCommand) -> Outcome {
         let body: DeletedTopics = from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::invalid(format!("topicList: {error}")))?;
+            .map_err(|error| Refusal::invalid(format!("malformed topicList: {error}")))?;
         check_count("topicList", &body.topic_list)?;
         self.delete_topics(body.topic_list).await
     }
@@ -90,7 +90,7 @@ impl Admin {
     /// Handles `DELETE_SUBSCRIPTION_GROUP_LIST` (5003).
     pub(crate) async fn delete_group_list(&self, request: &RemotingCommand) -> Outcome {
         let body: DeletedGroups = from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::invalid(format!("groupNameList: {error}")))?;
+            .map_err(|error| Refusal::invalid(format!("malformed groupNameList: {error}")))?;
         check_count("groupNameList", &body.group_name_list)?;
         self.delete_groups(&body.group_name_list, body.clean_offset)
             .await
@@ -122,7 +122,7 @@ impl Admin {
                 false => metadata.apply(changes).await,
             };
             deleted.map_err(|refusal| after(done, refusal))?;
-            tracing::info!(group, "group deleted");
+            tracing::info!(group, "consumer group deleted");
         }
         Ok(RemotingCommand::success())
     }
@@ -142,7 +142,7 @@ impl Admin {
         let parse = |text: &str| {
             text.parse().map_err(|_malformed| {
                 Refusal::invalid(format!(
-                    "{BEFORE_FIELD} = '{text:.32}' is not allowed: ms since 1970"
+                    "{BEFORE_FIELD} = '{text:.32}' is not allowed: expected a Unix timestamp in ms"
                 ))
             })
         };

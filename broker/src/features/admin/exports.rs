@@ -113,7 +113,7 @@ fn timers_by_topic(state: &State) -> Result<TimerMetricsSerializeWrapper, Refusa
         seen += rows.len();
         if seen > TIMERS_MAX {
             return Err(Refusal::busy(format!(
-                "more than {TIMERS_MAX} messages wait for their time: they are not counted by topic"
+                "more than {TIMERS_MAX} delayed messages are pending, too many to count by topic"
             )));
         }
         for (key, _) in &rows {

@@ -28,14 +28,14 @@ impl Admin {
     /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP` (200).
     pub(crate) async fn update_group(&self, request: &RemotingCommand) -> Outcome {
         let config = SubscriptionGroupConfig::from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::error(format!("subscription group: {error}")))?;
+            .map_err(|error| Refusal::error(format!("malformed subscription group: {error}")))?;
         self.put_groups(&[config]).await
     }
 
     /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST` (225). If one of the groups is refused, none is changed.
     pub(crate) async fn update_groups(&self, request: &RemotingCommand) -> Outcome {
         let list = SubscriptionGroupList::from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::error(format!("subscription groups: {error}")))?;
+            .map_err(|error| Refusal::error(format!("malformed subscription groups: {error}")))?;
         self.put_groups(&list.group_config_list).await
     }
 
@@ -72,7 +72,11 @@ impl Admin {
             self.metadata.apply(changes).await?;
         }
         for config in changed {
-            log_limited!(info, group = config.group_name, "group created or changed");
+            log_limited!(
+                info,
+                group = config.group_name,
+                "consumer group created or updated"
+            );
         }
         Ok(RemotingCommand::success())
     }

@@ -24,7 +24,10 @@ impl Admin {
         let groups = parents.iter().flat_map(|it| &it.1.groups);
         let groups = groups.filter(|it| it.1.overflowing > 0).map(|it| &*it.0);
         let overflow = listed(groups).map(|groups| {
-            format!("the lite topics that wait for {groups} do not fit in memory, and take turns")
+            format!(
+                "the active lite topics of {groups} do not fit in memory, and are scheduled \
+                 round-robin"
+            )
         });
         let fault = parents.iter().find_map(|(topic, status)| {
             let why = status.fault.as_ref()?;

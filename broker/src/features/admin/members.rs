@@ -24,7 +24,7 @@ impl Admin {
     /// Answers `RAFT_CHANGE_MEMBERS` (41003).
     pub(crate) async fn change_members(&self, request: &RemotingCommand) -> Outcome {
         let change = change_of(request)?;
-        tracing::info!(?change, "an operator changes the group's members");
+        tracing::info!(?change, "membership change requested");
         if let MemberChange::Add { id, address } = &change {
             check_reachable(&self.names.broker, &self.group.peers(), *id, address)?;
         }
@@ -57,7 +57,7 @@ impl Admin {
             .transfer_leader(to)
             .await
             .map_err(|error| Refusal::error(error.to_string()))?;
-        tracing::info!(to, "leadership handed over as an operator asked");
+        tracing::info!(to, "leadership transferred on request");
         let done = LeaderTransferred {
             broker_name: self.names.broker.clone(),
             from,
@@ -113,14 +113,15 @@ fn check_reachable(broker: &str, members: &[Peer], id: u64, address: &str) -> Re
     let (known, at) = (member.id, member.address());
     Err(Refusal::error(if is_local {
         format!(
-            "{address} is a loopback address, which leads each machine to itself, so n{known} at {at} would not find n{id} there: \
-             give the address at which other machines reach n{id}, as in mqadmin addMember -g {broker} -i n{id} -a HOST:{port}"
+            "{address} is a loopback address, so n{known} at {at} could not reach n{id}: use the \
+             address at which other hosts reach n{id}, as in mqadmin addMember -g {broker} -i \
+             n{id} -a HOST:{port}"
         )
     } else {
         format!(
-            "the group knows n{known} by the loopback address {at}, which leads each machine to itself, so n{id} at {address} would \
-             not find n{known} there: first tell the group the address at which other machines reach n{known}, by \
-             mqadmin updateMember -g {broker} -i n{known} -a HOST:{}",
+            "n{known} has the loopback address {at}, so n{id} at {address} could not reach it: \
+             first set the address at which other hosts reach n{known}, with mqadmin updateMember \
+             -g {broker} -i n{known} -a HOST:{}",
             member.port
         )
     }))
@@ -153,5 +154,6 @@ fn body_of(member: MemberStatus) -> GroupMember {
 
 /// A member's id as it came over the wire.
 fn member_id(id: i64) -> Result<u64, Refusal> {
-    u64::try_from(id).map_err(|_negative| Refusal::invalid(format!("{id} is no member id")))
+    u64::try_from(id)
+        .map_err(|_negative| Refusal::invalid(format!("{id} is not a valid member ID")))
 }

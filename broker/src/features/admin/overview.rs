@@ -163,10 +163,11 @@ impl Admin {
         let table = match fields.get("kind") {
             Some("timers") => table::TIMERS,
             Some("transactions") => table::TRANSACTIONS,
-            _ => return Err(Refusal::invalid("kind is not timers or transactions")),
+            _ => return Err(Refusal::invalid("kind must be timers or transactions")),
         };
         let topic = fields.get("topic");
-        let topic = topic.ok_or_else(|| Refusal::invalid("the request names no topic"))?;
+        let topic =
+            topic.ok_or_else(|| Refusal::invalid("the request does not specify a topic"))?;
         let topic = (topic != name::SCHEDULE_TOPIC).then(|| topic.to_owned());
         let state = self.group.store().state.clone();
         respond(move || Ok(pending(&state, table, topic.as_deref())?.to_json())).await

@@ -47,7 +47,8 @@ impl Admin {
     /// Handles `RAFT_SWITCH_REGION` (41019). The leader carries the order out in the background.
     pub(crate) async fn switch_region(&self, request: &RemotingCommand) -> Outcome {
         let region = request.ext_fields.get(REGION_FIELD);
-        let region = region.ok_or_else(|| Refusal::invalid("the request names no region"))?;
+        let region =
+            region.ok_or_else(|| Refusal::invalid("the request does not specify a region"))?;
         let seconds = match request.ext_fields.get(WAIT_FIELD) {
             None => WAIT_SECONDS_DEFAULT,
             Some(text) => {

@@ -75,8 +75,8 @@ impl Admin {
             "BROKER_GET_NUMS" => cluster().map(|()| (Key::Got, MESSAGES))?,
             _ => {
                 return Err(
-                    "kept are TOPIC_PUT_NUMS, TOPIC_PUT_SIZE, GROUP_GET_NUMS, GROUP_GET_SIZE, SNDBCK_PUT_NUMS, BROKER_PUT_NUMS \
-                     and BROKER_GET_NUMS"
+                    "the supported statistics are TOPIC_PUT_NUMS, TOPIC_PUT_SIZE, GROUP_GET_NUMS, \
+                     GROUP_GET_SIZE, SNDBCK_PUT_NUMS, BROKER_PUT_NUMS and BROKER_GET_NUMS"
                         .to_owned(),
                 );
             }

@@ -66,7 +66,12 @@ impl Admin {
                 }),
             };
             self.metadata.apply(vec![Change::Do(op)]).await?;
-            tracing::info!(group, topic, readable, "what a group may read is changed");
+            tracing::info!(
+                group,
+                topic,
+                readable,
+                "read permission of a consumer group changed"
+            );
         }
         let readable = !is_forbidden(&self.group.store().state, &group, &topic);
         let body = GroupForbidden {

@@ -90,7 +90,7 @@ impl Admin {
     /// Answers `UPDATE_AND_CREATE_TOPIC_LIST` (18).
     pub(crate) async fn update_topics(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         let body = CreateTopicListRequestBody::from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::error(format!("topics: {error}")))?;
+            .map_err(|error| Refusal::error(format!("malformed topic list: {error}")))?;
         let mut configs = body.topic_config_list;
         for config in &mut configs {
             let known = self.attributes(&config.topic_name);
@@ -144,7 +144,7 @@ impl Admin {
         if !changes.is_empty() {
             self.metadata.apply(changes).await?;
             for topic in names {
-                log_limited!(info, topic, "topic created or changed");
+                log_limited!(info, topic, "topic created or updated");
             }
             // A client that gets this answer may ask a nameserver next, and expects to find the
             // change there.
@@ -239,7 +239,7 @@ impl Admin {
             }
             Some(_) if level < table::FEATURE_LEVEL_DEDUP => format!(
                 "the broker group has feature level {level} until all its members run a version \
-                 that knows level {} (see memberStatus)",
+                 that supports level {} (see memberStatus)",
                 table::FEATURE_LEVEL_DEDUP
             ),
             _ => return Ok(()),

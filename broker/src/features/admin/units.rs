@@ -28,7 +28,7 @@ impl Admin {
         let count = header.count.unwrap_or_default();
         let Some(max) = usize::try_from(count).ok().filter(|_| count <= UNITS_MAX) else {
             return Err(Refusal::invalid(format!(
-                "count = {count} is not within 0 to {UNITS_MAX}"
+                "count = {count} is not allowed: 0 to {UNITS_MAX}"
             )));
         };
         let from = u64::try_from(header.index.unwrap_or_default()).ok();

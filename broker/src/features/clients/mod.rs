@@ -118,11 +118,13 @@ impl Clients {
     pub(crate) fn heartbeat(self: &Arc<Self>, pending: PendingRequest) {
         let data = match HeartbeatData::from_json(&pending.request.body.to_bytes()) {
             Ok(data) => data,
-            Err(error) => return pending.refuse(Refusal::error(format!("heartbeat: {error}"))),
+            Err(error) => {
+                return pending.refuse(Refusal::error(format!("malformed heartbeat: {error}")));
+            }
         };
         let Some(connection) = pending.session() else {
             return pending.refuse(Refusal::error(
-                "a heartbeat belongs to the member it was sent to",
+                "a heartbeat cannot be forwarded to another member",
             ));
         };
         let client = Client {
@@ -174,7 +176,7 @@ impl Clients {
                 log_limited!(
                     info,
                     remark = refusal.remark,
-                    "groups of a heartbeat not made; the next one tries again"
+                    "cannot auto-create consumer groups; retrying at the next heartbeat"
                 );
             }
             pending.answer(answer);
@@ -294,7 +296,7 @@ impl Clients {
         {
             tracing::info!(
                 remark = refusal.remark,
-                "groups of connected consumers not made"
+                "cannot auto-create the groups of connected consumers"
             );
         }
     }
@@ -419,7 +421,11 @@ impl Clients {
             }
             let (changes, closing) = self.registry().expire(Instant::now(), self.expiry);
             for connection in closing {
-                log_limited!(info, peer = %connection.peer(), "client without heartbeat dropped");
+                log_limited!(
+                    info,
+                    peer = %connection.peer(),
+                    "closing a client connection: heartbeat timed out"
+                );
                 connection.close();
             }
             self.notify(changes);
@@ -445,7 +451,11 @@ impl Clients {
             command.mark_oneway();
             for member in change.members {
                 if let Err(error) = member.send_oneway(command.clone()) {
-                    tracing::debug!(peer = %member.peer(), %error, "client not notified of a change in its group");
+                    tracing::debug!(
+                        peer = %member.peer(),
+                        %error,
+                        "cannot notify a client of a change in its consumer group"
+                    );
                 }
             }
         }

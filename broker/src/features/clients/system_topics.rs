@@ -42,7 +42,10 @@ impl LeaderService for SystemTopics {
                 mark.into_iter().chain(self.wanted.clone()).collect()
             };
             while let Err(refusal) = self.metadata.apply_exempt(wanted()).await {
-                tracing::info!(remark = refusal.remark, "system topics not made yet");
+                tracing::info!(
+                    remark = refusal.remark,
+                    "cannot create the system topics; retrying"
+                );
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             self.made.send_replace(true);

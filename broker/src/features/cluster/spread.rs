@@ -63,7 +63,7 @@ impl TopicPropagation {
         let query =
             RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC).with_field("topic", topic);
         let mut outcome = Err(Refusal::busy(
-            "no nameserver responds with the topic's route",
+            "no nameserver responded with the topic's route",
         ));
         for response in self.ask_nameservers(&query, ROUTE_WITHIN).await {
             if response.code == response::TOPIC_NOT_EXIST {
@@ -148,7 +148,8 @@ impl TopicPropagation {
         }
         tracing::info!(
             topic = topic.topic_name,
-            "a broker group has no queues of a new topic: it does not answer, or rejects the topic"
+            "cannot create a new topic in another broker group: it did not respond, or rejected \
+             the topic"
         );
     }
 
@@ -212,7 +213,7 @@ fn rejected(leader: &str, topic: &TopicConfig, response: &RemotingCommand) -> bo
             leader,
             topic = topic.topic_name,
             remark = response.remark,
-            "another broker group rejects a new topic; with access control, it has to accept this \
+            "another broker group rejected a new topic; with access control, it must accept this \
              member's innerClientAuthenticationCredentials"
         );
     }

@@ -127,7 +127,7 @@ impl Expiry {
         self.metadata.apply_in_term(term, vec![change]).await?;
         if queues::bounds(state, &config.topic_name, queue_id).min < min {
             return Err(Refusal::busy(
-                "the topic was changed meanwhile; nothing was done, try again",
+                "the topic was changed concurrently; nothing was done, try again",
             ));
         }
         self.pops.note_expiry(&config.topic_name);
@@ -147,7 +147,12 @@ impl Expiry {
             Ok(count) => drop(self.expired.fetch_add(count, Relaxed)),
             Err(Refusal { remark, .. }) => {
                 let topic = &config.topic_name;
-                log_limited!(info, topic, remark, "expired messages are not removed yet");
+                log_limited!(
+                    info,
+                    topic,
+                    remark,
+                    "cannot remove expired messages; retrying"
+                );
             }
         }
     }

@@ -167,11 +167,7 @@ impl Keeper {
                 () = self.keep_open(term) => {}
             }
             if !self.stands_in() && self.stop_serving(self.notice()) {
-                tracing::info!(
-                    term,
-                    port = self.port(),
-                    "the leader endpoint is closed here"
-                );
+                tracing::info!(term, port = self.port(), "leader endpoint closed");
             }
             tell_closed(&self.tell);
         }
@@ -217,14 +213,14 @@ impl Keeper {
                 *self.servers.lock() = Some(servers);
             }
             self.tell.send_replace(Access::Open(term));
-            tracing::info!(term, port = self.port(), "the leader endpoint is open here");
+            tracing::info!(term, port = self.port(), "leader endpoint opened");
             self.out_of_touch().await;
             self.stop_serving(LEAVE_SOON);
             // Clients can still read what this member has applied, at its own address.
             self.tell.send_replace(Access::Denied(term));
             tracing::warn!(
                 term,
-                "no quorum answers this leader: its leader endpoint is closed"
+                "this leader has lost contact with its quorum; leader endpoint closed"
             );
             while !self.group.holds_lease() {
                 sleep(LOOK_PERIOD).await;
@@ -245,8 +241,11 @@ impl Keeper {
             if begun.elapsed() >= GIVE_UP_WITHIN {
                 let told = self.tell.send_replace(Access::Denied(term));
                 if told != Access::Denied(term) {
-                    tracing::warn!(%error, "the leader endpoint cannot be opened, trying on; clients are told \
-                        this member's own address");
+                    tracing::warn!(
+                        %error,
+                        "cannot open the leader endpoint; retrying, and advertising this member's \
+                         own address until then"
+                    );
                 }
             }
             sleep(pause).await;
@@ -295,7 +294,11 @@ impl Keeper {
         let listener = match listener {
             Ok(listener) => listener,
             Err(error) => {
-                tracing::warn!(%error, name, "members on this machine cannot share the leader endpoint");
+                tracing::warn!(
+                    %error,
+                    name,
+                    "members on this machine cannot share the leader endpoint"
+                );
                 return;
             }
         };
@@ -303,7 +306,10 @@ impl Keeper {
             let asking = match listener.accept().await {
                 Ok((asking, _)) => asking,
                 Err(error) => {
-                    tracing::debug!(%error, "no other member could ask for the leader endpoint");
+                    tracing::debug!(
+                        %error,
+                        "cannot accept a request for the leader endpoint's sockets"
+                    );
                     sleep(RETRY_PAUSE_MAX).await;
                     continue;
                 }
@@ -312,7 +318,12 @@ impl Keeper {
             if let Some(pair) = &*held {
                 match sockets::give(&asking, pair) {
                     Ok(()) => self.shared.store(true, Ordering::Release),
-                    Err(error) => tracing::debug!(%error, "the leader endpoint was not given away"),
+                    Err(error) => {
+                        tracing::debug!(
+                            %error,
+                            "cannot pass the leader endpoint's sockets to another member"
+                        )
+                    }
                 }
             }
         }
@@ -379,7 +390,11 @@ impl Keeper {
                 true
             }
             Ok(Err(error)) => {
-                tracing::trace!(%error, member, "no sockets of the leader endpoint");
+                tracing::trace!(
+                    %error,
+                    member,
+                    "cannot get the leader endpoint's sockets from another member"
+                );
                 false
             }
             Err(_panicked) => false,

@@ -44,7 +44,7 @@ impl Ports {
     pub(super) fn serve(&self, sockets: &[TcpListener]) -> Result<Serving, StartError> {
         let socket = |nth: usize| match sockets.get(nth) {
             Some(socket) => socket.try_clone(),
-            None => Err(io::Error::other("the socket was closed meanwhile")),
+            None => Err(io::Error::other("the socket is already closed")),
         };
         Ok(match self {
             Self::Remoting(ports) => {

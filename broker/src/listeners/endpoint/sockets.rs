@@ -50,7 +50,9 @@ pub(crate) fn give(asking: impl AsFd, sockets: &[TcpListener]) -> io::Result<()>
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !control.push(SendAncillaryMessage::ScmRights(&sockets)) {
-        return Err(io::Error::other("no room for two sockets"));
+        return Err(io::Error::other(
+            "the control message buffer is too small for the sockets",
+        ));
     }
     sendmsg(
         asking,
@@ -89,7 +91,7 @@ pub(crate) fn ask(name: &str, addresses: &[SocketAddr]) -> io::Result<Vec<TcpLis
     }
     if given.len() != addresses.len() {
         return Err(io::Error::other(format!(
-            "{} sockets were given",
+            "received an unexpected number of sockets: {}",
             given.len()
         )));
     }
@@ -97,7 +99,7 @@ pub(crate) fn ask(name: &str, addresses: &[SocketAddr]) -> io::Result<Vec<TcpLis
     for (listener, address) in sockets.iter().zip(addresses) {
         if !sockopt::socket_acceptconn(listener)? || listener.local_addr()? != *address {
             return Err(io::Error::other(format!(
-                "what was given does not listen on {address}"
+                "the received socket does not listen on {address}"
             )));
         }
     }
@@ -120,7 +122,10 @@ fn require_same_user(socket: &impl AsFd) -> io::Result<()> {
     if theirs == rustix::process::geteuid() {
         return Ok(());
     }
-    let text = format!("a process of another user (id {})", theirs.as_raw());
+    let text = format!(
+        "the peer process belongs to another user (uid {})",
+        theirs.as_raw()
+    );
     Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
 }
 

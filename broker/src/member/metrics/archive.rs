@@ -20,12 +20,13 @@ pub(super) fn write_archive(page: &mut Page, archive: &Archive, is_leader: bool)
     for (name, help, value) in [
         (
             "raftmq_archive_bucket_failing",
-            "1 if this member cannot use its group's archive.",
+            "1 if this member cannot use its broker group's archive.",
             status.bucket_error.is_some().into(),
         ),
         (
             "raftmq_archive_upload_failing",
-            "1 if this member leads, and its last upload, deletion or listing failed.",
+            "1 if this member is the leader, and its last archive upload, deletion or listing \
+             failed.",
             status.upload_error.is_some().into(),
         ),
         (
@@ -38,15 +39,19 @@ pub(super) fn write_archive(page: &mut Page, archive: &Archive, is_leader: bool)
             "Objects with archived messages.",
             status.packs,
         ),
-        ("raftmq_archive_bytes", "Their size.", status.bytes),
+        (
+            "raftmq_archive_bytes",
+            "Total size of the objects with archived messages.",
+            status.bytes,
+        ),
         (
             "raftmq_archive_backlog_bytes",
-            "Sealed segments that wait for the archive, and cannot be trimmed.",
+            "Bytes of sealed segments that are not archived yet, and so cannot be trimmed.",
             status.backlog_bytes,
         ),
         (
             "raftmq_archive_backlog_seconds",
-            "For how long the oldest of them has waited.",
+            "How long the oldest sealed segment has waited to be archived.",
             status.backlog_ms / 1000,
         ),
         (
@@ -71,17 +76,17 @@ fn write_requests(page: &mut Page, bucket: &Bucket) {
         for (name, help, value) in [
             (
                 "raftmq_archive_requests_total",
-                "Requests to the bucket, without their immediate retries.",
+                "Requests to the bucket, excluding immediate retries.",
                 &counts.requests,
             ),
             (
                 "raftmq_archive_request_errors_total",
-                "Those that failed.",
+                "Failed requests to the bucket.",
                 &counts.errors,
             ),
             (
                 "raftmq_archive_transferred_bytes_total",
-                "Bytes that the others have uploaded or downloaded.",
+                "Bytes uploaded or downloaded by successful requests to the bucket.",
                 &counts.bytes,
             ),
         ] {
@@ -108,7 +113,7 @@ fn write_backup(page: &mut Page, backup: &BackupStatus) {
         ),
         (
             "raftmq_backup_latest_timestamp_seconds",
-            "The latest such time, or 0; from the leader.",
+            "The latest time to which the group can be restored, or 0; from the leader.",
             backup.latest_timestamp,
         ),
     ] {

@@ -15,7 +15,7 @@ pub(super) fn run(check: Check, group: &Group) -> Result<(), String> {
         Check::Available => Ok(()),
         Check::Ready => ready(group),
         Check::Leads if leads(group) => Ok(()),
-        Check::Leads => Err("this member does not lead".to_owned()),
+        Check::Leads => Err("this member is not the leader".to_owned()),
     }
 }
 
@@ -42,7 +42,7 @@ fn available(group: &Group) -> Result<(), String> {
 /// Whether the member leads, or follows a leader and has applied nearly all that is committed.
 fn ready(group: &Group) -> Result<(), String> {
     if *group.quorum_state().borrow() == QuorumState::Electing {
-        return Err("no leader is known, one is being elected".to_owned());
+        return Err("no leader is known; an election is in progress".to_owned());
     }
     if let Some(trouble) = group.trouble() {
         return Err(describe(group, &trouble));
@@ -52,7 +52,7 @@ fn ready(group: &Group) -> Result<(), String> {
         _ if role.serving => return Ok(()),
         RoleState::Leader => {
             return Err(
-                "this member was elected and still applies what its predecessors acknowledged"
+                "this member was elected and is still applying entries from earlier terms"
                     .to_owned(),
             );
         }

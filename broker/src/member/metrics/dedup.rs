@@ -17,7 +17,7 @@ pub(super) fn write_dedup(page: &mut Page, dedup: &Dedup, state: &State) {
         ),
         (
             "raftmq_dedup_memory_bytes",
-            "Memory of their keys.",
+            "Memory used by deduplication keys.",
             usage.bytes,
         ),
         (
@@ -27,7 +27,7 @@ pub(super) fn write_dedup(page: &mut Page, dedup: &Dedup, state: &State) {
         ),
         (
             "raftmq_dedup_trimmed_topics",
-            "Topics whose dedup.window reaches back beyond the beginning of the log.",
+            "Topics whose dedup.window extends beyond the start of the commit log.",
             usage.trimmed.len() as u64,
         ),
     ] {
@@ -36,12 +36,12 @@ pub(super) fn write_dedup(page: &mut Page, dedup: &Dedup, state: &State) {
     for (name, help, count) in [
         (
             "raftmq_dedup_duplicates_total",
-            "Messages that were not stored again.",
+            "Duplicate messages that were not stored again.",
             &counts.duplicates,
         ),
         (
             "raftmq_dedup_conflicts_total",
-            "Duplicates that had the DEDUP_KEY of their first copy, and another body.",
+            "Duplicates with the same DEDUP_KEY as their first copy, but a different body.",
             &counts.conflicts,
         ),
         (

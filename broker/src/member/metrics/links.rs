@@ -10,7 +10,7 @@ pub(super) fn write_links(page: &mut Page, links: &Links) {
         for (name, help, value) in [
             (
                 "raftmq_link_lag_seconds",
-                "For how long a message may have been waiting in the source.",
+                "Upper bound on how long a message has been waiting in the link's source.",
                 link.lag_seconds,
             ),
             (
@@ -30,7 +30,7 @@ pub(super) fn write_links(page: &mut Page, links: &Links) {
             ),
             (
                 "raftmq_link_paused",
-                "1 if it is paused.",
+                "1 if the link is paused.",
                 link.config.paused.into(),
             ),
         ] {
@@ -38,7 +38,8 @@ pub(super) fn write_links(page: &mut Page, links: &Links) {
         }
         let help = "Messages that the link has stored.";
         page.counter("raftmq_link_copied_total", help, &labels, link.copied);
-        let help = "Messages that the source deleted first, or that an operator skipped.";
+        let help = "Messages that the source deleted before they were copied, or that an operator \
+            skipped.";
         page.counter("raftmq_link_skipped_total", help, &labels, link.skipped);
     }
 }

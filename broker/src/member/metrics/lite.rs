@@ -32,9 +32,12 @@ pub(super) fn write_lite(page: &mut Page, lites: &Lites) {
         write_group(page, &[("consumer_group", group), ("topic", topic)], counts);
     }
     let faulty = statuses.iter().filter(|it| it.1.fault.is_some()).count();
-    let help = "Parents whose new messages do not reach their lite topics.";
+    let help = "Parent topics whose new messages do not reach their lite topics.";
     page.gauge("raftmq_lite_failing_parents", help, &[], faulty);
-    let (help, max) = ("Most lite topics of all parents.", lites.config.topics_max);
+    let (help, max) = (
+        "Maximum number of lite topics across all parent topics.",
+        lites.config.topics_max,
+    );
     page.gauge("raftmq_lite_topics_limit", help, &[], max);
     let (help, max) = ("maxLiteSubscriptionCount.", lites.config.subscriptions_max);
     page.gauge("raftmq_lite_subscriptions_limit", help, &[], max);
@@ -51,7 +54,7 @@ pub(super) fn write_lite(page: &mut Page, lites: &Lites) {
         ),
         (
             "raftmq_lite_redelivered_total",
-            "Messages of lite topics that had been delivered before.",
+            "Redelivered messages of lite topics.",
             &lites.shared.redelivered,
         ),
         (
@@ -78,7 +81,7 @@ fn write_group(page: &mut Page, labels: &[(&str, &str)], counts: Counts) {
         ),
         (
             "raftmq_lite_subscriptions",
-            "Their subscriptions.",
+            "Client subscriptions to lite topics.",
             counts.subscriptions,
         ),
         (
@@ -88,7 +91,7 @@ fn write_group(page: &mut Page, labels: &[(&str, &str)], counts: Counts) {
         ),
         (
             "raftmq_lite_in_flight_topics",
-            "Those of them that wait for an acknowledgement or a retry.",
+            "Active lite topics that are waiting for an acknowledgement or a retry.",
             counts.in_flight,
         ),
         (

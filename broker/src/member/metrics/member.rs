@@ -138,18 +138,20 @@ impl MemberFigures {
             servers.iter().map(Server::connections).sum::<usize>()
         });
         let by_endpoint = self.endpoint.as_ref().map_or(0, |count| count());
-        let help = "Connections of clients and tools.";
+        let help = "Open connections from clients and tools.";
         page.gauge("raftmq_connections", help, &[], connections + by_endpoint);
         let (producers, consumers) = dispatch.clients.registry().counts();
-        let help = "Producers that send heartbeats here, counted in each group that they are in.";
+        let help =
+            "Producers that send heartbeats to this member, counted once per producer group.";
         page.gauge("raftmq_producers", help, &[], producers);
-        let help = "Consumers that send heartbeats here, counted in each group that they are in.";
+        let help =
+            "Consumers that send heartbeats to this member, counted once per consumer group.";
         page.gauge("raftmq_consumers", help, &[], consumers);
-        let help = "Pulls that wait for messages.";
+        let help = "Long polls that are waiting for messages.";
         page.gauge("raftmq_pulls_held", help, &[], dispatch.pulls.held());
         for (code, outcome, count) in dispatch.admin.stats.requests.counts() {
             let help =
-                "Requests of clients that were answered here, by request code and response code.";
+                "Client requests that this member responded to, by request code and response code.";
             let labels = [("code", code), ("outcome", outcome)];
             page.counter("raftmq_requests_total", help, &labels, count);
         }
@@ -161,27 +163,29 @@ impl MemberFigures {
         for (name, help, value) in [
             (
                 "raftmq_stored_messages_total",
-                "Messages applied here for consumers. All members apply the same: take one of them, not the sum.",
+                "Consumable messages applied on this member. All members apply the same messages: \
+                 do not sum across members.",
                 totals.stored,
             ),
             (
                 "raftmq_stored_bytes_total",
-                "Bytes of the messages applied here for consumers. All members apply the same.",
+                "Bytes of the consumable messages applied on this member. Do not sum across \
+                 members.",
                 totals.stored_bytes,
             ),
             (
                 "raftmq_acknowledged_messages_total",
-                "Messages that were stored while this member led, for clients of any member.",
+                "Messages stored while this member was the leader, for clients of any member.",
                 totals.put,
             ),
             (
                 "raftmq_delivered_messages_total",
-                "Messages that this member handed to consumers.",
+                "Messages that this member delivered to consumers.",
                 totals.transferred,
             ),
             (
                 "raftmq_delivered_bytes_total",
-                "Bytes of the messages that this member handed to consumers.",
+                "Bytes of the messages that this member delivered to consumers.",
                 totals.transferred_bytes,
             ),
         ] {
@@ -192,14 +196,15 @@ impl MemberFigures {
         let largest = largest.iter().map(|(topic, told)| (&**topic, *told));
         for (topic, [messages, bytes]) in largest.chain([(OTHERS, others)]) {
             let labels = [("topic", topic)];
-            let help = "Messages applied here, by topic: the 50 largest, and all others together.";
+            let help = "Messages applied on this member, by topic: the 50 largest, and all others \
+                together.";
             page.counter(
                 "raftmq_topic_stored_messages_total",
                 help,
                 &labels,
                 messages,
             );
-            let help = "Bytes of the messages applied here, by topic.";
+            let help = "Bytes of the messages applied on this member, by topic.";
             page.counter("raftmq_topic_stored_bytes_total", help, &labels, bytes);
         }
         let (largest, others) = tops.groups.tell(stats.group_totals(), NAMES_TOLD);
@@ -208,14 +213,15 @@ impl MemberFigures {
             .map(|((group, topic), told)| (&**group, &**topic, *told));
         for (group, topic, [messages, bytes]) in largest.chain([(OTHERS, OTHERS, others)]) {
             let labels = [("consumer_group", group), ("topic", topic)];
-            let help = "Messages that this member handed to consumers, by group and topic: the 50 largest, and all others together.";
+            let help = "Messages that this member delivered to consumers, by group and topic: the \
+                50 largest, and all others together.";
             page.counter(
                 "raftmq_group_delivered_messages_total",
                 help,
                 &labels,
                 messages,
             );
-            let help = "Bytes that this member handed to consumers, by group and topic.";
+            let help = "Bytes that this member delivered to consumers, by group and topic.";
             page.counter("raftmq_group_delivered_bytes_total", help, &labels, bytes);
         }
     }
@@ -229,7 +235,7 @@ fn write_role(page: &mut Page, group: &Group) {
         ("candidate", RoleState::Candidate),
         ("learner", RoleState::Learner),
     ] {
-        let help = "1 for the part that this member has in its group, 0 for the others.";
+        let help = "1 for this member's current Raft role, 0 for the other roles.";
         page.gauge(
             "raftmq_raft_role",
             help,
@@ -241,17 +247,18 @@ fn write_role(page: &mut Page, group: &Group) {
     for (name, help, value) in [
         (
             "raftmq_raft_term",
-            "Term of the group as this member knows it.",
+            "Current Raft term of this member.",
             role.term as f64,
         ),
         (
             "raftmq_raft_serving",
-            "Whether this member leads, has applied everything acknowledged before, and hears a quorum.",
+            "Whether this member is the leader, has applied all earlier entries, and is in contact \
+             with a quorum.",
             f64::from(u8::from(checks::leads(group))),
         ),
         (
             "raftmq_raft_leader_known",
-            "Whether this member hears a leader or, leading, a quorum.",
+            "Whether this member is in contact with a leader or, as the leader, with a quorum.",
             f64::from(u8::from(contact == QuorumState::Led)),
         ),
         (
@@ -261,7 +268,7 @@ fn write_role(page: &mut Page, group: &Group) {
         ),
         (
             "raftmq_raft_voting",
-            "Whether this member votes: not while it may lack what it once acknowledged.",
+            "Whether this member votes: 0 while it may lack entries that it once acknowledged.",
             f64::from(u8::from(!group.recovering())),
         ),
     ] {
@@ -272,7 +279,7 @@ fn write_role(page: &mut Page, group: &Group) {
         let id = member.id.to_string();
         let labels = [("member", id.as_str())];
         let matched = member.matched.map_or(0, |matched| matched.index);
-        let help = "Entries that a member lacks; from the leader.";
+        let help = "Replication lag of a member in entries; from the leader.";
         page.gauge(
             "raftmq_raft_member_lag_entries",
             help,
@@ -280,7 +287,7 @@ fn write_role(page: &mut Page, group: &Group) {
             last.saturating_sub(matched),
         );
         if let Some(silent) = member.silent {
-            let help = "Time since a member last answered its leader; from the leader.";
+            let help = "Time since a member last responded to its leader; from the leader.";
             page.gauge(
                 "raftmq_raft_member_silent_seconds",
                 help,
@@ -297,7 +304,7 @@ fn write_health(page: &mut Page, group: &Group) {
     page.gauge("raftmq_member_available", help, &[], is_available);
     let (id, trouble) = (group.self_id().to_string(), group.trouble());
     for cause in Trouble::CAUSES {
-        let help = "1 for the cause of the trouble that the member has, 0 for the others.";
+        let help = "1 for the cause of this member's current problem, 0 for the other causes.";
         let labels = [("member", id.as_str()), ("cause", cause)];
         let applies = trouble.as_ref().is_some_and(|it| it.cause() == cause);
         page.gauge("raftmq_member_trouble", help, &labels, applies);
@@ -339,7 +346,7 @@ fn write_log(page: &mut Page, group: &Group) {
         ),
         (
             "raftmq_raft_committed_index",
-            "Index of the last entry known to be on a quorum.",
+            "Index of the last entry known to be committed.",
             marks.committed,
         ),
         (
@@ -354,10 +361,14 @@ fn write_log(page: &mut Page, group: &Group) {
     for (name, help, value) in [
         (
             "raftmq_proposer_waiting_submissions",
-            "Sends and changes that wait to be proposed.",
+            "Sends and metadata changes that are waiting to be proposed.",
             load.submissions,
         ),
-        ("raftmq_proposer_waiting_bytes", "Their bytes.", load.bytes),
+        (
+            "raftmq_proposer_waiting_bytes",
+            "Bytes of the sends and metadata changes that are waiting to be proposed.",
+            load.bytes,
+        ),
         (
             "raftmq_proposer_entries_in_flight",
             "Entries that were proposed and have no outcome yet.",
@@ -367,9 +378,9 @@ fn write_log(page: &mut Page, group: &Group) {
         page.gauge(name, help, &[], value);
     }
     let log = store.log.stats();
-    let help = "Damaged places of the commit log that are known and not repaired yet.";
+    let help = "Known corrupt ranges of the commit log that are not repaired yet.";
     page.gauge("raftmq_log_damaged_places", help, &[], log.holes);
-    let help = "Damaged places of the commit log that were repaired from other members.";
+    let help = "Corrupt ranges of the commit log that were repaired from other members.";
     page.counter("raftmq_log_repaired_places_total", help, &[], log.repaired);
 }
 
@@ -378,17 +389,18 @@ fn write_durations(page: &mut Page, dispatch: &Dispatch) {
     for (name, help, counts) in [
         (
             "raftmq_log_flush_duration_seconds",
-            "How long flushes of the commit log took.",
+            "Latency of commit log flushes.",
             group.store().log.flush_durations(),
         ),
         (
             "raftmq_raft_commit_duration_seconds",
-            "How long entries took from their proposal here until they were committed and applied.",
+            "Latency of entries from their proposal on this member until they are committed and \
+             applied.",
             group.commit_durations(),
         ),
         (
             "raftmq_apply_duration_seconds",
-            "How long it took to apply committed entries, some at a time.",
+            "Time taken to apply a batch of committed entries.",
             group.store().state.apply_durations(),
         ),
     ] {
@@ -402,7 +414,7 @@ fn write_durations(page: &mut Page, dispatch: &Dispatch) {
             Timed::PullEmpty => ("raftmq_pull_duration_seconds", "empty"),
             Timed::PullRefused => ("raftmq_pull_duration_seconds", "refused"),
         };
-        let help = "How long requests of clients took from their arrival to the answer. Pulls that waited for messages are left out.";
+        let help = "Latency of client requests from arrival to response, excluding long polls.";
         let values = distribution(&requests.durations(timed));
         page.histogram(name, help, &[("outcome", outcome)], &values);
     }
@@ -414,18 +426,20 @@ fn write_disk(page: &mut Page, group: &Group) {
         // Without an answer of the file system the figure is left out: 0 would say that the disk is full.
         let Ok(space) = space else { continue };
         let labels = [("disk", what)];
-        let help = "Size of the file system of the commit log, and of the state.";
+        let help = "Size of the file system that holds the commit log or the state database.";
         page.gauge("raftmq_disk_size_bytes", help, &labels, space.total);
-        let help = "What the broker may still take of it.";
+        let help = "Space available to the broker on the file system of the commit log or the \
+            state database.";
         page.gauge("raftmq_disk_free_bytes", help, &labels, space.available);
     }
-    let help = "Whether sends are refused because a disk is full.";
+    let help = "Whether sends are rejected because a disk is full.";
     page.gauge("raftmq_log_full", help, &[], store.log.full().is_some());
-    let help = "Whether the disk is full or a flush hangs, so that this member does not lead.";
+    let help = "Whether the disk is full or a flush has stalled, so that this member cannot be the \
+        leader.";
     let trouble = group.disk_trouble().borrow().is_some();
     page.gauge("raftmq_disk_trouble", help, &[], trouble);
     if let Some(ms) = queues::earliest_store_time(&store.log) {
-        let help = "When the oldest message was stored that is still there.";
+        let help = "Store time of the oldest retained message, as Unix time.";
         page.gauge(
             "raftmq_log_oldest_message_timestamp_seconds",
             help,
@@ -440,15 +454,15 @@ fn write_later(page: &mut Page, group: &Group) {
     let (state, now_ms) = (&group.store().state, group.clock().now_ms());
     let rows = |table| state.rows(table, &[], ROWS_COUNTED).ok();
     if let Some(open) = rows(table::TRANSACTIONS) {
-        let help = "Transactions that have not ended, counted up to 10,000.";
+        let help = "Open transactions, counted up to 10,000.";
         page.gauge("raftmq_transactions_open", help, &[], open.len());
     }
     if let Some(waiting) = rows(table::TIMERS) {
-        let help = "Messages that wait for their time, counted up to 10,000.";
+        let help = "Pending delayed messages, counted up to 10,000.";
         page.gauge("raftmq_timers_waiting", help, &[], waiting.len());
         let first = waiting.first().and_then(|(key, _)| due_of(key));
         let late_ms = first.map_or(0, |due_ms| (now_ms - due_ms).max(0));
-        let help = "How long ago the first of them should have been delivered.";
+        let help = "How overdue the earliest pending delayed message is.";
         page.gauge(
             "raftmq_timers_late_seconds",
             help,
@@ -505,8 +519,9 @@ fn write_lag(page: &mut Page, group: &Group, pops: &Pops) {
     let (state, now_ms) = (&group.store().state, group.clock().now_ms());
     let mut lags = largest_lags(state, pops);
     let rest = lags.split_off(lags.len().min(NAMES_TOLD));
-    let help = "Messages that a consumer group has not consumed, by topic: the 50 largest, and all others together; from the leader.";
-    let age_help = "How long the oldest of them has waited.";
+    let help = "Messages that a consumer group has not consumed, by topic: the 50 largest, and all \
+        others together; from the leader.";
+    let age_help = "How long a consumer group's oldest unconsumed message has waited.";
     let age = |lag: &Lag| {
         let stored = lag.behind.iter().filter_map(|(queue_id, offset)| {
             queues::store_time_at(state, &lag.name.1, *queue_id, *offset)
@@ -518,7 +533,7 @@ fn write_lag(page: &mut Page, group: &Group, pops: &Pops) {
         page.gauge("raftmq_consumer_lag_messages", help, &labels, lag.messages);
         page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, age(lag));
         if let Some(open) = lag.open {
-            let help = "Those of them that were popped and are not acknowledged.";
+            let help = "Messages that a consumer group has popped and not acknowledged.";
             page.gauge("raftmq_consumer_open_messages", help, &labels, open);
         }
     }

@@ -74,14 +74,14 @@ impl ProcessFigures {
 
 impl Source for ProcessFigures {
     fn write(&self, page: &mut Page) {
-        let help = "Always 1; the labels say which version this is.";
+        let help = "Always 1; the labels identify the version.";
         let version = env!("CARGO_PKG_VERSION");
         page.gauge("raftmq_build_info", help, &[("version", version)], 1_u32);
         write_budget(page, Budget::process());
         for (group, figures) in self.members() {
             page.set_common(&[("group", &group)]);
             let is_up = figures.as_ref().is_some_and(|figures| figures.write(page));
-            let help = "Whether the member runs: 0 while it starts or stops.";
+            let help = "Whether the member is running: 0 while it starts or stops.";
             page.gauge("raftmq_member_up", help, &[], is_up);
             let help = "1 while the member's log has entries that a takeover has left behind.";
             page.gauge("raftmq_fenced", help, &[], self.is_fenced(&group));
@@ -124,7 +124,7 @@ fn write_budget(page: &mut Page, budget: &Budget) {
         let labels = [("pool", pool)];
         let help = "Memory that client connections use.";
         page.gauge("raftmq_connection_memory_bytes", help, &labels, used);
-        let help = "Memory that client connections may use.";
+        let help = "Memory limit for client connections.";
         page.gauge("raftmq_connection_memory_limit_bytes", help, &labels, limit);
     }
     let (name, help) = (
@@ -160,7 +160,8 @@ pub fn export<'a>(
     for other in &wanted {
         if other.is_given && other.address != address {
             tracing::warn!(
-                "metrics of all members of this process are exposed at {address}, none at {}: metricsPromExporterPort",
+                "metricsPromExporterPort differs between the members of this process: all metrics \
+                 are exposed at {address}, none at {}",
                 other.address
             );
         }
@@ -175,8 +176,8 @@ pub fn export<'a>(
         )),
         Err(error) => {
             tracing::warn!(
-                "metrics are not exposed: cannot listen on {address} ({error}); metricsPromExporterPort names another port, \
-                 metricsExporterType=DISABLE wants none"
+                "metrics are not exposed: cannot listen on {address} ({error}); set \
+                 metricsPromExporterPort to a free port, or set metricsExporterType=DISABLE"
             );
             Ok(None)
         }

@@ -15,7 +15,7 @@ pub(super) fn write_pop(page: &mut Page, pops: &Pops) {
         &[],
         counts.open.load(Relaxed),
     );
-    let help = "Pops and notifications that this member holds.";
+    let help = "POP and notification long polls that are waiting on this member.";
     page.gauge(
         "raftmq_pop_long_polls",
         help,
@@ -40,7 +40,7 @@ pub(super) fn write_pop(page: &mut Page, pops: &Pops) {
         ),
         (
             "raftmq_pop_throttled_total",
-            "Pops that got no new messages because too many were open.",
+            "Pops that got no new messages because too many were unacknowledged.",
             &counts.throttled,
         ),
         (

@@ -17,7 +17,8 @@ pub(super) fn write_regions(page: &mut Page, group: &Group) {
         let id = member.id.to_string();
         let labels = [("member", &*id), ("region", &*member.region)];
         if let Some(lag) = member.lag {
-            let help = "How much of the log a standby member may lack. It grows without contact.";
+            let help = "Replication lag of a standby member in seconds. It grows while there is no \
+                contact.";
             page.gauge(
                 "raftmq_standby_lag_seconds",
                 help,
@@ -26,7 +27,7 @@ pub(super) fn write_regions(page: &mut Page, group: &Group) {
             );
         }
         if let Some(bytes) = member.lag_bytes {
-            let help = "Bytes of the log that a standby member lacks.";
+            let help = "Replication lag of a standby member in bytes.";
             page.gauge("raftmq_standby_lag_bytes", help, &labels, bytes);
         }
     }

@@ -69,7 +69,8 @@ impl Scaling {
                 log_limited!(
                     warn,
                     cause,
-                    "not registered until the metadata is copied; to do without, remove copyMetadataFrom"
+                    "not registered until the metadata is copied; to skip the copy, remove \
+                     copyMetadataFrom"
                 );
                 sleep(RETRY_PAUSE).await;
             }
@@ -164,7 +165,8 @@ impl Scaling {
         let Some((from, source)) = candidates.min_by_key(|it| !it.1.is_writable) else {
             let names = Vec::from_iter(all.keys());
             return Err(Refusal::busy(format!(
-                "'{from:.128}' is not among the other broker groups of this cluster and version: {names:?}"
+                "'{from:.128}' is not among the other broker groups of this cluster and version: \
+                 {names:?}"
             )));
         };
         let users = self.fetch(&directory, from, RAFT_EXPORT_USERS).await?;
@@ -225,7 +227,7 @@ impl Scaling {
             }),
             _ => {
                 return Err(Refusal::invalid(format!(
-                    "{key} is of a newer version: upgrade this broker group"
+                    "{key} comes from a newer version: upgrade this broker group"
                 )));
             }
         };

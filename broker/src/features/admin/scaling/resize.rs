@@ -200,7 +200,7 @@ impl Scaling {
             None if layout::number(&old) < order.layout.number => {}
             _ => {
                 return Err(Refusal::invalid(format!(
-                    "another resize of topic {topic} came first"
+                    "another resize of topic {topic} started first"
                 )));
             }
         }

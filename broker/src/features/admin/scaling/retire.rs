@@ -61,7 +61,10 @@ impl Scaling {
 
     async fn enter(&self, term: u64, next: Option<Retirement>) -> Result<(), Refusal> {
         self.store(term, set_retirement(next)).await?;
-        tracing::info!(stage = ?next.map(|it| it.stage), "the broker group's retirement has changed");
+        tracing::info!(
+            stage = ?next.map(|it| it.stage),
+            "the broker group's retirement stage changed"
+        );
         Ok(())
     }
 

@@ -33,8 +33,8 @@ impl Settings {
             return self.set_permission_at_leader(value).await;
         }
         let bits = properties_file::integer(value);
-        let bits =
-            bits.ok_or_else(|| Refusal::invalid(format!("{KEY} = '{value}' is not 0 to 7")))?;
+        let bits = bits
+            .ok_or_else(|| Refusal::invalid(format!("{KEY} = '{value}' is not allowed: 0 to 7")))?;
         let replicated = permission::replicate(&self.group, bits, self.configured_permission);
         let outcome = timeout(REPLICATED_WITHIN, replicated)
             .await
@@ -92,7 +92,8 @@ impl Settings {
         }
         tracing::info!(
             configured = self.configured_permission,
-            "{KEY} is {wanted}, as set for the whole group by updateBrokerConfig or retireBrokerGroup"
+            "{KEY} is {wanted}, as set for the whole group by updateBrokerConfig or \
+             retireBrokerGroup"
         );
         drop(spawn_blocking(move || settings.set_permission(wanted, now_ms())).await);
     }

@@ -84,8 +84,9 @@ impl Settings {
         if host.is_some() || settings.contains_key(PORT) {
             if via_endpoint {
                 let text = format!(
-                    "{HOST} and the advertised port belong to one member, but the leaderEndpoint \
-                     leads to any: send the request to that member's own address"
+                    "{HOST} and the advertised port are per-member settings, but the \
+                     leaderEndpoint can reach any member: send the request to that member's own \
+                     address"
                 );
                 return Err(Refusal::new(response::NO_PERMISSION, text));
             }
@@ -118,8 +119,8 @@ impl Settings {
         }
         let mut answer = RemotingCommand::success();
         if let Some(why) = changed.lost_at_restart {
-            let text = format!("in force until this member is started again: {why}");
-            tracing::warn!("settings that were changed are {text}");
+            let text = format!("in effect only until this member restarts: {why}");
+            tracing::warn!("the changed settings are {text}");
             answer.remark = Some(text);
         }
         Ok(answer)
@@ -151,7 +152,7 @@ impl Settings {
         if let Err(refusal) = self.metadata.apply(changes).await {
             tracing::warn!(
                 remark = refusal.remark,
-                "topics not made that the changed settings want"
+                "cannot create or update the topics that the changed settings require"
             );
         }
     }
@@ -218,7 +219,8 @@ impl Settings {
             for (key, values) in &found {
                 if known.get(key) != Some(values) {
                     tracing::warn!(
-                        "the members of the group differ in {key}: {values}. The leader's value applies"
+                        "the members of the group differ in {key}: {values}; the leader's value \
+                         applies"
                     );
                 }
             }

@@ -18,7 +18,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     let found: Vec<_> = tokio::net::lookup_host(address).await?.collect();
     if found.is_empty() {
-        return Err(io::Error::other("the name has no address"));
+        return Err(io::Error::other("the host name has no address"));
     }
     Ok(found)
 }

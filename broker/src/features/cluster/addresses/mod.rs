@@ -71,7 +71,8 @@ impl Addresses {
             if let Some(ip) = known {
                 break ip;
             }
-            let (address, meanwhile) = (advertised.address(), "so the start of this member waits");
+            let (address, meanwhile) =
+                (advertised.address(), "so this member waits before starting");
             known = resolver
                 .resolve(&address, meanwhile)
                 .await
@@ -125,7 +126,7 @@ impl Addresses {
             let address = format!("{}:0", host.trim_matches(['[', ']']));
             let found = dns::look_up(&address).await.map_err(|error| {
                 format!(
-                    "configuration key {HOST} = '{host}' does not resolve at this member: {error}"
+                    "configuration key {HOST} = '{host}' does not resolve on this member: {error}"
                 )
             })?;
             ip = choose(&found, Some(ip)).unwrap_or(ip);

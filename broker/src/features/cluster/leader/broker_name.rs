@@ -53,7 +53,7 @@ impl LeaderService for BrokerName {
                     ..Step::default()
                 };
                 if let Err(error) = leadership.apply(step).await {
-                    tracing::debug!(%error, "the group's broker name is not stored yet");
+                    tracing::debug!(%error, "cannot store the group's broker name; retrying");
                     tokio::time::sleep(LOOK_PERIOD).await;
                 }
             }

@@ -59,11 +59,15 @@ impl Preferred {
         });
         match offering.await {
             Ok(Ok(leader)) => {
-                tracing::info!(leader, "leadership handed to a preferred member");
+                tracing::info!(leader, "leadership transferred to a preferred member");
                 Ok(())
             }
             Ok(Err(error)) => {
-                tracing::debug!(to, %error, "preferred member cannot lead yet");
+                tracing::debug!(
+                    to,
+                    %error,
+                    "cannot transfer leadership to the preferred member yet"
+                );
                 Err(error)
             }
             // The runtime stops.

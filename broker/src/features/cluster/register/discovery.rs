@@ -83,7 +83,7 @@ async fn follow(name: String, nth: usize, probe: Option<Arc<Client>>, found: wat
         wanted.sort();
         if wanted != used {
             used = wanted;
-            tracing::info!("namesrvAddr: {name} is at {}", used.join(";"));
+            tracing::info!("namesrvAddr: {name} resolves to {}", used.join(";"));
             found.send_modify(|found| found[nth].clone_from(&used));
         }
         sleep(if works { REFRESH_PAUSE } else { RETRY_PAUSE }).await;

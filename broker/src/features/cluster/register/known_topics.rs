@@ -79,7 +79,7 @@ impl KnownTopics {
         let unconfirmed = !self.name_confirmed.load(Relaxed) && !has_messages();
         unconfirmed.then(|| {
             "this broker's store is empty, and no nameserver has confirmed yet that its brokerName \
-             belongs to no other store. Start a nameserver of namesrvAddr"
+             belongs to no other store; start a nameserver listed in namesrvAddr"
                 .to_owned()
         })
     }
@@ -89,7 +89,7 @@ impl KnownTopics {
         let mut known = self.topics.subscribe();
         let all = known.wait_for(|known| known.values().all(|known| *known >= counter));
         if timeout(KNOWN_WITHIN, all).await.is_err() {
-            tracing::warn!("a nameserver does not know the changed topics yet");
+            tracing::warn!("a nameserver has not acknowledged the topic changes yet");
         }
     }
 }

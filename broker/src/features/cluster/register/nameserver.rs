@@ -32,7 +32,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 pub(super) enum Failure {
     #[error("{0}")]
     Unreachable(String),
-    #[error("refused with code {0}: {1}")]
+    #[error("rejected with code {0}: {1}")]
     Rejected(i32, String),
     #[error("{0}")]
     NameTaken(String),
@@ -128,7 +128,14 @@ pub(super) async fn unregister(
             .with_field("stateVersion", role.term.to_string());
         match client.invoke(address, command, LEAVE_TIMEOUT).await {
             Ok(_left) => tracing::info!(nameserver = address, own, "unregistered"),
-            Err(error) => tracing::info!(nameserver = address, own, %error, "not unregistered"),
+            Err(error) => {
+                tracing::info!(
+                    nameserver = address,
+                    own,
+                    %error,
+                    "cannot unregister from the nameserver"
+                )
+            }
         }
     }
 }

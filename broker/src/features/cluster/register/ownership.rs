@@ -103,7 +103,12 @@ impl Claim<'_> {
             .with_field("ifAbsent", "true");
         // A nameserver with a full or read-only disk must still serve routes.
         if let Err(error) = call(self.client, address, put).await {
-            log_limited!(warn, nameserver = address, %error, "cannot store which log owns the broker name");
+            log_limited!(
+                warn,
+                nameserver = address,
+                %error,
+                "cannot record the owner of the broker name on the nameserver"
+            );
         }
         self.owner(address).await
     }

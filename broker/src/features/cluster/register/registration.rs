@@ -166,7 +166,7 @@ pub(super) async fn prepare(
                     broker_id = role.broker_id,
                     term = role.term,
                     endpoint = role.by_endpoint,
-                    "registers its role"
+                    "registering this member's role with the nameservers"
                 );
             }
             told = Some(role);
@@ -205,7 +205,8 @@ fn named(
         tracing::error!(
             own,
             leader = other,
-            "brokerName differs between members of one group, which is one broker: this member is registered under the leader's"
+            "brokerName differs between the members of this broker group, so this member registers \
+             under the leader's; set the same brokerName on all members"
         );
     }
     told.clone_from(&other);

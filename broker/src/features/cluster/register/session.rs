@@ -266,7 +266,7 @@ impl Session {
             Some(Failure::NameTaken(why)) => tracing::error!(nameserver, "not registered: {why}"),
             Some(error) => {
                 let error = error.to_string();
-                tracing::warn!(nameserver, error, "not registered, trying again");
+                tracing::warn!(nameserver, error, "not registered; retrying");
             }
         }
     }

@@ -69,7 +69,10 @@ impl Sessions {
                     if let Some(session) = running.remove(&ended) {
                         session.end().await;
                     }
-                    tracing::info!(nameserver = ended, "registration ends: no longer in DNS");
+                    tracing::info!(
+                        nameserver = ended,
+                        "unregistering from a nameserver that is no longer in DNS"
+                    );
                     // Unlike unregistering, this removes only our own addresses from the routes.
                     self.client.close(&ended);
                     self.known.forget(&ended);

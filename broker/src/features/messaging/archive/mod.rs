@@ -135,7 +135,7 @@ impl Archive {
             let before = std::mem::replace(&mut *self.bucket_error.lock(), error.clone());
             match (before, error) {
                 (None, Some(error)) => tracing::warn!(error, "this member cannot use the archive"),
-                (Some(_), None) => tracing::info!("the archive's problem on this member is over"),
+                (Some(_), None) => tracing::info!("this member can use the archive again"),
                 _ => {}
             }
             next_tick(pause.max(RECHECK_PERIOD)).await;
@@ -156,8 +156,8 @@ impl Archive {
         );
         if !matches!(check.await, Ok(Err(Error::Unusable(_)))) {
             return Err(Refusal::invalid(
-                "the leader's archiveUrl may still lead to this archive, and it would create it \
-                 again: first remove or change archiveUrl on all members",
+                "the leader's archiveUrl may still point to this archive, so the leader would \
+                 recreate it: first remove or change archiveUrl on all members",
             ));
         }
         let (reply, outcome) = oneshot::channel();
@@ -166,7 +166,7 @@ impl Archive {
         match outcome.await {
             Ok(Ok(())) => Ok(RemotingCommand::success()),
             Ok(Err(Error::Deposed)) | Err(_) => Err(Refusal::error(
-                "the leader has changed during the detachment; repeat it",
+                "the leader changed while the archive was being detached; try again",
             )),
             Ok(Err(error)) => Err(Refusal::error(error.to_string())),
         }

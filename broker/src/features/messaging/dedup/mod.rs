@@ -116,7 +116,7 @@ impl Dedup {
         // Read before the index, which is complete from the moment that this member serves.
         let role = *self.group.role().borrow();
         if !role.serving {
-            return Err(Refusal::not_leader("another member leads"));
+            return Err(Refusal::not_leader("this member is no longer the leader"));
         }
         let target = Target {
             term: role.term,
@@ -210,7 +210,7 @@ impl Dedup {
                     log_limited!(
                         warn,
                         topic,
-                        "storing a duplicate: its first copy is trimmed"
+                        "storing a duplicate: retention has deleted its first copy"
                     );
                     None
                 }
@@ -236,8 +236,8 @@ impl Dedup {
     fn full(&self, topic: &str) -> Refusal {
         self.counts.rejected.fetch_add(1, Relaxed);
         let text = format!(
-            "no room for another key of topic {topic}: the keys within dedup.window have reached \
-             dedupMemoryMax = {} bytes; nothing was stored, try again",
+            "cannot store another deduplication key for topic {topic}: the keys within \
+             dedup.window have reached dedupMemoryMax = {} bytes; nothing was stored, try again",
             self.memory_max()
         );
         log_limited!(warn, "{text}");

@@ -37,7 +37,7 @@ impl Dedup {
         let (limit, mut names) = (self.memory_max(), usage.trimmed);
         let percent = usage.bytes * 100 / limit;
         let full = (percent >= NEARLY_FULL_PERCENT).then(|| {
-            format!("the keys within dedup.window take {percent} % of dedupMemoryMax = {limit}")
+            format!("the keys within dedup.window use {percent} % of dedupMemoryMax = {limit}")
         });
         let count = names.len();
         names.truncate(NAMES_MAX);

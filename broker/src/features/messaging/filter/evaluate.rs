@@ -14,7 +14,7 @@ const NUMBER_LENGTH_MAX: usize = 1024;
 
 /// Values that cannot be compared, as `'abc'` and 5. The message does not match, whatever the rest of the expression says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("a value is no number and is compared with one")]
+#[error("a non-numeric value is compared with a number")]
 pub struct Incomparable;
 
 #[derive(Debug, Clone, Copy)]

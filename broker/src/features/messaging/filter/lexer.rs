@@ -84,7 +84,7 @@ impl<'a> Lexer<'a> {
             '.' if digits(&rest[1..]) > 0 => number(rest),
             '\'' => match quoted(rest) {
                 Some(length) => (length, Token::Text(&rest[1..length - 1])),
-                None => return Err(self.error(start, "a text has no closing quote".to_owned())),
+                None => return Err(self.error(start, "a string has no closing quote".to_owned())),
             },
             '<' if rest.starts_with("<=") => (2, Token::LessOrEqual),
             '<' if rest.starts_with("<>") => (2, Token::NotEqual),
@@ -99,13 +99,12 @@ impl<'a> Lexer<'a> {
             '-' => (1, Token::Minus),
             other => {
                 let reason = match other {
-                    '"' => "texts stand in single quotes: 'text'".to_owned(),
-                    '!' => "'!' is no operator: use <> or NOT".to_owned(),
-                    '/' if rest.starts_with("/*") => "a comment has no end: */".to_owned(),
-                    _ => format!(
-                        "{:?} is neither operator nor part of a property's name",
-                        other
-                    ),
+                    '"' => "strings need single quotes: 'text'".to_owned(),
+                    '!' => "'!' is not an operator: use <> or NOT".to_owned(),
+                    '/' if rest.starts_with("/*") => {
+                        "unterminated comment: */ is missing".to_owned()
+                    }
+                    _ => format!("{:?} is not an operator or part of a property name", other),
                 };
                 return Err(self.error(start, reason));
             }

@@ -30,7 +30,7 @@ pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
     let lexer = Lexer::new(text);
     if text.len() > LENGTH_MAX {
         let reason = format!(
-            "an expression may have {LENGTH_MAX} bytes, this one has {}",
+            "an expression may have at most {LENGTH_MAX} bytes, this one has {}",
             text.len()
         );
         return Err(lexer.error(0, reason));
@@ -128,7 +128,8 @@ impl<'a> Parser<'a> {
         self.operators += 1;
         if self.operators > OPERATORS_MAX {
             return self.refuse(format!(
-                "an expression may have {OPERATORS_MAX} operators; a long list goes after IN"
+                "an expression may have at most {OPERATORS_MAX} operators; use IN for a long list \
+                 of values"
             ));
         }
         let height = over.iter().map(|id| self.heights[*id]).max().unwrap_or(0) + 1;
@@ -147,7 +148,7 @@ impl<'a> Parser<'a> {
             _ if self.is_condition(id) => Ok(id),
             _ => {
                 let said = self.said(id);
-                self.refuse(format!("{said} is neither true nor false"))
+                self.refuse(format!("{said} is not a boolean expression"))
             }
         }
     }
@@ -248,7 +249,7 @@ impl<'a> Parser<'a> {
             .iter()
             .any(|side| matches!(side, Some(Literal::Null)))
         {
-            return self.refuse("nothing equals NULL: use IS NULL or IS NOT NULL");
+            return self.refuse("cannot compare with NULL: use IS NULL or IS NOT NULL");
         }
         if matches!(of_left, Some(Literal::Bool(_)))
             && matches!(of_right, Some(right) if !matches!(right, Literal::Bool(_)))
@@ -322,7 +323,7 @@ impl<'a> Parser<'a> {
     fn between(&mut self, value: NodeId, not: bool) -> Parsed {
         self.take()?;
         let low = self.unary()?;
-        self.require(Token::Word(Word::And), "AND and the upper limit")?;
+        self.require(Token::Word(Word::And), "AND and the upper bound")?;
         let high = self.unary()?;
         for id in [value, low, high] {
             self.check_ordered(id)?;
@@ -334,7 +335,7 @@ impl<'a> Parser<'a> {
         {
             let (low, high) = (self.said(low), self.said(high));
             return self.refuse(format!(
-                "BETWEEN takes the lower limit first: {low} is more than {high}"
+                "BETWEEN takes the lower bound first: {low} is greater than {high}"
             ));
         }
         let node = Node::Between {
@@ -348,7 +349,7 @@ impl<'a> Parser<'a> {
 
     fn list(&mut self, value: NodeId, not: bool) -> Parsed {
         self.take()?;
-        self.require(Token::Open, "( and texts in single quotes")?;
+        self.require(Token::Open, "( and strings in single quotes")?;
         let mut texts = vec![self.text()?];
         while self.takes(Token::Comma)? {
             texts.push(self.text()?);
@@ -372,7 +373,7 @@ impl<'a> Parser<'a> {
         }
         let said = self.said(id);
         self.refuse(format!(
-            "{said} is no number: only numbers are more or less than others"
+            "{said} is not a number: <, <=, >, >= and BETWEEN compare only numbers"
         ))
     }
 
@@ -446,13 +447,13 @@ impl<'a> Parser<'a> {
                 self.take()?;
                 Ok(quoted.replace("''", "'").into())
             }
-            _ => Err(self.unexpected("a text in single quotes")),
+            _ => Err(self.unexpected("a string in single quotes")),
         }
     }
 
     fn whole(&self, digits: &str) -> Result<Literal, SyntaxError> {
         let Ok(value) = digits.trim_end_matches(['l', 'L']).parse::<i64>() else {
-            return self.refuse(format!("whole numbers end at {}", i64::MAX));
+            return self.refuse(format!("integer out of range: the maximum is {}", i64::MAX));
         };
         Ok(i32::try_from(value).map_or(Literal::Long(value), Literal::Int))
     }
@@ -462,9 +463,12 @@ impl<'a> Parser<'a> {
         match digits.parse::<f64>() {
             Ok(value) if value > 0.0 && value.is_finite() => Ok(Literal::Double(value)),
             Ok(0.0) => {
-                self.refuse("a number with a point must be above zero; zero is written as 0")
+                self.refuse("a floating-point number must be greater than zero; write zero as 0")
             }
-            _ => self.refuse(format!("numbers with a point end at {:e}", f64::MAX)),
+            _ => self.refuse(format!(
+                "floating-point number out of range: the maximum is {:e}",
+                f64::MAX
+            )),
         }
     }
 }

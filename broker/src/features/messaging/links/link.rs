@@ -44,12 +44,14 @@ pub(super) struct Filter(TagFilter, Option<Expression>);
 
 impl Filter {
     pub(super) fn of(config: &LinkConfig) -> Result<Filter, Refusal> {
-        let invalid = |why: String| Refusal::invalid(format!("the filter of the link: {why}"));
+        let invalid = |why: String| Refusal::invalid(format!("invalid link filter: {why}"));
         let tags = TagFilter::parse(&config.tags).map_err(|it| invalid(it.to_string()))?;
         let sql = (!config.sql.is_empty()).then(|| Expression::compile(&config.sql));
         let sql = sql.transpose().map_err(|it| invalid(it.to_string()))?;
         match sql.as_ref().and_then(Expression::ignored) {
-            Some(rest) => Err(invalid(format!("{rest:?} follows a complete expression"))),
+            Some(rest) => Err(invalid(format!(
+                "unexpected {rest:?} after a complete expression"
+            ))),
             None => Ok(Filter(tags, sql)),
         }
     }
@@ -185,7 +187,12 @@ impl Link {
                     Err(problem) => (0, Some(problem)),
                 };
                 if let Some(cause) = &problem {
-                    log_limited!(warn, link = self.config.name, cause, "a link is incomplete");
+                    log_limited!(
+                        warn,
+                        link = self.config.name,
+                        cause,
+                        "a link cannot copy all of its topics and queues"
+                    );
                 }
                 *self.error.lock() = problem;
                 while tasks.try_join_next().is_some() {}
@@ -309,7 +316,8 @@ impl Link {
         for (queue, to) in found.queues {
             if queues.len() >= QUEUES_MAX && !queues.contains_key(&queue) {
                 problem = Some(format!(
-                    "{queue} is not copied: a link has at most {QUEUES_MAX} queues in one broker group"
+                    "{queue} is not copied: a link has at most {QUEUES_MAX} queues in one broker \
+                     group"
                 ));
                 continue;
             }

@@ -214,10 +214,21 @@ impl QueueTask {
         let old = self.reader.cursor();
         if cursor.skipped > old.skipped {
             let (from, to) = (cursor.skipped_from, cursor.skipped_to);
-            tracing::warn!(link = name, %queue, from, to, "the source has deleted messages that a link had not copied");
+            tracing::warn!(
+                link = name,
+                %queue,
+                from,
+                to,
+                "the source deleted messages before a link copied them"
+            );
         }
         if cursor.diverged && !old.diverged {
-            tracing::error!(link = name, %queue, offset = cursor.next, "a link's source was rewound; the queue waits for resetLink");
+            tracing::error!(
+                link = name,
+                %queue,
+                offset = cursor.next,
+                "a link's source was rewound; the queue is stopped until mqadmin resetLink is run"
+            );
         }
         self.reader.stored(cursor);
         // Under the gate, because a reset begins from this cursor.

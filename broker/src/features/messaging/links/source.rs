@@ -54,11 +54,12 @@ pub(super) struct Source {
 fn rejection(address: &str, response: &RemotingCommand) -> String {
     let remark = response.remark.as_deref().unwrap_or_default();
     let remark = String::from_iter(remark.chars().take(REMARK_MAX));
-    format!("{address} responds with code {}: {remark}", response.code)
+    format!("{address} responded with code {}: {remark}", response.code)
 }
 
 fn offset(value: i64) -> Result<u64, String> {
-    u64::try_from(value).map_err(|_negative| format!("the source responds with the offset {value}"))
+    u64::try_from(value)
+        .map_err(|_negative| format!("the source responded with the invalid offset {value}"))
 }
 
 pub(super) fn no_leader(broker: &str) -> String {

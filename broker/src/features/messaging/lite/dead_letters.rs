@@ -38,7 +38,7 @@ impl Dead {
                 warn,
                 group,
                 remark,
-                "dead letter not stored; its message stays open"
+                "cannot store a dead letter; the message stays unacknowledged"
             );
         }
         if let Some((reply, place)) = self.reply.take() {

@@ -185,7 +185,10 @@ impl Lites {
         let all = Arc::clone(&self.shared.request_bytes);
         let permit = all.try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         permit.map_err(|_full| {
-            let text = format!("requests of lite consumers take {REQUEST_BYTES_MAX} bytes already");
+            let text = format!(
+                "requests of lite consumers have reached their memory limit of {REQUEST_BYTES_MAX} \
+                 bytes"
+            );
             Refusal::new(code, text)
         })
     }
@@ -196,7 +199,9 @@ impl Lites {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(deposed()),
             Err(mpsc::error::TrySendError::Full(_)) => {
-                let text = format!("{MAILBOX_MAX} requests for topic {topic} are waiting already");
+                let text = format!(
+                    "too many queued requests for topic {topic}; the limit is {MAILBOX_MAX}"
+                );
                 Err(Refusal::new(response::SYSTEM_BUSY, text))
             }
         }

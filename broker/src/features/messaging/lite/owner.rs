@@ -89,7 +89,12 @@ impl Owner {
                 Err(refusal) => {
                     if !refusal.ask_leader {
                         let topic = &*self.topic;
-                        log_limited!(warn, topic, refusal.remark, "lite topics are not served");
+                        log_limited!(
+                            warn,
+                            topic,
+                            refusal.remark,
+                            "cannot serve the lite topics of a parent topic"
+                        );
                     }
                     desk.fail(&refusal);
                     self.mailbox.status.lock().fault = Some(refusal.remark);

@@ -293,7 +293,7 @@ impl Lites {
         check_length("the body", request.body.len(), BODY_BYTES_MAX)?;
         let body = LiteRenewals::from_json(&request.body.to_bytes());
         let all = body
-            .map_err(|error| Refusal::invalid(format!("receipts: {error}")))?
+            .map_err(|error| Refusal::invalid(format!("malformed receipts: {error}")))?
             .receipts;
         if all.len() > RECEIPTS_MAX {
             let text = format!(

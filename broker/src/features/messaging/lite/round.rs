@@ -320,7 +320,8 @@ impl Desk {
         match self.lites.bound(group, &self.topic) {
             Ok(_) if !parent.has_room_for(group) => {
                 let text = format!(
-                    "topic {} has its limit of {GROUPS_MAX} lite groups; delete unused ones",
+                    "topic {} has reached its limit of {GROUPS_MAX} lite groups; delete unused \
+                     ones",
                     self.topic
                 );
                 Ok(Err(Refusal::new(response::NO_PERMISSION, text)))
@@ -455,7 +456,7 @@ impl Desk {
             return Status::default();
         };
         let groups = parent.group_names().into_iter();
-        let stalled = || "its next message cannot be read; it waits for a repair or the archive";
+        let stalled = || "its next message cannot be read; waiting for a repair or the archive";
         Status {
             counts: parent.counts(),
             groups: Vec::from_iter(groups.map(|it| (it.clone(), parent.counts_of(&it)))),

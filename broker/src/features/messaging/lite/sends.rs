@@ -55,8 +55,8 @@ impl Lites {
             let head = view.as_mut().map(|it| it.head(name)).transpose()?;
             if head.flatten().is_none() {
                 let text = format!(
-                    "lite topic {name} cannot be created: the broker group has its limit of {} \
-                     (maxLmqConsumeQueueNum); set {} on topic {topic}, or add a broker group",
+                    "lite topic {name} cannot be created: the broker group has reached its limit \
+                     of {} (maxLmqConsumeQueueNum); set {} on topic {topic}, or add a broker group",
                     self.config.topics_max,
                     lite::EXPIRATION
                 );

@@ -29,17 +29,22 @@ pub(super) const NAME_BYTES: usize = 160;
 pub(super) fn rejection(why: Rejection, config: &LiteConfig) -> Refusal {
     let text = match why {
         Rejection::Wildcard => {
-            let text = format!("a group with {WILDCARD} receives all lite topics, and names none");
+            let text = format!(
+                "a consumer group with {WILDCARD} receives all lite topics, and cannot subscribe \
+                 to individual ones"
+            );
             return Refusal::new(response::ILLEGAL_OPERATION, text);
         }
         Rejection::ClientQuota(count) => {
             format!("the client has {count} subscriptions, which exceeds its {CLIENT_QUOTA}")
         }
         Rejection::Subscriptions => format!(
-            "the broker group has maxLiteSubscriptionCount = {} subscriptions",
+            "the broker group has reached maxLiteSubscriptionCount = {} subscriptions",
             config.subscriptions_max
         ),
-        Rejection::Clients(count) => format!("the consumer group has its limit of {count} clients"),
+        Rejection::Clients(count) => {
+            format!("the consumer group has reached its limit of {count} clients")
+        }
     };
     let text = format!("lite subscription quota exceeded: {text}");
     Refusal::new(response::LITE_SUBSCRIPTION_QUOTA_EXCEEDED, text)
@@ -89,7 +94,8 @@ impl Lites {
             ));
         }
         let body = LiteSubscriptionCtlRequestBody::from_json(&request.body.to_bytes());
-        let body = body.map_err(|error| Refusal::invalid(format!("subscriptionSet: {error}")))?;
+        let body =
+            body.map_err(|error| Refusal::invalid(format!("malformed subscriptionSet: {error}")))?;
         if !(1..=ENTRIES_MAX).contains(&body.subscription_set.len()) {
             let text = format!("subscriptionSet needs 1 to {ENTRIES_MAX} entries");
             return Err(Refusal::new(response::ILLEGAL_OPERATION, text));

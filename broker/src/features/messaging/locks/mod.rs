@@ -90,7 +90,7 @@ impl LockTable {
         let mut used = Usage::default();
         for (key, owner) in rows {
             let Some((group, queue)) = queue_of(key) else {
-                tracing::error!(key, "a lock that belongs to no queue");
+                tracing::error!(key, "ignoring a queue lock with a malformed key");
                 continue;
             };
             let lock = Lock {
@@ -275,7 +275,8 @@ fn queue_of(key: &str) -> Option<(&str, MessageQueue)> {
 fn check_name(what: &str, name: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_MAX || name.contains(BETWEEN) {
         return Err(Refusal::invalid(format!(
-            "a lock's {what} is empty, longer than {NAME_MAX} bytes, or contains the character 1"
+            "a lock's {what} is empty, longer than {NAME_MAX} bytes, or contains the character \
+             U+0001"
         )));
     }
     Ok(())
@@ -402,7 +403,10 @@ impl Locks {
             };
             let is_last = marked.len() < BATCH_MAX;
             if let Err(refusal) = self.free(term, marked).await {
-                tracing::debug!(remark = refusal.remark, "locks not freed yet");
+                tracing::debug!(
+                    remark = refusal.remark,
+                    "cannot release expired queue locks; retrying"
+                );
                 return;
             }
             if is_last {
@@ -498,7 +502,7 @@ impl LeaderService for Locks {
 }
 
 fn not_leader() -> Refusal {
-    Refusal::not_leader("this member does not lead any more; nothing was done, try again")
+    Refusal::not_leader("this member is no longer the leader; nothing was done, try again")
 }
 
 #[cfg(test)]

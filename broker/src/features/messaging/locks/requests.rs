@@ -27,5 +27,5 @@ impl Locks {
 
 fn claim(request: &RemotingCommand) -> Result<LockBatchRequestBody, Refusal> {
     LockBatchRequestBody::from_json(&request.body.to_bytes())
-        .map_err(|error| Refusal::error(format!("queues to lock: {error}")))
+        .map_err(|error| Refusal::error(format!("malformed lock request: {error}")))
 }

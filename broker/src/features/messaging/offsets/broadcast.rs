@@ -23,8 +23,8 @@ pub(super) fn consumers(clients: &Clients, name: &str) -> Result<Vec<Session>, R
     let obeys = |language| is_push && matches!(language, LanguageCode::JAVA | LanguageCode::GO);
     if let Some(deaf) = members.iter().find(|member| !obeys(member.language)) {
         return Err(Refusal::error(format!(
-            "group {name} is broadcasting, and its consumer {} keeps its offsets itself. Only Java \
-             and Go push consumers can be reset together; nothing was done",
+            "group {name} is broadcasting, and its consumer {} stores its offsets locally; only \
+             Java and Go push consumers can be reset together; nothing was done",
             deaf.client_id
         )));
     }

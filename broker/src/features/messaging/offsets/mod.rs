@@ -207,12 +207,12 @@ impl Offsets {
                     queue_id,
                     offset,
                     known,
-                    "offset behind the known one is not saved"
+                    "ignoring an offset commit below the current offset"
                 );
                 Ok(())
             }
             Saved::Full => Err(Refusal::busy(format!(
-                "more than {WAITING_MAX} consumer offsets wait to be saved"
+                "more than {WAITING_MAX} consumer offset commits are pending"
             ))),
         }
     }
@@ -295,7 +295,7 @@ impl Offsets {
             // The offset may be in the log although this member does not lead any more.
             Err(refusal) if refusal.ask_leader => Err(Refusal {
                 ask_leader: true,
-                ..Refusal::error("outcome unknown: another member leads now")
+                ..Refusal::error("outcome unknown: the leader has changed")
             }),
             Err(refusal) => Err(refusal),
         }
@@ -331,7 +331,7 @@ impl Offsets {
                 }
                 rewound |= rewinds;
                 if !role.serving || settled.changed().await.is_err() {
-                    return Err(Refusal::not_leader("another member leads"));
+                    return Err(Refusal::not_leader("this member is no longer the leader"));
                 }
             }
         };
@@ -382,7 +382,7 @@ impl Offsets {
             && state.queue_bounds(&header.topic, header.queue_id).max == 0
         {
             return Err(Refusal::error(format!(
-                "queueId = {} is outside of topic {}: 0 to {}",
+                "queueId = {} is out of range for topic {}: 0 to {}",
                 header.queue_id,
                 header.topic,
                 queues.saturating_sub(1)
@@ -523,7 +523,11 @@ impl Offsets {
                     self.settled.send_replace(());
                 }
                 Err(error) => {
-                    tracing::debug!(%error, rows = batch.len(), "consumer offsets not saved yet");
+                    tracing::debug!(
+                        %error,
+                        rows = batch.len(),
+                        "cannot commit consumer offsets; retrying"
+                    );
                     return;
                 }
             }
@@ -537,7 +541,7 @@ fn check_range(offset: i64, max: u64) -> Result<(), Refusal> {
     match u64::try_from(offset) {
         Ok(offset) if offset <= max => Ok(()),
         _ => Err(Refusal::invalid(format!(
-            "commitOffset = {offset} is outside of the queue: 0 to {max}"
+            "commitOffset = {offset} is out of range for the queue: 0 to {max}"
         ))),
     }
 }

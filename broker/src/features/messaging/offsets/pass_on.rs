@@ -48,7 +48,7 @@ impl Offsets {
         tracing::debug!(
             count,
             passed,
-            "consumer offsets not saved yet go to the next leader"
+            "forwarded pending offset commits to the next leader"
         );
     }
 

@@ -135,8 +135,8 @@ impl Offsets {
         };
         if bound_topic(&group) == Some(&header.topic) {
             return Err(Refusal::invalid(format!(
-                "group {} has an offset in each lite topic, and none to reset: subscribe with an \
-                 offset option, or delete and recreate the group to start all of them over",
+                "group {} has an offset per lite topic, and these cannot be reset: subscribe with \
+                 an offset option, or delete and recreate the group to discard all of them",
                 header.group
             )));
         }
@@ -145,7 +145,7 @@ impl Offsets {
             one if one < topic.read_queue_nums => one..one + 1,
             none => {
                 return Err(Refusal::invalid(format!(
-                    "queueId = {none} is outside of topic {}: 0 to {}",
+                    "queueId = {none} is out of range for topic {}: 0 to {}",
                     header.topic,
                     topic.read_queue_nums - 1
                 )));
@@ -266,7 +266,7 @@ impl Offsets {
     {
         let writing = Arc::clone(&self.resets.writing).lock_owned();
         let writing = timeout(DONE_WITHIN, writing).await.map_err(|_elapsed| {
-            Refusal::busy("other offsets are being reset; nothing was done, try again")
+            Refusal::busy("another offset reset is in progress; nothing was done, try again")
         })?;
         let (tell, outcome) = oneshot::channel();
         let this = Arc::clone(self);
@@ -323,7 +323,7 @@ impl Offsets {
                         topic = %key.topic,
                         queue_id = key.queue_id,
                         offset,
-                        "consumer group sent to another offset"
+                        "resetting a consumer offset"
                     );
                     let before = self.pending_offsets.lock().get(&key).max(stored);
                     (key, offset, before)
@@ -427,7 +427,10 @@ impl Offsets {
                 rows.remove(&key);
             }),
             Err(error) => {
-                tracing::debug!(%error, "a reset offset has not ended yet");
+                tracing::debug!(
+                    %error,
+                    "cannot complete an offset reset; retrying at the next pull"
+                );
                 // The next pull tries again.
                 self.resets.change(|rows| {
                     if let Some(reset) = rows.get_mut(&key) {
@@ -478,7 +481,7 @@ impl Offsets {
             let rows = match self.group.store().state.rows(table::RESETS, &from, CHUNK) {
                 Ok(rows) => rows,
                 Err(error) => {
-                    tracing::warn!(%error, "reset offsets cannot be read");
+                    tracing::warn!(%error, "cannot read the pending offset resets");
                     return old;
                 }
             };

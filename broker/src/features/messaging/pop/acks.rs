@@ -41,10 +41,10 @@ pub(crate) fn invisible_time(ms: i64, min: i64) -> Result<u32, Refusal> {
 /// What is wrong with a receipt handle, as the end of a sentence.
 pub(crate) fn handle_fault(error: HandleError) -> &'static str {
     match error {
-        HandleError::Unknown => "was not given out to this group, or its offsets were reset",
+        HandleError::Unknown => "was not issued to this group, or its offsets were reset",
         HandleError::Outdated => "is outdated: the message was delivered again",
         HandleError::Expired => "has expired: the message's invisible time is over",
-        HandleError::Closed => "is of a message that is acknowledged or a dead letter",
+        HandleError::Closed => "belongs to a message that is already acknowledged or dead-lettered",
     }
 }
 
@@ -212,14 +212,16 @@ impl Pops {
 fn batches(request: &RemotingCommand) -> Result<Vec<(BatchAck, Receipts)>, Refusal> {
     let too_large = || {
         Refusal::invalid(format!(
-            "a batch may have {BATCH_MAX} entries, {BATCH_MAX} messages and {BATCH_BYTES_MAX} bytes"
+            "a batch may have at most {BATCH_MAX} entries, {BATCH_MAX} messages and \
+             {BATCH_BYTES_MAX} bytes"
         ))
     };
     if request.body.len() > BATCH_BYTES_MAX {
         return Err(too_large());
     }
     let body = BatchAckMessageRequestBody::from_json(&request.body.to_bytes());
-    let body = body.map_err(|error| Refusal::invalid(format!("batch of acks: {error}")))?;
+    let body =
+        body.map_err(|error| Refusal::invalid(format!("malformed batch of acks: {error}")))?;
     if body.acks.is_empty() {
         return Err(Refusal::new(response::NO_MESSAGE, "the batch has no acks"));
     }
@@ -228,7 +230,7 @@ fn batches(request: &RemotingCommand) -> Result<Vec<(BatchAck, Receipts)>, Refus
         let offsets = || {
             batch
                 .offsets()
-                .ok_or_else(|| malformed("its bit set or offset"))
+                .ok_or_else(|| malformed("invalid bit set or offset"))
         };
         let count = offsets()?.take(left + 1).count().max(1);
         left = left.checked_sub(count).ok_or_else(too_large)?;

@@ -44,7 +44,8 @@ impl Pops {
     /// Handles `SET_MESSAGE_REQUEST_MODE` (401).
     pub(crate) async fn set_mode(&self, request: &RemotingCommand) -> Outcome {
         let mode = Mode::from_json(&request.body.to_bytes());
-        let mode = mode.map_err(|error| Refusal::invalid(format!("request mode: {error}")))?;
+        let mode =
+            mode.map_err(|error| Refusal::invalid(format!("malformed request mode: {error}")))?;
         let (group, topic) = (&mode.consumer_group, &mode.topic);
         self.check_level()?;
         if name::is_retry_topic(topic) {
@@ -56,7 +57,9 @@ impl Pops {
             .ok_or_else(|| Refusal::no_topic(topic))?;
         self.subscriptions.group_for(group, topic).await?;
         if self.stored_mode(group, topic)?.is_none() && self.modes()?.len() >= MODES_MAX {
-            let text = format!("{MODES_MAX} request modes are set; use defaultMessageRequestMode");
+            let text = format!(
+                "the limit of {MODES_MAX} request modes is reached; use defaultMessageRequestMode"
+            );
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
         let writes = vec![Write::put(
@@ -88,7 +91,8 @@ impl Pops {
         cluster: &TopicPropagation,
     ) -> Outcome {
         let asked = QueryAssignmentRequestBody::from_json(&request.body.to_bytes());
-        let asked = asked.map_err(|error| Refusal::invalid(format!("assignment: {error}")))?;
+        let asked = asked
+            .map_err(|error| Refusal::invalid(format!("malformed assignment request: {error}")))?;
         let (group, topic) = (&asked.consumer_group, &asked.topic);
         let (mut mode, mut shared) = {
             let config = self.config.get();

@@ -104,7 +104,7 @@ impl Owner {
                 warn,
                 group,
                 remark,
-                "dead letter not stored; its message stays open"
+                "cannot store a dead letter; the message stays unacknowledged"
             );
         }
         for reply in replies {

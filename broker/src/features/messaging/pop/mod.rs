@@ -154,7 +154,9 @@ impl Pops {
     fn send(self: &Arc<Self>, group: &str, topic: &str, job: Job) -> Result<(), Refusal> {
         let deliver = |mailbox: &Mailbox, job| {
             mailbox.jobs.try_send(job).map_err(|_full| {
-                let text = format!("{MAILBOX_MAX} requests of group {group} are waiting already");
+                let text = format!(
+                    "too many queued requests for group {group}; the limit is {MAILBOX_MAX}"
+                );
                 Refusal::new(response::SYSTEM_BUSY, text)
             })
         };
@@ -172,7 +174,9 @@ impl Pops {
             return deliver(mailbox, job);
         }
         if owners.mailboxes.count() >= SUBSCRIPTIONS_MAX {
-            let text = format!("{SUBSCRIPTIONS_MAX} subscriptions pop already; add a broker group");
+            let text = format!(
+                "the limit of {SUBSCRIPTIONS_MAX} POP subscriptions is reached; add a broker group"
+            );
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
         let (jobs, inbox) = mpsc::channel(MAILBOX_MAX);
@@ -374,7 +378,7 @@ impl Owners {
 
 /// Every request of POP may be repeated at the next leader.
 pub(crate) fn deposed() -> Refusal {
-    Refusal::not_leader("another member leads")
+    Refusal::not_leader("this member is no longer the leader")
 }
 
 /// Waits for an owner's reply, for `held` longer than a step may take.
@@ -397,7 +401,7 @@ pub(crate) async fn changed<T>(reply: oneshot::Receiver<Result<T, Refusal>>) -> 
     outcome.map_err(|refusal| match refusal.ask_leader {
         true => Refusal {
             ask_leader: true,
-            ..Refusal::error("outcome unknown: another member leads now")
+            ..Refusal::error("outcome unknown: the leader has changed")
         },
         false => refusal,
     })

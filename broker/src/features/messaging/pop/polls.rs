@@ -96,7 +96,10 @@ impl Owner {
                 has_notified |= poll.is_notification && polled.is_ready;
                 round.pops.push((poll, polled));
             } else if kept.len() >= HELD_MAX {
-                let text = format!("{HELD_MAX} long polls of group {} are held", self.group);
+                let text = format!(
+                    "group {} has reached its limit of {HELD_MAX} long polls",
+                    self.group
+                );
                 let full = Refusal::new(response::POLLING_FULL, text);
                 drop(poll.reply.send(Err(full)));
             } else {
@@ -141,8 +144,8 @@ impl Owner {
                 warn,
                 group = &*self.group,
                 topic = &*self.topic,
-                "only retries are popped until messages are acknowledged: a subscription may have \
-                 {OPEN_MAX} open ones, a broker group {OPEN_TOTAL_MAX}"
+                "too many unacknowledged messages, so only retries are popped; the limits are \
+                 {OPEN_MAX} per subscription and {OPEN_TOTAL_MAX} per broker group"
             );
         }
         let mut pop = Pop {

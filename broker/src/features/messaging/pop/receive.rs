@@ -123,7 +123,8 @@ impl Pops {
                 warn,
                 group,
                 topic,
-                "a consumer group pops a FIFO topic out of order; use mqadmin updateSubGroup -o true"
+                "a consumer group pops a FIFO topic without ordering; use mqadmin updateSubGroup \
+                 -o true"
             );
         }
         Ok(known)
@@ -233,7 +234,8 @@ impl Pops {
             .poll_bytes
             .try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
         let _room = room.map_err(|_full| {
-            let text = format!("long polls take their limit of {POLL_BYTES_MAX} bytes");
+            let text =
+                format!("long polls have reached their memory limit of {POLL_BYTES_MAX} bytes");
             Refusal::new(response::POLLING_FULL, text)
         })?;
         let (count, invisible_ms) = (count(header.max_msg_nums)?, header.invisible_time);

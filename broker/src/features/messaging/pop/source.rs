@@ -220,7 +220,7 @@ impl Source for Stored<'_> {
                 topic = self.topic,
                 queue,
                 error,
-                "queue not readable"
+                "cannot read a queue"
             );
         }
         if queue < RETRY_QUEUES

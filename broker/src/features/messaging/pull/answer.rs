@@ -27,7 +27,7 @@ impl PullProcessor {
             Ok(reading) => reading,
             Err(error) => {
                 let (topic, queue_id) = (&pull.topic, pull.header.queue_id);
-                log_limited!(error, %topic, queue_id, error, "queue not readable");
+                log_limited!(error, %topic, queue_id, error, "cannot read a queue");
                 return self.wait_for_repair(pull, error);
             }
         };

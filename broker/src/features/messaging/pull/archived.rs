@@ -96,7 +96,14 @@ impl PullProcessor {
             {
                 Ok(place) => place,
                 Err(error) => {
-                    log_limited!(error, %topic, queue_id, offset, %error, "archive not readable");
+                    log_limited!(
+                        error,
+                        %topic,
+                        queue_id,
+                        offset,
+                        %error,
+                        "cannot read from the archive"
+                    );
                     return pull.pending.refuse(Refusal::error(error.to_string()));
                 }
             };

@@ -19,7 +19,7 @@ pub(crate) fn farewell(request: &RemotingCommand) -> Option<RemotingCommand> {
         return None;
     }
     let pull = PullMessageRequestHeader::decode(&request.ext_fields).ok()?;
-    let remark = "this connection is closed: ask again";
+    let remark = "this connection is closing; retry the pull";
     Some(pull_again(pull.queue_offset, remark))
 }
 

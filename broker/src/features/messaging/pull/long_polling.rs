@@ -134,7 +134,7 @@ impl PullProcessor {
         // The next pull waits for fresh rules, whereas an error would pause the consumer for 3 s.
         if self.clients.guard.is_outdated() {
             let offset = pull.header.queue_offset;
-            let again = pull_again(offset, "rules are outdated");
+            let again = pull_again(offset, "the access rules are outdated");
             pull.pending.answer(again);
             return None;
         }

@@ -133,7 +133,7 @@ impl PullProcessor {
     /// Request 46: before it starts, a client asks whether its subscription can be served.
     pub(crate) fn check_config(&self, pending: &PendingRequest) -> Outcome {
         let body = CheckClientRequestBody::from_json(&pending.request.body.to_bytes())
-            .map_err(|error| Refusal::error(format!("client configuration: {error}")))?;
+            .map_err(|error| Refusal::error(format!("malformed client configuration: {error}")))?;
         let subscription = body.subscription_data;
         if let Some(subscription) = subscription.filter(|wanted| !wanted.is_tag_type()) {
             let (kind, text) = (&subscription.expression_type, &subscription.sub_string);
@@ -191,7 +191,10 @@ impl PullProcessor {
                 if refusal.code == response::NO_PERMISSION {
                     return pending.refuse(refusal);
                 }
-                tracing::debug!(remark = refusal.remark, "group of a pull not made yet");
+                tracing::debug!(
+                    remark = refusal.remark,
+                    "cannot auto-create the consumer group of a pull"
+                );
             }
             processor.start(pending, header, Some(Arc::new(made)), role, false);
         });
@@ -219,7 +222,7 @@ impl PullProcessor {
                     group = header.consumer_group,
                     code = refusal.refusal.code,
                     remark = refusal.refusal.remark,
-                    "pull refused"
+                    "pull rejected"
                 );
                 pending.answer(refusal.into_response());
                 return None;

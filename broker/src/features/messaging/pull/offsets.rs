@@ -49,7 +49,10 @@ impl PullProcessor {
             if refusal.code == response::NO_PERMISSION {
                 return Err(refusal);
             }
-            tracing::debug!(remark = refusal.remark, "offset of a pull not saved");
+            tracing::debug!(
+                remark = refusal.remark,
+                "cannot commit the offset of a pull"
+            );
         }
         Ok(())
     }
@@ -81,7 +84,7 @@ impl PullProcessor {
         let (members, client) = (self.group.clone(), self.group.local_addr());
         self.runtime.spawn(async move {
             if let Err(error) = members.forward(request, client, SAVE_TIMEOUT).await {
-                tracing::debug!(%error, "offset of a pull not saved");
+                tracing::debug!(%error, "cannot commit the offset of a pull");
             }
         });
     }

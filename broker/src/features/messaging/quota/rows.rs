@@ -68,7 +68,7 @@ impl Quotas {
                 "access control is off, so requests have no user"
             }
             Subject::User(name) if name != EACH_USER && name.ends_with('*') => {
-                "there are no patterns; name one user, or use User:* for each user"
+                "patterns are not supported; name one user, or use User:* for each user"
             }
             Subject::Group(_) | Subject::Subscription(..) if limits_sends => {
                 "a consumer group has only receive rates"

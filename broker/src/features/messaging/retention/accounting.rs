@@ -83,7 +83,7 @@ impl Retention {
         let warning = self.config.get().options.warning;
         let reserved = blocking(&self.group, move |store| store.maintain_reserve(warning));
         if let Err(error) = reserved.await {
-            tracing::debug!(%error, "reserve file not updated");
+            tracing::debug!(%error, "cannot update the disk reserve file");
         }
         let log = &self.group.store().log;
         let start = log.min_position();

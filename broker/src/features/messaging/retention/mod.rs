@@ -118,8 +118,8 @@ impl Retention {
                         take_one(&self.manual_rounds);
                     }
                 }
-                Ok(Err(error)) => tracing::warn!(%error, "retention cannot look at the log"),
-                Err(error) => tracing::warn!(%error, "retention cannot look at the log"),
+                Ok(Err(error)) => tracing::warn!(%error, "retention cannot inspect the commit log"),
+                Err(error) => tracing::warn!(%error, "retention cannot inspect the commit log"),
             }
             self.pause().await;
         }
@@ -252,7 +252,7 @@ impl Retention {
                 segments = trim.ends.len(),
                 bytes = trim.bytes,
                 leads = look.leads,
-                "the beginning of the log is to go"
+                "trimming the commit log"
             );
         }
         // One segment at a time: a file system that removes many large files at once delays everything else that uses it.
@@ -260,7 +260,7 @@ impl Retention {
             // A follower asks the leader for the trim, as the follower's disk may be smaller or fuller than the leader's.
             if let Err(error) = self.group.trim(*end).await {
                 // The next round starts from what has been applied.
-                tracing::info!(%error, position = end, "log not trimmed yet");
+                tracing::info!(%error, position = end, "cannot trim the commit log; retrying");
                 sleep(4 * TICK).await;
                 return;
             }
@@ -308,8 +308,8 @@ impl Retention {
         let why = log.full();
         let mut known = self.full.lock();
         match (&*known, &why) {
-            (None, Some(why)) => tracing::error!("sends are refused: {why}"),
-            (Some(_), None) => tracing::info!("the disk has room again, sends are accepted"),
+            (None, Some(why)) => tracing::error!("sends are rejected: {why}"),
+            (Some(_), None) => tracing::info!("disk space is available again; sends are accepted"),
             _ => {}
         }
         *known = why;
@@ -319,8 +319,9 @@ impl Retention {
         let before = std::mem::replace(&mut *self.nothing_to_trim.lock(), is_helpless);
         if is_helpless && !before {
             tracing::warn!(
-                "disk space will be full soon, and no segment of the log may go \
-                 (fileReservedTime, diskMaxUsedSpaceRatio, cleanFileForciblyEnable)"
+                "disk space will be full soon, and no commit log segment can be deleted; add disk \
+                 space, or check fileReservedTime, diskMaxUsedSpaceRatio and \
+                 cleanFileForciblyEnable"
             );
         }
     }
@@ -371,7 +372,8 @@ fn full_text(store: &Store, disks: &Disks, options: &RetentionOptions) -> Option
         let used = disk?.used_ratio();
         (used > options.warning).then(|| {
             format!(
-                "the disk of the {what} {} is {:.1} % used, limit {:.0} % (diskSpaceWarningLevelRatio)",
+                "the disk of the {what} {} is {:.1} % used, limit {:.0} % \
+                 (diskSpaceWarningLevelRatio)",
                 folder.display(),
                 used * 100.0,
                 options.warning * 100.0

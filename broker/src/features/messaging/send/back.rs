@@ -167,7 +167,11 @@ impl SendProcessor {
     async fn made(&self, name: &str, change: Change) -> Result<Arc<TopicConfig>, Refusal> {
         self.metadata.apply(vec![change]).await?;
         let made = self.lookup.topic(name);
-        made.ok_or_else(|| Refusal::error(format!("topic[{name}] was made and is gone again")))
+        made.ok_or_else(|| {
+            Refusal::error(format!(
+                "topic[{name}] was deleted right after it was auto-created"
+            ))
+        })
     }
 }
 
@@ -180,7 +184,8 @@ fn check_consumed(record: &RecordRef<'_>, group: &str) -> Result<(), Refusal> {
     let of_group = topic.strip_prefix(name::RETRY_TOPIC_PREFIX);
     if NOT_CONSUMED.contains(&topic) || of_group.is_some_and(|of| of != group) {
         return Err(Refusal::error(format!(
-            "group {group} cannot give back a message of topic {topic}: it was not given to it"
+            "group {group} cannot send back a message of topic {topic}: it was not delivered to \
+             this group"
         )));
     }
     Ok(())

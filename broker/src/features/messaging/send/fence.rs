@@ -39,7 +39,7 @@ impl SendProcessor {
             .get(layout::FIELD)
             .is_some_and(|it| it != number);
         (is_stale || place.queue_id >= place.topic.write_queue_nums)
-            .then(|| self.with_layout(&place.topic.topic_name, "has other queues now"))
+            .then(|| self.with_layout(&place.topic.topic_name, "has a new queue layout"))
     }
 
     fn with_layout(&self, topic: &str, why: &str) -> RemotingCommand {
@@ -71,7 +71,7 @@ impl SendProcessor {
             .is_some_and(|(then, now)| then < now);
         match has_switched || self.lifecycle.check_unsealed().is_err() {
             true => Err(Refusal::error(
-                "outcome unknown: the queue was closed meanwhile; send again",
+                "outcome unknown: the queue was closed during the send; send again",
             )),
             false => Ok(()),
         }

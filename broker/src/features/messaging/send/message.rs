@@ -235,7 +235,7 @@ fn refuse_waiting(
     now_ms: i64,
 ) -> Result<(), Refusal> {
     if is_half(header, given) {
-        let text = "a batch cannot be part of a transaction, and property TRAN_MSG is set";
+        let text = "a batch cannot be part of a transaction, but property TRAN_MSG is set";
         return Err(Refusal::illegal(text));
     }
     due::refuse_any(given, "a batch", now_ms)
@@ -354,7 +354,8 @@ fn append(
 ) -> Result<(), Refusal> {
     if text.len() > properties::PROPERTIES_MAX {
         return Err(Refusal::illegal(format!(
-            "the message properties have {} bytes with those the broker adds, the limit is {}",
+            "the message properties have {} bytes including those that the broker adds, the limit \
+             is {}",
             text.len(),
             properties::PROPERTIES_MAX
         ))

@@ -212,10 +212,13 @@ impl SendProcessor {
 
     fn make_topic(self: &Arc<Self>, pending: PendingRequest, topic: TopicConfig, tried: Tried) {
         if tried.topics_made >= TOPICS_MADE_MAX {
-            let text = format!("topic[{}] was made and is gone again", topic.topic_name);
+            let text = format!(
+                "topic[{}] was deleted right after it was auto-created",
+                topic.topic_name
+            );
             return self.refuse(pending, Refusal::error(text));
         }
-        tracing::info!(topic = topic.topic_name, client = %pending.client(), "a send makes a topic");
+        tracing::info!(topic = topic.topic_name, client = %pending.client(), "auto-creating topic");
         let processor = Arc::clone(self);
         self.runtime.spawn(async move {
             match processor.create_topic(&topic).await {
@@ -503,7 +506,12 @@ impl SendProcessor {
         if refusal.code != response::SERVICE_NOT_AVAILABLE {
             self.stats.put_failed();
         }
-        tracing::debug!(client = %pending.client(), code = refusal.code, remark = refusal.remark, "send refused");
+        tracing::debug!(
+            client = %pending.client(),
+            code = refusal.code,
+            remark = refusal.remark,
+            "send rejected"
+        );
         pending.answer(self.attach_trace(refusal.into_response()));
     }
 }

@@ -42,7 +42,7 @@ impl SendProcessor {
     pub(crate) async fn resent(&self, request: &RemotingCommand) -> Outcome {
         check_length("the list of positions", request.body.len(), QUERY_BYTES_MAX)?;
         let positions: Vec<u64> = from_json(&request.body.to_bytes())
-            .map_err(|error| Refusal::invalid(format!("positions: {error}")))?;
+            .map_err(|error| Refusal::invalid(format!("malformed positions: {error}")))?;
         let topic = request
             .ext_fields
             .get("topic")

@@ -70,7 +70,7 @@ impl Expressions {
     pub(crate) fn compile(&self, kind: &str, text: &str) -> Result<Arc<Expression>, Refusal> {
         if kind != EXPRESSION_SQL92 {
             return Err(Refusal::error(format!(
-                "{}: {EXPRESSION_SQL92} and TAG are known",
+                "{}: the supported types are {EXPRESSION_SQL92} and TAG",
                 no_such_filter(kind)
             ))
             .because(Reason::Filter));
@@ -78,7 +78,7 @@ impl Expressions {
         if !self.enabled {
             let remark = no_such_filter(kind);
             return Err(Refusal::error(format!(
-                "{remark}: enablePropertyFilter=true in the brokers' confs allows it"
+                "{remark}: set enablePropertyFilter=true in each broker's config file"
             ))
             .because(Reason::Filter));
         }
@@ -94,7 +94,7 @@ impl Expressions {
                 warn,
                 expression = text.chars().take(LOGGED_CHARS_MAX).collect::<String>(),
                 ignored,
-                "a consumer's SQL92 expression is complete before its end: the rest is ignored, as by RocketMQ"
+                "ignoring trailing text after a consumer's SQL92 expression, as RocketMQ does"
             );
         }
         let compiled = Arc::new(compiled);

@@ -39,7 +39,7 @@ impl Due {
         if let Some(text) = properties::get(properties, properties::DELAY) {
             let level = text.trim().parse::<i32>().map_err(|_not_a_number| {
                 Refusal::illegal(format!(
-                    "property DELAY = '{text}' is no delay level: 1 to {}",
+                    "property DELAY = '{text}' is not a delay level: 1 to {}",
                     config.levels.len()
                 ))
             })?;
@@ -55,11 +55,11 @@ impl Due {
             return Ok(None);
         };
         if !config.timers {
-            let text = format!("property {name} is set, and timerWheelEnable is false");
+            let text = format!("property {name} is set, but timerWheelEnable is false");
             return Err(Refusal::error(text));
         }
         let number = text.trim().parse::<i64>().map_err(|_not_a_number| {
-            Refusal::illegal(format!("property {name} = '{text}' is no whole number"))
+            Refusal::illegal(format!("property {name} = '{text}' is not an integer"))
         })?;
         let at_ms = match name {
             properties::TIMER_DELAY_SEC => now_ms.saturating_add(number.saturating_mul(1000)),
@@ -69,7 +69,7 @@ impl Due {
         if properties::get(properties, properties::TIMER_DEL_UNIQKEY).is_some() {
             // Stored as any other message, it would be delivered, and the one that it is to take back too.
             return Err(Refusal::illegal(format!(
-                "property {} is not supported: a delayed message is taken back by its recall handle",
+                "property {} is not supported: recall a delayed message with its recall handle",
                 properties::TIMER_DEL_UNIQKEY
             )));
         }
@@ -153,7 +153,7 @@ pub(crate) fn refuse_any(properties: &str, what: &str, now_ms: i64) -> Result<()
     match [properties::DELAY].into_iter().chain(times).find(is_set) {
         Some(name) => Err(Refusal::new(
             response::MESSAGE_ILLEGAL,
-            format!("{what} cannot be delayed, and property {name} is set"),
+            format!("{what} cannot be delayed, but property {name} is set"),
         )),
         None => Ok(()),
     }

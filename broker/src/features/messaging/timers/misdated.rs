@@ -66,7 +66,12 @@ impl Timers {
             if since.elapsed() >= next_after {
                 match self.scan(leadership, elected).await {
                     Ok(shortest) => next_after = shortest,
-                    Err(error) => tracing::debug!(%error, "misdated messages not delivered yet"),
+                    Err(error) => {
+                        tracing::debug!(
+                            %error,
+                            "cannot deliver messages that a wrong clock had postponed; retrying"
+                        )
+                    }
                 }
             }
         }

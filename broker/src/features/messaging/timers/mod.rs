@@ -204,7 +204,10 @@ impl Delivery {
                     Ok(None) => {}
                     // The row stays until the damage is repaired. Messages that are due later do not wait for that.
                     Err(error @ raftmq_store::Error::Corrupt { .. }) => {
-                        tracing::debug!(%error, "a delayed message is damaged");
+                        tracing::debug!(
+                            %error,
+                            "a delayed message is corrupt; waiting for its repair"
+                        );
                         continue;
                     }
                     Err(error) => return Err(error),
@@ -232,14 +235,17 @@ fn message(
     let bytes = match queues::copy_of_record(state, place) {
         Ok(bytes) => bytes,
         Err(error @ raftmq_store::Error::NoRecord { .. }) => {
-            tracing::error!(%error, "a delayed message is gone");
+            tracing::error!(
+                %error,
+                "dropping a delayed message that is missing from the commit log"
+            );
             return Ok(None);
         }
         Err(error) => return Err(error),
     };
     let message = to_queue(&bytes, due_of(key).unwrap_or_default(), now_ms, store_host);
     if message.is_none() {
-        tracing::error!(place, "a delayed message names no queue, and is dropped");
+        tracing::error!(place, "dropping a delayed message that has no target queue");
     }
     Ok(message)
 }
@@ -283,7 +289,7 @@ impl LeaderService for Timers {
                     // A topic was deleted meanwhile, so the queue offsets of the step were wrong: the next one gets new ones.
                     Err(ProposeError::Renumber) => continue,
                     Err(error) => {
-                        tracing::debug!(%error, "delayed messages not delivered yet");
+                        tracing::debug!(%error, "cannot deliver delayed messages; retrying");
                         tokio::time::sleep(RETRY_PAUSE).await;
                         continue;
                     }

@@ -100,16 +100,18 @@ impl Timers {
             return illegal("the handle is of another topic");
         }
         if handle.broker_name != self.broker_name {
-            return illegal("the handle is of another broker");
+            return illegal("the handle belongs to another broker group");
         }
         // While the recall holds this lock, no message is being delivered or relocated.
         let waiting = timeout(OUTCOME_WITHIN, self.delivering.clone().read_owned()).await;
         let lock = waiting.map_err(|_elapsed| {
-            Refusal::busy("messages are on their way to their queues; nothing was done, try again")
+            Refusal::busy(
+                "a delivery of delayed messages is in progress; nothing was done, try again",
+            )
         })?;
         let role = *self.group.role().borrow();
         if !role.serving {
-            return Err(Refusal::not_leader("another member leads"));
+            return Err(Refusal::not_leader("this member is no longer the leader"));
         }
         if handle.due_ms <= self.group.clock().now_ms() {
             return illegal("the message's time has come");
@@ -141,7 +143,7 @@ impl Timers {
             applied.map_err(|error| refusal_of(&error))?;
             if has_more {
                 return Err(Refusal::busy(format!(
-                    "{COPIES_MAX} copies of the message are recalled, and there are more: try again"
+                    "{COPIES_MAX} copies of the message were recalled, and more remain; try again"
                 )));
             }
         } else if self
@@ -152,7 +154,7 @@ impl Timers {
             .is_some_and(|id| id.term != role.term)
         {
             // A new leader may have relocated the message during the search.
-            return Err(Refusal::not_leader("another member leads"));
+            return Err(Refusal::not_leader("this member is no longer the leader"));
         } else if may_be_delivered {
             return Err(Refusal::error(
                 "outcome unknown: the message is not pending, and a clock correction may have \

@@ -127,7 +127,11 @@ impl Traces {
             let events = std::mem::take(&mut *self.queue.events.lock());
             for events in events.chunks(BATCH_MAX) {
                 let stored = self.store(events.to_vec()).await.unwrap_or_else(|refusal| {
-                    log_limited!(warn, cause = refusal.remark, "message traces are dropped");
+                    log_limited!(
+                        warn,
+                        cause = refusal.remark,
+                        "cannot store message traces; dropping them"
+                    );
                     0
                 });
                 self.queue.stored.fetch_add(stored, Relaxed);

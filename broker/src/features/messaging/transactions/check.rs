@@ -155,7 +155,7 @@ impl Transactions {
             ..Step::default()
         };
         if let Err(error) = leadership.apply(step).await {
-            tracing::debug!(%error, "transactions not checked");
+            tracing::debug!(%error, "cannot start transaction checks");
             return Vec::new();
         }
         let free = |open: Open| {
@@ -172,7 +172,9 @@ impl Transactions {
         for (half, checks, record) in counted {
             match question(half, checks, &record) {
                 Some((group, question)) => by_group.entry(group).or_default().push(question),
-                None => tracing::error!(half, "a half message that names no queue"),
+                None => {
+                    tracing::error!(half, "cannot check a half message that has no target queue")
+                }
             }
         }
         let mut groups = Vec::new();
@@ -258,7 +260,7 @@ fn read(
     let rows = match state.rows(table::TRANSACTIONS, &from, CHUNK) {
         Ok(rows) => rows,
         Err(error) => {
-            tracing::warn!(%error, "open transactions cannot be read");
+            tracing::warn!(%error, "cannot read the open transactions");
             return (Vec::new(), None);
         }
     };
@@ -269,7 +271,7 @@ fn read(
         let checks = count_of(&row);
         let record = queues::pending_record(state, &row);
         let record =
-            record.inspect_err(|error| tracing::warn!(%error, "a half message cannot be read"));
+            record.inspect_err(|error| tracing::warn!(%error, "cannot read a half message"));
         Some(Open {
             half,
             row,

@@ -58,9 +58,9 @@ impl Transactions {
                     half = open.half,
                     checks = open.checks,
                     topic = TOPIC,
-                    "a transaction without commit or rollback is given up"
+                    "giving up a transaction that was neither committed nor rolled back"
                 ),
-                Err(error) => tracing::debug!(%error, "a transaction is not given up yet"),
+                Err(error) => tracing::debug!(%error, "cannot give up a transaction; retrying"),
             }
         }
     }
@@ -93,7 +93,9 @@ impl Transactions {
         let header: ResumeCheckHalfMessageRequestHeader = header(request)?;
         let id = header.msg_id.unwrap_or_default();
         let (_, offset) = parse_offset_message_id(&id).map_err(|error| {
-            Refusal::error(format!("msgId = '{id}' is no offset message id: {error}"))
+            Refusal::error(format!(
+                "msgId = '{id}' is not an offset message ID: {error}"
+            ))
         })?;
         let state = &self.group.store().state;
         let record = queues::copy_of_record(state, offset).ok();
@@ -123,7 +125,7 @@ impl Transactions {
             writes,
         };
         self.apply(step, claim).await?;
-        tracing::info!(id, "a transaction that was given up is checked again");
+        tracing::info!(id, "resuming checks of a transaction that was given up");
         Ok(RemotingCommand::success())
     }
 }

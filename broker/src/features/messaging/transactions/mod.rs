@@ -128,7 +128,8 @@ impl Transactions {
             sys_flag::TRANSACTION_ROLLBACK_TYPE => false,
             other => {
                 return Err(Refusal::invalid(format!(
-                    "commitOrRollback = {other} is none of 0 (unknown), 8 (commit) and 12 (rollback)"
+                    "commitOrRollback = {other} is not allowed: 0 (unknown), 8 (commit) or 12 \
+                     (rollback)"
                 )));
             }
         };
@@ -152,7 +153,7 @@ impl Transactions {
             Some(row) => queues::pending_record(state, row),
             None => queues::record_at(state, half),
         };
-        let bytes = bytes.map_err(|_gone| not_found("there is no message (any more)"))?;
+        let bytes = bytes.map_err(|_gone| not_found("there is no readable message"))?;
         let record =
             RecordRef::parse(&bytes).map_err(|_malformed| not_found("there is no message"))?;
         if record.topic() != name::TRANS_HALF_TOPIC {
@@ -168,10 +169,12 @@ impl Transactions {
             // gRPC clients see the response, and repeat an end whose response was lost.
             if is_from_front(request) {
                 let confirmed = self.group.confirm_leadership().await;
-                confirmed.map_err(|_deposed| Refusal::not_leader("another member leads"))?;
+                confirmed.map_err(|_deposed| {
+                    Refusal::not_leader("this member is no longer the leader")
+                })?;
                 return Ok(RemotingCommand::success());
             }
-            return Err(not_found("a transaction has ended already"));
+            return Err(not_found("the transaction has already ended"));
         };
         let mut step = Step {
             term: Some(term),
@@ -213,7 +216,7 @@ impl Transactions {
         })?;
         let role = *self.group.role().borrow();
         if !role.serving {
-            return Err(Refusal::not_leader("another member leads"));
+            return Err(Refusal::not_leader("this member is no longer the leader"));
         }
         Ok((claim, role.term))
     }
@@ -259,7 +262,8 @@ impl Transactions {
         checks: Option<u32>,
     ) -> Result<(Messages, Option<Due>), Refusal> {
         let copy = MessageCopy::to_real_queue(*half_message);
-        let mut copy = copy.ok_or_else(|| Refusal::error("the half message names no queue"))?;
+        let mut copy =
+            copy.ok_or_else(|| Refusal::error("the half message has no target queue"))?;
         copy.sys_flag =
             sys_flag::with_transaction_type(copy.sys_flag, sys_flag::TRANSACTION_COMMIT_TYPE);
         copy.half = half;
@@ -310,7 +314,8 @@ fn check_end(
     if !header.from_transaction_check && own_time.is_some() && is_late() {
         return Err(Refusal::new(
             response::ILLEGAL_OPERATION,
-            "the time that the message has for its transaction is over; the producer will be asked",
+            "the transaction's check immunity time has expired; the producer will receive a \
+             transaction check",
         ));
     }
     Ok(())

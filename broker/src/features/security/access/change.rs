@@ -38,7 +38,7 @@ impl AccessRules {
     pub(crate) async fn change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let applied = timeout(APPLIED_WITHIN, self.apply(parse(request)?)).await;
         let version = applied.map_err(|_elapsed| {
-            Refusal::error("outcome unknown: no quorum has acknowledged the change; repeat it")
+            Refusal::error("outcome unknown: no quorum has acknowledged the change; try again")
         })??;
         let confirmed = Peers(&self.group)
             .await_rules(version, ENFORCED_WITHIN)
@@ -55,7 +55,8 @@ impl AccessRules {
     /// Responds once this member enforces the version that the request names.
     pub(crate) async fn await_rules(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let wanted = field(request, VERSION_FIELD).and_then(|text| text.parse::<u64>().ok());
-        let wanted = wanted.ok_or_else(|| Refusal::invalid("the request names no version"))?;
+        let wanted =
+            wanted.ok_or_else(|| Refusal::invalid("the request does not specify a version"))?;
         match timeout(ENFORCED_WITHIN, self.reach(wanted)).await {
             Ok(()) => Ok(self.with_confirmation(RemotingCommand::success())),
             Err(_elapsed) => Err(Refusal::busy("this member has not applied the change yet")),
@@ -163,7 +164,11 @@ fn parse(request: &RemotingCommand) -> Result<Change, Refusal> {
         code::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG => {
             Change::PutWhiteList(raw("globalWhiteAddrs").ok_or_else(|| blank("globalWhiteAddrs"))?)
         }
-        other => return Err(Refusal::error(format!("request {other} changes no rules"))),
+        other => {
+            return Err(Refusal::error(format!(
+                "request code {other} is not an access rule change"
+            )));
+        }
     })
 }
 

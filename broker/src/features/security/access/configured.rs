@@ -33,7 +33,7 @@ impl AccessRules {
                     && let Err(why) = self.store_super(user).await
                 {
                     let user = &user.access_key;
-                    log_limited!(info, user, why, "configured user not stored yet");
+                    log_limited!(info, user, why, "cannot store a configured user; retrying");
                 }
                 sleep(RETRY_PAUSE).await;
             }
@@ -87,7 +87,12 @@ impl LeaderService for AccessRules {
                 match self.apply(Change::StoreMigrated(user.to_owned())).await {
                     Ok(_) => tracing::info!(user, "user stored by the migration from ACL 1.0"),
                     // It stays valid on this member, and the next leader tries again.
-                    Err(it) => log_limited!(warn, user, why = it.remark, "account not migrated"),
+                    Err(it) => log_limited!(
+                        warn,
+                        user,
+                        why = it.remark,
+                        "cannot migrate an ACL 1.0 account"
+                    ),
                 }
             }
         })

@@ -40,7 +40,11 @@ impl AccessRules {
                 list(users.filter_map(|user| user.acl(filter("resourceFilter"))))
             }
             code::GET_BROKER_CLUSTER_ACL_INFO => return Ok(self.versions(&rules)),
-            other => return Err(Refusal::error(format!("request {other} reads no rules"))),
+            other => {
+                return Err(Refusal::error(format!(
+                    "request code {other} is not an access rule query"
+                )));
+            }
         };
         Ok(RemotingCommand::success().with_body(body.unwrap_or_default()))
     }

@@ -70,17 +70,22 @@ pub(super) fn write_timers(page: &mut Page, group: &Group, limit: usize) {
     });
     for (key, count) in largest(counts, limit) {
         let labels = labels_of(&key, |topic| stored_topic(topic));
-        let help = "Messages that wait for their delivery time, counted up to 10,000.";
+        let help = "Pending delayed messages, counted up to 10,000.";
         page.gauge("rocketmq_timing_messages", help, &labels, count);
     }
     for (bound, count) in SNAPSHOT_BOUNDS_S.iter().zip(snapshot) {
         let bound = bound.to_string();
         let labels = [STORAGE[0], STORAGE[1], ("timer_bound_s", bound.as_str())];
-        let help = "Waiting messages by the time until their delivery.";
+        let help = "Pending delayed messages, by the time until their delivery.";
         page.gauge("rocketmq_timer_message_snapshot", help, &labels, count);
     }
-    let help = "Waiting messages whose delivery time has passed.";
+    let help = "Pending delayed messages whose delivery time has passed.";
     page.gauge("rocketmq_timer_dequeue_lag", help, &STORAGE, overdue);
     let name = "rocketmq_timer_dequeue_latency_milliseconds";
-    page.gauge(name, "How overdue the first of them is.", &STORAGE, late_ms);
+    page.gauge(
+        name,
+        "How overdue the earliest pending delayed message is.",
+        &STORAGE,
+        late_ms,
+    );
 }
