@@ -46,7 +46,7 @@ pub(super) struct Translator {
 impl Translator {
     fn client(&self) -> Result<Arc<Client>> {
         let client = self.client.upgrade();
-        client.ok_or_else(|| Code::NotFound.because("it has left"))
+        client.ok_or_else(|| Code::NotFound.because("it has disconnected"))
     }
 
     fn stream(&self) -> Result<Arc<Stream>> {

@@ -174,7 +174,11 @@ pub(super) async fn renew_periodically(client: &Client, front: &Shared) {
 async fn renew(cluster: &Cluster, broker: Arc<str>, due: Due, caller: &Caller) {
     for request in due.requests(&broker) {
         if let Err(status) = cluster.request(&broker, request, caller).await {
-            tracing::debug!(%broker, cause = status.message, "renewal failed; it is repeated");
+            tracing::debug!(
+                %broker,
+                cause = status.message,
+                "cannot renew the invisible time; retrying"
+            );
             // Further timeouts would delay the next renewal in the other broker groups.
             if is_transient(&status) {
                 return;

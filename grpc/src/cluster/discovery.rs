@@ -180,7 +180,7 @@ impl Cluster {
                 Err(status) if status.code() == Code::TopicNotFound => {}
                 Err(status) => {
                     let cause = &status.message;
-                    log_limited!(info, topic, broker, cause, "topic not auto-created");
+                    log_limited!(info, topic, broker, cause, "cannot auto-create a topic");
                     failure = Some(status);
                 }
             }

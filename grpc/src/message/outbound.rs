@@ -107,7 +107,13 @@ fn plain_body(record: &RecordRef<'_>, bytes: &Bytes) -> (Bytes, Encoding) {
         Ok(plain) => (plain.into(), Encoding::Identity),
         Err(error) => {
             let (topic, position) = (record.topic(), record.physical_offset());
-            log_limited!(warn, topic, position, %error, "delivering a body compressed");
+            log_limited!(
+                warn,
+                topic,
+                position,
+                %error,
+                "cannot decompress a message body; delivering it compressed"
+            );
             (stored, Encoding::Gzip)
         }
     }

@@ -181,7 +181,7 @@ impl Batch {
             let message = Inbound::new(message, &topic, call.caller.session.peer(), max)?;
             bytes += message.body.len();
             if bytes > max {
-                let text = format!("the bodies together exceed maxMessageSize = {max}");
+                let text = format!("the total size of the bodies exceeds maxMessageSize = {max}");
                 return Err(Code::MessageBodyTooLarge.because(text));
             }
             valid.push(message);

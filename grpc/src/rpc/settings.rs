@@ -102,7 +102,7 @@ async fn lite_config(
 ) -> Result<SubscriptionGroupConfig> {
     let (Some((topic, filter)), 1) = (filters.first_key_value(), filters.len()) else {
         return Err(Code::IllegalTopic.because(format!(
-            "the settings have {} topics; a lite consumer subscribes to its parent topic alone",
+            "the settings have {} topics; a lite consumer subscribes only to its parent topic",
             filters.len()
         )));
     };

@@ -109,7 +109,9 @@ pub(super) async fn serve(
     let greeting = timeout(GREETING_WITHIN, greeting);
     let greeted = match draining.run_until_cancelled(greeting).await {
         Some(Ok(Ok(greeted))) => greeted,
-        Some(Ok(Err(error))) => return tracing::debug!(%peer, %error, "gRPC greeting failed"),
+        Some(Ok(Err(error))) => {
+            return tracing::debug!(%peer, %error, "gRPC connection setup failed");
+        }
         Some(Err(_)) | None => return,
     };
     let (stream, peer) = (greeted.stream, greeted.remote.peer);
