@@ -84,7 +84,8 @@ fn hash(record: RecordRef<'_>) -> u64 {
 }
 
 fn parse(records: &[u8]) -> Result<RecordRef<'_>, String> {
-    RecordRef::parse(records).map_err(|error| format!("the source sent a bad record: {error}"))
+    RecordRef::parse(records)
+        .map_err(|error| format!("the source sent a malformed record: {error}"))
 }
 
 fn skip_to(cursor: &mut Cursor, offset: u64) {
@@ -214,7 +215,9 @@ impl Reader {
         match first.filter(|first| first.queue_offset() < cursor.next) {
             Some(first) if first.queue_offset() != asked || asked == cursor.next => {
                 let offset = first.queue_offset();
-                return Err(format!("the source sent offset {offset} for {asked}"));
+                return Err(format!(
+                    "the source sent offset {offset} when {asked} was requested"
+                ));
             }
             Some(first) => {
                 match cursor.anchor.replace(hash(first)) {
@@ -301,7 +304,7 @@ impl Batch {
         let offset = record.queue_offset();
         if !(cursor.next..i64::MAX.cast_unsigned()).contains(&offset) {
             return Err(format!(
-                "the source sent offset {offset} for {}",
+                "the source sent offset {offset} instead of {}",
                 cursor.next
             ));
         }

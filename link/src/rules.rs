@@ -207,7 +207,7 @@ fn check(link: &LinkConfig, own: &str) -> Result<(), String> {
     if !link.groups.iter().any(|group| group == own) {
         let groups = link.groups.join(", ");
         return Err(format!(
-            "link {} is for {groups}, and this is {own}",
+            "link {} is for the broker groups {groups}, but this one is {own}",
             link.name
         ));
     }
