@@ -88,7 +88,7 @@ impl State {
             State::Extra => "not in the source; kept",
             State::Ordered => "not copied: it is ordered, so use resizeTopic",
             State::Lite => "not copied: its lite topics would move, and lose their order",
-            State::Deduplicated => "not copied: dedup.window holds within one broker group",
+            State::Deduplicated => "not copied: dedup.window applies only within one broker group",
             State::Skipped => "not copied: skipped, or another broker group lacks it too",
         }
     }
