@@ -134,7 +134,7 @@ impl CoreWatch {
             nodes.join(";")
         };
         tracing::info!(group = %self.group, member = self.id,
-            "dLegerPeers is {}, but the group's membership is {}, which counts",
+            "dLegerPeers is {}, but the group's membership is {}, which takes precedence",
             show(&self.configured), show(&nodes));
         *told = Some(nodes);
     }

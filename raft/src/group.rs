@@ -620,7 +620,7 @@ impl Group {
                             group = self.name(),
                             leader,
                             reason,
-                            "the leader has not trimmed the log"
+                            "the leader did not trim the log"
                         );
                         ProposeError::NotLeader {
                             leader: Some(leader),
@@ -716,9 +716,10 @@ impl Group {
             let inner = &self.inner;
             if inner.role.borrow().serving {
                 match self.transfer_leader(None).await {
-                    Ok(to) => tracing::info!(group = self.name(), to, "handed over leadership"),
+                    Ok(to) => tracing::info!(group = self.name(), to, "transferred leadership"),
                     Err(error) => {
-                        tracing::info!(group = self.name(), %error, "stopping without a hand-over");
+                        tracing::info!(group = self.name(), %error,
+                            "stopping without a leadership transfer");
                     }
                 }
             }
@@ -728,15 +729,19 @@ impl Group {
             inner.proposer.close();
             inner.scrubber.close();
             if let Err(error) = inner.raft.shutdown().await {
-                tracing::warn!(group = self.name(), %error, "the Raft core ended with an error");
+                tracing::warn!(group = self.name(), %error, "the Raft core exited with an error");
             }
             inner.server.abort();
             let store = inner.store.clone();
             let saved = crate::blocking::spawn_blocking(move || store.close()).await;
             match saved {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::error!(group = self.name(), %error, "store not saved"),
-                Err(error) => tracing::error!(group = self.name(), %error, "store not saved"),
+                Ok(Err(error)) => {
+                    tracing::error!(group = self.name(), %error, "cannot close the store cleanly")
+                }
+                Err(error) => {
+                    tracing::error!(group = self.name(), %error, "cannot close the store cleanly")
+                }
             }
             if let Some(runtime) = inner.runtime.lock().take() {
                 runtime.shutdown_background();

@@ -79,7 +79,11 @@ impl Levels {
                 .as_ref()
                 .map_or(of_silent, |answer| answer.feature_level_max.max(1));
             if level < self.options.feature_level_max {
-                tracing::debug!(member = id, level, "keeps the feature level");
+                tracing::debug!(
+                    member = id,
+                    level,
+                    "member prevents raising the feature level"
+                );
             }
             level
         });

@@ -148,7 +148,7 @@ impl LogRepair {
                     Outcome::Repaired { from } => {
                         tracing::warn!(group = %self.options.group, member = self.options.self_id,
                             file = %hole.path.display(), offset = hole.offset, from,
-                            "damage in the log is repaired");
+                            "repaired corruption in the log");
                     }
                     Outcome::Shrunk => stays = true,
                     // An operator gives up what is lost. The background goes on looking for it.
@@ -165,8 +165,9 @@ impl LogRepair {
                         unneeded.push(hole.next_index);
                         tracing::warn!(group = %self.options.group, member = self.options.self_id,
                             file = %hole.path.display(), offset = hole.offset,
-                            "damage in the log, in entries that the others have trimmed already: this member goes on \
-                            without them and removes them soon. Nobody has to do anything");
+                            "corruption in the log, in entries that the other members have already \
+                             trimmed: this member skips them and will trim them too. No action is \
+                             needed");
                     }
                     Outcome::Hindered(why) => {
                         if let Some(reason) = self.store.poisoned() {
@@ -179,7 +180,7 @@ impl LogRepair {
                             tracing::error!(group = %self.options.group,
                                 member = self.options.self_id, file = %hole.path.display(),
                                 offset = hole.offset,
-                                "damage in the log waits for its repair: {why}");
+                                "corruption in the log cannot be repaired yet: {why}");
                         }
                     }
                     Outcome::Missing(missing) => {
@@ -202,10 +203,11 @@ impl LogRepair {
                                 member = self.options.self_id, file = %hole.path.display(),
                                 offset = hole.offset, flushed = hole.flushed, lacking = missing.lacking,
                                 unflushed = missing.unflushed,
-                                "damage in the log, and no other member has what belongs there. If their logs \
-                                begin later, delete this member's store: it is seeded again. Else \
-                                raftVoteDespiteLoss=true gives it up. After a takeover, do \
-                                neither: wait until it is fenced, and salvage it: {}",
+                                "corruption in the log, and no other member has the affected \
+                                 entries. If their logs start later, delete this member's store so \
+                                 that it is seeded again. Otherwise raftVoteDespiteLoss=true \
+                                 discards the entries. After a takeover, do neither: wait until \
+                                 this member is fenced, and salvage it: {}",
                                 hole.what);
                         }
                     }
@@ -236,7 +238,7 @@ impl LogRepair {
     fn want_seed(&self, hole: &Hole) -> Arc<str> {
         let why = trimmed_elsewhere(hole);
         match self.store.want_seed(&why) {
-            Ok(()) => format!("{why}. Its next start does that").into(),
+            Ok(()) => format!("{why}. This happens at its next start").into(),
             Err(error) => error.to_string().into(),
         }
     }
@@ -375,7 +377,7 @@ impl LogRepair {
         match repaired.await {
             Ok(Ok(left)) => Written::Done(left),
             Ok(Err(error @ Error::Malformed { .. })) => {
-                tracing::debug!(%error, "these entries do not fit");
+                tracing::debug!(%error, "the fetched entries do not match the corrupt range");
                 Written::Unfit
             }
             Ok(Err(error)) => Written::Hindered(error.to_string()),
@@ -393,7 +395,9 @@ impl LogRepair {
             let available = log.space().ok()?.available;
             (needed > 0 && available < needed + ROOM_LEFT).then(|| {
                 let needed = needed + ROOM_LEFT;
-                format!("the disk has no room for it, {available} bytes are available and {needed} needed")
+                format!(
+                    "not enough disk space: {available} bytes are available, {needed} are needed"
+                )
             })
         });
         asked.await.ok().flatten()
@@ -411,7 +415,7 @@ impl LogRepair {
                 Ok(Some(reply)) => {
                     bytes += reply.entries.iter().map(Bytes::len).sum::<usize>();
                     if bytes > HELD_BYTES_MAX {
-                        tracing::debug!(member, "too much is missing to be held at once");
+                        tracing::debug!(member, "the missing entries exceed the repair buffer");
                         return None;
                     }
                     fetched.entries.extend(reply.entries);
@@ -493,17 +497,17 @@ impl LogRepair {
         match noted.and_then(|()| self.store.log.truncate_hole(hole)) {
             Ok(()) => {
                 let why = match trimmed {
-                    true => trimmed_elsewhere(hole) + ". Nobody has to do anything",
-                    false => "no quorum has what follows".to_owned(),
+                    true => trimmed_elsewhere(hole) + ". No action is needed",
+                    false => "the following entries are not on a quorum".to_owned(),
                 };
                 tracing::warn!(group = %self.options.group, member = self.options.self_id,
                     file = %hole.path.display(), offset = hole.offset,
-                    "the log is truncated at its damage: {why}");
+                    "truncated the log at the corruption: {why}");
                 true
             }
             Err(error) => {
                 if tell {
-                    tracing::error!(%error, "the log cannot be truncated at its damage");
+                    tracing::error!(%error, "cannot truncate the log at the corruption");
                 }
                 false
             }
@@ -520,8 +524,8 @@ pub(crate) fn needs(store: &Store, hole: &Hole) -> bool {
 /// What is told of a hole that cannot be repaired because the others have trimmed its entries.
 pub(crate) fn trimmed_elsewhere(hole: &Hole) -> String {
     format!(
-        "entries {}..{} are damaged here, and the others have trimmed them already, so this member copies log and state from \
-         another one and does not vote until then",
+        "entries {}..{} are corrupt here, and the other members have already trimmed them, so this \
+         member copies the log and state from another member and does not vote until then",
         hole.first_index, hole.next_index
     )
 }
@@ -558,5 +562,5 @@ async fn next(replies: &mut Streaming<pb::FetchReply>) -> Result<Option<pb::Fetc
 }
 
 fn silent() -> Status {
-    Status::unavailable("it sends nothing more")
+    Status::unavailable("the stream stalled")
 }

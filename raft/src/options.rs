@@ -167,11 +167,11 @@ impl GroupOptions {
         let mut addresses = HashSet::new();
         for peer in &self.peers {
             if !ids.insert(peer.id) {
-                return wrong(format!("dLegerPeers names member n{} twice", peer.id));
+                return wrong(format!("dLegerPeers lists member n{} twice", peer.id));
             }
             if !addresses.insert(peer.address()) {
                 return wrong(format!(
-                    "dLegerPeers names the address {} twice",
+                    "dLegerPeers lists the address {} twice",
                     peer.address()
                 ));
             }

@@ -212,7 +212,8 @@ impl Watch {
                 }
                 (QuorumState::Lost(loss), _) => {
                     let lasted = loss.since.elapsed();
-                    tracing::info!(%group, member = self.id, ?lasted, "enough members answer again");
+                    tracing::info!(%group, member = self.id, ?lasted,
+                        "a quorum is reachable again");
                 }
                 _ => {}
             }

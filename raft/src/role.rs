@@ -7,7 +7,7 @@ use crate::types::{Types, Vote};
 
 /// This member does not lead the group, or cannot prove that it still does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this member does not lead the group (leader: {leader:?})")]
+#[error("this member is not the leader (leader: {leader:?})")]
 pub struct NotLeader {
     /// The member that leads, if known.
     pub leader: Option<u64>,

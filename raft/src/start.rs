@@ -167,7 +167,7 @@ pub(crate) async fn start(
     };
     let server = tokio::spawn(async move {
         if let Err(error) = serve(listener, server).await {
-            tracing::error!(%error, "the port for other members is closed");
+            tracing::error!(%error, "the Raft port is closed");
         }
     });
     let generation = network.identity.lineage.number();
@@ -266,9 +266,9 @@ pub(crate) async fn start(
     // Called when a reader or the scrub finds damage in the state database.
     let tell_state_damage = Arc::downgrade(&repair_source);
     store.state.on_damage(move |what| {
-        tracing::error!(what, "the state database is damaged: it is built again");
+        tracing::error!(what, "the state database is corrupt and will be rebuilt");
         if let Some(repair_source) = tell_state_damage.upgrade() {
-            repair_source.ask_restart("its state database is damaged");
+            repair_source.ask_restart("its state database is corrupt");
         }
     });
 

@@ -133,7 +133,7 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, _snapshot: ()) -> io::Result<()> {
         Err(io::Error::new(
             io::ErrorKind::Unsupported,
-            format!("snapshot {meta:?} came over the wire, members are seeded before they start"),
+            format!("unexpected snapshot {meta:?}: members are seeded before they start"),
         ))
     }
 
@@ -178,7 +178,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotName {
             // Only with a full disk: the membership is newer than the durable state. That does no
             // harm, as the snapshot is never sent: the follower is only told to be seeded.
             None => snapshot_at(self.0.persisted().zip(self.0.membership()))?
-                .ok_or_else(|| io::Error::other("nothing is applied yet")),
+                .ok_or_else(|| io::Error::other("no entry has been applied yet")),
         }
     }
 }

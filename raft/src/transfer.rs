@@ -47,7 +47,7 @@ pub enum TransferError {
     #[error("no other voter of the group is caught up")]
     NoSuccessor,
     /// The chosen member has no vote in the group.
-    #[error("n{0} has no vote in the group")]
+    #[error("n{0} is not a voter of the group")]
     NotVoter(u64),
     /// The chosen member lacks too many entries.
     #[error("n{id} is {lag} entries behind")]
@@ -58,10 +58,10 @@ pub enum TransferError {
         lag: u64,
     },
     /// The chosen member does not answer.
-    #[error("n{0} does not answer")]
+    #[error("n{0} does not respond")]
     Silent(u64),
     /// The chosen member could not serve.
-    #[error("n{id} cannot lead now: {why}")]
+    #[error("n{id} cannot become the leader now: {why}")]
     Unable {
         /// The member.
         id: u64,
@@ -149,7 +149,8 @@ impl Transfer {
             if !self.leads(role.term) {
                 break;
             }
-            tracing::debug!(group = %self.options.group, to = next, "telling a member to take over");
+            tracing::debug!(group = %self.options.group, to = next,
+                "asking a member to take over leadership");
             self.raft
                 .trigger()
                 .transfer_leader(next)
@@ -178,7 +179,8 @@ impl Transfer {
         if state != RoleState::Leader {
             return Ok(());
         }
-        tracing::debug!(group = %self.options.group, "no member took over: standing down");
+        tracing::debug!(group = %self.options.group,
+            "no member took over leadership; stepping down");
         let last = self.log.last().map(log_id);
         let mut request = VoteRequest::new(Vote::new(term + 1, next), last);
         request.leadership_transfer = true;
@@ -202,7 +204,7 @@ impl Transfer {
         let taken = role.wait_for(|role| role.leader.is_some_and(|leader| leader != own));
         match timeout(self.options.election_max * elections, taken).await {
             Ok(Ok(role)) => Ok(role.leader),
-            Ok(Err(_)) => Err(TransferError::Stopped("it ended".to_owned())),
+            Ok(Err(_)) => Err(TransferError::Stopped("its task exited".to_owned())),
             Err(_elapsed) => Ok(None),
         }
     }
@@ -332,8 +334,8 @@ impl Transfer {
         let reply = self.network.survey(id).await;
         let reply = reply.ok_or(TransferError::Silent(id))?;
         let why = match reply {
-            _ if reply.leaving => "it is being stopped",
-            _ if reply.disk_trouble => "its disk is full or does not keep up",
+            _ if reply.leaving => "it is shutting down",
+            _ if reply.disk_trouble => "its disk is full or too slow",
             _ if reply.recovering => "it does not vote until it has caught up",
             _ => return Ok(reply),
         };
@@ -348,7 +350,7 @@ mod tests {
     /// Operators copy the id from the error into the next command, which takes `n1`.
     #[test]
     fn errors_name_members_as_commands_do() {
-        let (id, lag, why) = (1, 20_000, "it is being stopped");
+        let (id, lag, why) = (1, 20_000, "it is shutting down");
         let errors = [
             TransferError::NotVoter(id),
             TransferError::Behind { id, lag },

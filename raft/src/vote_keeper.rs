@@ -56,7 +56,7 @@ impl VoteKeeper {
         let loaded = match file.load() {
             Ok(None) => Ok(SavedVote::default()),
             Ok(Some(bytes)) => {
-                decode_vote(&bytes).ok_or_else(|| "the vote file holds no vote".to_owned())
+                decode_vote(&bytes).ok_or_else(|| "the vote file is malformed".to_owned())
             }
             Err(error @ Error::Corrupt { .. }) => Err(error.to_string()),
             Err(error) => return Err(error),

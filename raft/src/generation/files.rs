@@ -17,7 +17,7 @@ use crate::vote_keeper::VoteKeeper;
 pub(super) fn load<M: Message + Default>(file: &VoteFile) -> Result<Option<M>> {
     match file.load() {
         Err(error @ Error::Corrupt { .. }) => {
-            tracing::error!(%error, "ignoring a corrupt record of a takeover");
+            tracing::error!(%error, "ignoring a corrupt takeover record");
             Ok(None)
         }
         loaded => Ok(loaded?.and_then(|bytes| M::decode(&*bytes).ok())),
@@ -101,7 +101,7 @@ impl Fence {
         let saved = crate::seed::hints::save(store.root(), &peers);
         saved.map_err(|error| Error::file("write", store.root(), error))?;
         // Before the record: with it alone, the diverged log would run in the new generation.
-        store.want_seed("its log has diverged from that of a takeover")?;
+        store.want_seed("its log has diverged from the log of the takeover")?;
         let standing = pb::Standing {
             generation: Some(self.0),
             ..load(&store.generation)?.unwrap_or_default()

@@ -55,8 +55,8 @@ pub enum TakeoverError {
     },
     /// No member of the region can found a generation.
     #[error(
-        "no member of region '{0}' responds that has a log, is recorded in that region, and has an \
-         ID up to {FOUNDER_MAX}"
+        "no member of region '{0}' can take over: one must respond, have a log, be recorded in \
+         that region, and have an ID up to {FOUNDER_MAX}"
     )]
     NoMember(String),
     /// A step failed. Repeating the takeover is safe.

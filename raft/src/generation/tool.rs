@@ -58,7 +58,8 @@ impl Takeover {
             let interrupted = |why: &str| TakeoverError::Interrupted(why.to_owned());
             let reports = self.inspect().await;
             self.check(&reports)?;
-            let round = next_round(&reports).ok_or_else(|| interrupted("no round is left"))?;
+            let round = next_round(&reports)
+                .ok_or_else(|| interrupted("the takeover rounds are exhausted"))?;
             let lineage = raftmq_proto::random::random().max(1);
             let promise = pb::Promise { round, lineage };
             let local = reports.iter().filter(|(_, it)| it.region == self.region);
@@ -141,7 +142,7 @@ impl Takeover {
                 match timeout(RESPOND_WITHIN, call).await.ok()? {
                     Ok(reply) => Some((*id, reply.into_inner())),
                     Err(status) => {
-                        tracing::debug!(member = id, %status, "no report");
+                        tracing::debug!(member = id, %status, "member did not report its status");
                         None
                     }
                 }

@@ -42,8 +42,9 @@ impl Generations {
             if is_fenced && warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 warned = Some(Instant::now());
                 tracing::error!(group = %self.options.group, member = self.options.self_id,
-                    generation = fence, "this member is fenced: another region has taken over, and \
-                    this log has entries that the new one lacks. Stop it, and run storetool salvage");
+                    generation = fence,
+                        "this member is fenced: another region has taken over, and this log has \
+                         entries that the new primary lacks. Stop it, and run storetool salvage");
             }
             let changed = timeout(EXCHANGE_PERIOD, self.changed.notified());
             if changed.await.is_err() {
@@ -86,7 +87,7 @@ impl Generations {
             }
         }
         if state.standing.halts && state.halted_since.elapsed() >= HALT_MAX {
-            tracing::warn!("the takeover for which this member has halted did not happen");
+            tracing::warn!("this member halted for a takeover that did not happen; resuming");
             state.standing.halts = false;
             self.save(state).await?;
         }

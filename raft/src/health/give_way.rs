@@ -86,13 +86,13 @@ impl GiveWay {
             let Some(to) = to else {
                 if reported.replace(term) != Some(term) {
                     tracing::warn!(%group, term,
-                        "this leader commits nothing, and no other member can do better");
+                        "this leader cannot commit, and no other member can take over");
                 }
                 continue;
             };
             if resigned.replace(term) != Some(term) {
                 self.health.lock().give_way(Instant::now());
-                tracing::warn!(%group, term, to, "this leader commits nothing and gives way");
+                tracing::warn!(%group, term, to, "this leader cannot commit and is stepping down");
             }
             self.tell(to, term).await;
             sleep(self.transfer.options.election_max).await;
@@ -139,6 +139,6 @@ impl GiveWay {
         let link = network.links.link(to, Lane::Control);
         let call = async { link.client()?.transfer_leader(message).await };
         let response = timeout(options.election_max, call).await;
-        tracing::debug!(to, ?response, "told a member to take over");
+        tracing::debug!(to, ?response, "asked a member to take over leadership");
     }
 }

@@ -39,7 +39,7 @@ pub enum Trouble {
     #[error("sends through it fail: {0}")]
     Sends(String),
     /// This member leads, and has had entries to commit for this long without committing one.
-    #[error("it leads and has committed nothing for {} s", .0.as_secs())]
+    #[error("it is the leader and has committed nothing for {} s", .0.as_secs())]
     Commit(Duration),
     /// This member has been behind its leader for this long without applying an entry.
     #[error("it is behind its leader and has replicated nothing for {} s", .0.as_secs())]

@@ -108,10 +108,10 @@ impl Prober {
     /// The leader's applied index if it is known, or why a send would fail.
     async fn probe(&self, leader: Option<u64>) -> Result<Option<u64>, String> {
         let (parts, health) = (&self.parts, &self.parts.health);
-        let leader = leader.ok_or("it knows no leader")?;
+        let leader = leader.ok_or("it has no known leader")?;
         let applied = if leader == parts.options.self_id {
             let commits = health.lock().commits(Instant::now());
-            Some(commits.ok_or("it takes itself for the leader, and commits nothing")?)
+            Some(commits.ok_or("it considers itself the leader, but cannot commit")?)
         } else {
             self.probe_leader(leader).await?
         };
@@ -130,9 +130,9 @@ impl Prober {
             .forwarder
             .send(leader, &request, origin, PROBE_TIMEOUT, false);
         match sent.await {
-            Ok(reply) if reply.code == response::SERVICE_NOT_AVAILABLE => Err(format!(
-                "n{leader}, which it takes for the leader, commits nothing"
-            )),
+            Ok(reply) if reply.code == response::SERVICE_NOT_AVAILABLE => {
+                Err(format!("its last known leader n{leader} cannot commit"))
+            }
             // A leader of an earlier version rejects the code, which proves the path all the same.
             Ok(reply) => {
                 let applied = reply.ext_fields.get(APPLIED_FIELD);

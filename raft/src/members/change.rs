@@ -155,7 +155,7 @@ impl Members {
         match outcome {
             Ok(_committed) => {
                 tracing::info!(group = %self.options.group, member = self.options.self_id,
-                    change = what, members = %self.membership().membership(), "members changed");
+                    change = what, members = %self.membership().membership(), "membership changed");
                 Ok(())
             }
             // The first half of the change is in the log, and the next leader goes on from there.

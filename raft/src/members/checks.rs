@@ -75,7 +75,7 @@ impl Members {
             return Some(format!("it lacks {lag} entries"));
         }
         match self.network.survey(id).await {
-            None => Some("it does not answer".to_owned()),
+            None => Some("it does not respond".to_owned()),
             Some(reply) if reply.recovering => {
                 Some("it may lack entries that were acknowledged".to_owned())
             }

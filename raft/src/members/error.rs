@@ -35,17 +35,18 @@ pub enum MemberError {
         id: u64,
     },
     /// The text is not an address.
-    #[error("'{0}' is no address: write host:port, such as 192.168.0.4:40911")]
+    #[error("'{0}' is not a valid address: use host:port, such as 192.168.0.4:40911")]
     Address(String),
     /// The member votes already.
-    #[error("n{0} has a vote already")]
+    #[error("n{0} is already a voter")]
     Voter(u64),
     /// The member to be replaced has no vote that the other one could take over.
-    #[error("n{0} has no vote: remove it and promote the other one")]
+    #[error("n{0} is not a voter: remove it and promote the new member instead")]
     NoVote(u64),
     /// The member does not answer.
     #[error(
-        "n{id} does not answer at {address}: {cause}; start it there first, and wait until its log says 'member started'"
+        "n{id} does not respond at {address}: {cause}; start it there first, and wait until it \
+         logs 'member started'"
     )]
     Silent {
         /// The member.
@@ -56,7 +57,7 @@ pub enum MemberError {
         cause: String,
     },
     /// The learner lacks too many entries, or entries that it acknowledged once.
-    #[error("n{id} has not caught up: {what}; try again when memberStatus shows less")]
+    #[error("n{id} has not caught up: {what}; retry when memberStatus shows that it has")]
     Behind {
         /// The learner.
         id: u64,
@@ -65,8 +66,8 @@ pub enum MemberError {
     },
     /// Too few voters could commit.
     #[error(
-        "this would lose the quorum: of the voters {voters} then {needed} have to answer, keep up and vote, and \
-         {able} do now"
+        "this would lose the quorum: {needed} of the resulting voters {voters} must be reachable, \
+         caught up and voting, but only {able} are"
     )]
     Quorum {
         /// Voters after the change.
@@ -77,10 +78,10 @@ pub enum MemberError {
         able: usize,
     },
     /// Another change is not finished.
-    #[error("another change of the group's members is under way")]
+    #[error("another membership change is in progress")]
     UnderWay,
     /// Leadership would have to move first and did not.
-    #[error("n{id} leads, and leadership was not handed over: {cause}")]
+    #[error("n{id} is the leader, and the leadership transfer failed: {cause}")]
     Leads {
         /// The leader.
         id: u64,
@@ -91,7 +92,9 @@ pub enum MemberError {
     #[error("outcome unknown: the change was not committed within {} s", .0.as_secs())]
     Timeout(Duration),
     /// Leadership was lost in the middle of the change. It may still take effect.
-    #[error("outcome unknown: the change is half done, and the next leader finishes it")]
+    #[error(
+        "outcome unknown: the change is partly committed, and the next leader will complete it"
+    )]
     HalfDone,
     /// The Raft core has stopped.
     #[error("the Raft core has stopped: {0}")]

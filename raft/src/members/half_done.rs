@@ -44,7 +44,7 @@ pub(crate) async fn finish_changes(members: Arc<Members>, mut role: watch::Recei
             let is_switchover = Order::of(&members.store.state).is_some();
             let outcome = members.commit_keeping(change, is_switchover).await;
             tracing::info!(group = %members.options.group, ?outcome,
-                "finishing a change of members that another leader began");
+                "completing a membership change that a previous leader started");
         }
     }
 }

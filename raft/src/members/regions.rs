@@ -40,8 +40,8 @@ impl Members {
                 member = id,
                 region = node.region,
                 level,
-                "this member is no standby until the group has feature level \
-                {FEATURE_LEVEL_REGIONS}, and mqadmin updateMember is run for it"
+                "this member cannot be a standby yet: once the group has feature level \
+                 {FEATURE_LEVEL_REGIONS}, run mqadmin updateMember for it"
             );
         }
         if !is_apart || level < FEATURE_LEVEL_REGIONS {

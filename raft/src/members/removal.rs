@@ -79,8 +79,9 @@ impl Removal {
     /// Called when this member was removed: it does not stand for election any more.
     fn gone(&self) {
         tracing::error!(group = %self.options.group, member = self.options.self_id,
-            "this member does not belong to the group (any more): it neither votes nor registers and only forwards what clients \
-             send it. If it is new, add it with mqadmin addMember; if it was removed, stop it, and delete its store");
+            "this member is not in the group's membership: it neither votes nor registers, and \
+             only forwards client requests. If it is new, add it with mqadmin addMember; if it was \
+             removed, stop it and delete its store");
         self.raft.runtime_config().elect(false);
         self.removed.send_replace(true);
     }
@@ -88,7 +89,7 @@ impl Removal {
     /// Called when this member was added again.
     fn back(&self) {
         tracing::info!(group = %self.options.group, member = self.options.self_id,
-            "this member belongs to the group again");
+            "this member is in the group's membership again");
         let votes = self.voter_state.borrow().votes_for(self.store.log.last());
         self.raft
             .runtime_config()

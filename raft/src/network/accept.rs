@@ -63,7 +63,7 @@ pub(super) async fn accept(
             },
             Some(ended) = connections.join_next(), if !connections.is_empty() => {
                 if let Err(error) = ended {
-                    tracing::error!(%error, "the task of a member's connection failed");
+                    tracing::error!(%error, "a member connection task failed");
                 }
             }
         }
@@ -136,7 +136,7 @@ async fn sort(
         return;
     }
     if let Err(error) = service.entries(accepted.stream).await {
-        tracing::debug!(%error, "a connection with entries ended");
+        tracing::debug!(%error, "a replication connection closed");
     }
 }
 

@@ -163,7 +163,7 @@ where
             biased;
             reply = self.next() => reply,
             () = interrupt.notified() => {
-                Some(Err(Status::aborted("the entries that it is being sent are trimmed")))
+                Some(Err(Status::aborted("the entries being replicated were trimmed")))
             }
         }
     }

@@ -142,7 +142,7 @@ impl Network {
                 Err(cause(&status))
             }
             Err(_elapsed) => Err(format!(
-                "no answer within {} ms",
+                "no response within {} ms",
                 SURVEY_TIMEOUT.as_millis()
             )),
         }
@@ -176,7 +176,7 @@ impl Network {
         let mut client = link.client()?;
         tokio::time::timeout(TRIM_TIMEOUT, client.trim(request))
             .await
-            .map_err(|_elapsed| Status::deadline_exceeded("no answer"))?
+            .map_err(|_elapsed| Status::deadline_exceeded("no response"))?
             .map(drop)
     }
 
@@ -240,7 +240,7 @@ fn failed(identity: &Identity, link: &Link, address: &str, status: &Status) -> U
     match status.code() {
         Code::FailedPrecondition | Code::InvalidArgument | Code::DataLoss if !is_joining => {
             let complaint = format!(
-                "member {} at {address} refused: {}",
+                "member {} at {address} rejected the request: {}",
                 link.member(),
                 status.message()
             );
@@ -353,14 +353,14 @@ impl Peer {
         let (member, address) = (self.link.member(), self.link.address());
         match failure {
             None if self.link.note(true) => {
-                tracing::info!(member, address, "member answers again");
+                tracing::info!(member, address, "member is reachable again");
             }
             Some(status) if self.link.note(false) => {
                 tracing::warn!(
                     member,
                     address,
                     cause = cause(status),
-                    "member does not answer"
+                    "member does not respond"
                 );
             }
             None | Some(_) => {}
@@ -388,7 +388,7 @@ impl Peer {
     fn require_generation(&self, vote: &Vote) -> Result<(), Status> {
         match self.identity.lineage.has_term(vote.leader_id.term) {
             true => Ok(()),
-            false => Err(Status::unavailable("its vote is of another generation")),
+            false => Err(Status::unavailable("its vote is from another generation")),
         }
     }
 
@@ -510,7 +510,7 @@ impl NetVote<Types> for Peer {
         _option: RPCOption,
     ) -> Result<VoteResponse, RPCError> {
         if self.election.is_paused(Instant::now()) {
-            return Err(Unreachable::from_string("this member has just given way").into());
+            return Err(Unreachable::from_string("this member has just stepped down").into());
         }
         let hello = self.hello();
         self.control(async {
@@ -562,7 +562,7 @@ impl NetSnapshot<Types> for Peer {
         let mut cancel = std::pin::pin!(cancel);
         tracing::info!(
             member = self.control.member(),
-            "member needs entries that are gone from the log: it has to be seeded"
+            "member needs entries that were trimmed from the log, and must be seeded"
         );
         let mut turn = None;
         loop {

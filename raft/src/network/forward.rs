@@ -93,7 +93,7 @@ pub enum ForwardError {
     #[error("the group has no leader at the moment")]
     NoLeader,
     /// This member is the leader itself.
-    #[error("this member leads the group")]
+    #[error("this member is the leader")]
     Leader,
     /// The leader was not reached. The request was not processed.
     #[error("leader {leader} cannot be reached: {cause}")]
@@ -105,19 +105,21 @@ pub enum ForwardError {
     },
     /// Too many requests are being forwarded already, or too many that the leader may hold, which
     /// get half of the places. The request was not processed.
-    #[error("{limit} requests are being forwarded already (raftForwardMax)")]
+    #[error("{limit} requests are already being forwarded (raftForwardMax)")]
     Busy {
         /// The limit, here or at the leader.
         limit: usize,
     },
     /// The request exceeds this member's byte budget for forwarding. It was not processed.
-    #[error("no room to forward {bytes} bytes: {SENDING_BYTES_MAX} may be in flight")]
+    #[error(
+        "cannot forward {bytes} bytes: the limit of {SENDING_BYTES_MAX} bytes in flight is reached"
+    )]
     Full {
         /// Size of the request.
         bytes: usize,
     },
     /// The leader refused the request before processing it.
-    #[error("leader {leader} refused the request: {cause}")]
+    #[error("leader {leader} rejected the request: {cause}")]
     Refused {
         /// The leader's member id.
         leader: u64,
@@ -125,7 +127,7 @@ pub enum ForwardError {
         cause: String,
     },
     /// No answer came. The request may or may not have been processed.
-    #[error("no answer from leader {leader}: {cause}")]
+    #[error("no response from leader {leader}: {cause}")]
     Unknown {
         /// The leader's member id.
         leader: u64,
@@ -229,7 +231,7 @@ impl Forwarder {
                 });
             }
             Err(_elapsed) => {
-                let cause = format!("no answer within {} ms", timeout.as_millis());
+                let cause = format!("no response within {} ms", timeout.as_millis());
                 return Err(ForwardError::Unknown { leader, cause });
             }
         };
@@ -252,7 +254,7 @@ impl Forwarder {
         let (bytes, held) = (request.frame.len(), request.held);
         let Some(_slot) = self.handling.take(1, held) else {
             return Err(Status::resource_exhausted(format!(
-                "{} forwarded requests are being processed already",
+                "{} forwarded requests are already being processed",
                 self.limit
             )));
         };
@@ -260,7 +262,10 @@ impl Forwarder {
             return Err(Status::resource_exhausted(over_budget("request", bytes)));
         };
         let client: SocketAddr = request.client.parse().map_err(|_unparsable| {
-            Status::invalid_argument(format!("{:?} is not a client's address", request.client))
+            Status::invalid_argument(format!(
+                "{:?} is not a valid client address",
+                request.client
+            ))
         })?;
         let (reply, answered) = oneshot::channel();
         let handler = self.handler.clone();
@@ -307,9 +312,9 @@ impl Forwarder {
             }
             Ok(Ok(Err(status))) => Err(status),
             Ok(Err(_dropped)) => Err(Status::internal(
-                "the request was dropped without an answer",
+                "the request was dropped without a response",
             )),
-            Err(_elapsed) => Err(Status::deadline_exceeded("no answer in time")),
+            Err(_elapsed) => Err(Status::deadline_exceeded("the request timed out")),
         }
     }
 }
@@ -322,7 +327,10 @@ fn payload_len(command: &RemotingCommand) -> usize {
 }
 
 fn over_budget(what: &str, bytes: usize) -> String {
-    format!("{OVER_BUDGET}: a {what} has {bytes} bytes, all together may have {HANDLING_BYTES_MAX}")
+    format!(
+        "{OVER_BUDGET}: a {what} has {bytes} bytes, and the limit for all in flight is \
+         {HANDLING_BYTES_MAX}"
+    )
 }
 
 /// True when the failure was met before anything was sent.

@@ -79,7 +79,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
                 Some(length) => {
                     let length = u32::from_be_bytes(*length) as usize;
                     if length > self.limit {
-                        let text = format!("{length} bytes in one message");
+                        let text = format!("a message of {length} bytes exceeds the frame limit");
                         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                     }
                     let end = LENGTH_BYTES + length;

@@ -135,7 +135,7 @@ impl Identity {
     pub(crate) fn require_link(&self, region: &str) -> Result<(), Status> {
         match &self.cut_marker {
             Some(marker) if !region.is_empty() && self.region != region && marker.exists() => {
-                Err(Status::unavailable("the link between the regions is cut"))
+                Err(Status::unavailable("the regions are partitioned"))
             }
             _ => Ok(()),
         }
@@ -188,7 +188,7 @@ impl Identity {
     ) -> Result<(), Status> {
         let Some(hello) = hello else {
             return Err(Status::invalid_argument(
-                "the request does not say who sends it",
+                "the request does not identify its sender",
             ));
         };
         self.require_link(&hello.region)?;
@@ -196,7 +196,7 @@ impl Identity {
             None => Ok(()),
             Some(complaint) => {
                 if self.should_log(&complaint) {
-                    tracing::error!(group = %self.group, member = self.id, "refused: {complaint}");
+                    tracing::error!(group = %self.group, member = self.id, "rejected: {complaint}");
                 }
                 Err(Status::failed_precondition(complaint))
             }
@@ -210,7 +210,7 @@ impl Identity {
         let at = show(remote);
         if hello.format != FORMAT {
             return Some(format!(
-                "member {from} at {at} speaks format {} of the group protocol, member {id} speaks \
+                "member {from} at {at} uses format {} of the group protocol, but member {id} uses \
                  {FORMAT}",
                 hello.format
             ));
@@ -224,9 +224,10 @@ impl Identity {
         }
         if from == id {
             let whose = if hello.process == self.process {
-                "its own request came back to it: an address in its dLegerPeers is its own"
+                "the request is its own: another member's address in its dLegerPeers points to \
+                 itself"
             } else {
-                "two processes have this dLegerSelfId"
+                "two processes have the same dLegerSelfId"
             };
             return Some(format!(
                 "member {id} got a request from member {from} at {at}: {whose}"
@@ -244,9 +245,9 @@ impl Identity {
             && theirs != ours
         {
             return Some(format!(
-                "the logs of member {from} at {at} and of member {id} do not begin with the same \
-                 entry ({theirs:08x}, {ours:08x}): one of them has the store of another group, or \
-                 they were first started with different dLegerPeers"
+                "the logs of member {from} at {at} and of member {id} have different first entries \
+                 ({theirs:08x}, {ours:08x}): one of them has the store of another group, or they \
+                 were first started with different dLegerPeers"
             ));
         }
         self.detect_duplicate_id(hello, remote, Instant::now())
@@ -381,8 +382,8 @@ mod tests {
             .contains("format 9")
         );
         assert!(refused(hello(0, 2, 7)).contains("a request for member 2 to member 1"));
-        assert!(refused(hello(1, 1, 7)).contains("two processes have this dLegerSelfId"));
-        assert!(refused(me.hello(1)).contains("its own request came back"));
+        assert!(refused(hello(1, 1, 7)).contains("two processes have the same dLegerSelfId"));
+        assert!(refused(me.hello(1)).contains("the request is its own"));
     }
 
     #[test]

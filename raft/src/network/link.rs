@@ -289,7 +289,7 @@ impl Link {
             ),
             Err(error) => {
                 tracing::warn!(member = self.member, address = self.address(), %error,
-                    "address cannot be used");
+                    "invalid member address");
                 None
             }
         };

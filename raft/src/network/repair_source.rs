@@ -91,7 +91,7 @@ impl RepairSource {
     /// disk would stop this member.
     pub(crate) fn require_room(&self, bytes: u64) -> Result<(), Status> {
         let room = self.store.log.has_room(bytes);
-        let full = || Status::resource_exhausted("the disk of its commit log is full");
+        let full = || Status::resource_exhausted("its commit log disk is full");
         room.then_some(()).ok_or_else(full)
     }
 
@@ -208,12 +208,14 @@ impl RepairSource {
                 }
             }
             let why = format!(
-                "the others' logs begin after entry {:?}, the last one here; up to {wanted} it \
-                 has to be fetched",
+                "the other members' logs start after this member's last entry {:?}; entries up to \
+                 {wanted} must be fetched",
                 log.last()
             );
             if let Err(error) = crate::seed::hints::save(store.root(), &peers) {
-                tracing::warn!(%error, "seeding can only use the members in dLegerPeers");
+                tracing::warn!(%error,
+                    "cannot save the members' addresses; seeding can only use those in \
+                     dLegerPeers");
             }
             store.want_seed(&why).map(|()| false)
         };
@@ -221,7 +223,7 @@ impl RepairSource {
             .await?
             .map_err(|error| Status::internal(error.to_string()))?;
         if !have {
-            self.ask_restart("it has to be seeded from another member");
+            self.ask_restart("it must be seeded from another member");
         }
         Ok(have)
     }

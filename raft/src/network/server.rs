@@ -187,7 +187,7 @@ impl Service {
     /// for a lease or ReadIndex. Waits briefly, as recovery takes one round trip if all members
     /// run.
     async fn raft(&self) -> Result<&Raft, Status> {
-        let starting = || Status::unavailable("this member does not take part in the group yet");
+        let starting = || Status::unavailable("this member has not joined the group yet");
         let raft = self.parts.raft.get().ok_or_else(starting)?;
         if self.undecided() {
             self.parts.request_waits.notify_one();
@@ -280,7 +280,7 @@ impl Service {
             if let Some(status) = &status
                 && status.code() == tonic::Code::DataLoss
             {
-                tracing::error!(member = from, %status, "entries arrived damaged");
+                tracing::error!(member = from, %status, "received corrupt entries");
             }
             std::future::ready(status.map(Err))
         });
@@ -320,8 +320,8 @@ impl Service {
     ) -> Result<BoxStream<'static, Result<pb::AppendReply, Status>>, Status> {
         let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.next())
             .await
-            .map_err(|_elapsed| Status::deadline_exceeded("no hello"))??
-            .ok_or_else(|| Status::invalid_argument("no hello"))?;
+            .map_err(|_elapsed| Status::deadline_exceeded("the hello message is missing"))??
+            .ok_or_else(|| Status::invalid_argument("the hello message is missing"))?;
         let requests = stream::try_unfold(inbound, |mut inbound| async move {
             // This is read only once `append` has accepted the hello.
             inbound.trust();
@@ -388,8 +388,8 @@ impl pb::raft_server::Raft for Service {
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message())
             .await
-            .map_err(|_elapsed| Status::deadline_exceeded("no hello"))??
-            .ok_or_else(|| Status::invalid_argument("no hello"))?;
+            .map_err(|_elapsed| Status::deadline_exceeded("the hello message is missing"))??
+            .ok_or_else(|| Status::invalid_argument("the hello message is missing"))?;
         Ok(Response::new(self.append(&first, remote, inbound).await?))
     }
 
@@ -580,7 +580,8 @@ impl pb::raft_server::Raft for Service {
             }));
         }
         let wanted = message.wanted.map(wire::from_log_id);
-        let wanted = wanted.ok_or_else(|| Status::invalid_argument("no entry is named"))?;
+        let wanted =
+            wanted.ok_or_else(|| Status::invalid_argument("the request has no entry ID"))?;
         let have = self
             .parts
             .repair_source
@@ -628,7 +629,8 @@ impl pb::raft_server::Raft for Service {
             return Err(Status::permission_denied("a standby does not trim the log"));
         }
         let proposer = self.parts.proposer.get();
-        let proposer = proposer.ok_or_else(|| Status::unavailable("this member does not lead"))?;
+        let proposer =
+            proposer.ok_or_else(|| Status::unavailable("this member is not the leader"))?;
         trim(self.parts.repair_source.store(), proposer, message.position)
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;

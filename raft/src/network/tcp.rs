@@ -91,7 +91,7 @@ pub(crate) fn incoming(
 fn unhurried<T>(accepted: impl Stream<Item = io::Result<T>>) -> impl Stream<Item = io::Result<T>> {
     accepted.then(async |accepted| {
         if let Err(error) = &accepted {
-            tracing::warn!(%error, "a member's connection cannot be accepted");
+            tracing::warn!(%error, "cannot accept a connection from a member");
             tokio::time::sleep(ACCEPT_RETRY).await;
         }
         accepted

@@ -44,7 +44,7 @@ pub(crate) fn to_ballot(vote: &Vote) -> pb::Ballot {
 }
 
 pub(crate) fn from_ballot(ballot: Option<pb::Ballot>) -> Result<Vote, Status> {
-    let ballot = ballot.ok_or_else(|| Status::invalid_argument("the message names no ballot"))?;
+    let ballot = ballot.ok_or_else(|| Status::invalid_argument("the message has no ballot"))?;
     Ok(if ballot.committed {
         Vote::new_committed(ballot.term, ballot.candidate)
     } else {
@@ -57,7 +57,7 @@ fn from_leader(ballot: Option<pb::Ballot>) -> Result<Vote, Status> {
     let vote = from_ballot(ballot)?;
     if !vote.committed {
         return Err(Status::invalid_argument(
-            "entries come from a member that does not lead",
+            "received entries from a member that is not the leader",
         ));
     }
     Ok(vote)
@@ -97,7 +97,7 @@ pub(crate) fn from_append(request: pb::AppendRequest) -> Result<AppendEntriesReq
         let id = stored.id;
         if id.index != next_index || id.term < term || id.term > vote.leader_id.term {
             return Err(Status::invalid_argument(format!(
-                "entry {}.{} where index {next_index} of terms {term} to {} was due",
+                "received entry {}.{}, expected index {next_index} with a term from {term} to {}",
                 id.term, id.index, vote.leader_id.term
             )));
         }
@@ -176,7 +176,7 @@ pub(crate) fn from_append_reply(reply: pb::AppendReply) -> Result<StreamAppendRe
         Some(Result::Refused(refusal)) => {
             return Err(Status::new(Code::from_i32(refusal.code), refusal.text));
         }
-        None => return Err(Status::invalid_argument("empty answer to an append")),
+        None => return Err(Status::invalid_argument("empty append response")),
     })
 }
 
@@ -273,7 +273,7 @@ pub(crate) fn from_transfer_reply(
         }),
         None => {
             return Err(Status::invalid_argument(
-                "empty answer to a transfer of leadership",
+                "empty leadership transfer response",
             ));
         }
     })

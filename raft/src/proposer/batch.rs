@@ -108,7 +108,7 @@ impl Content {
         for write in &writes {
             let named = write.record.is_none_or(|nth| nth < records);
             if !named || write.key.len() > ROW_KEY_MAX || u16::try_from(write.table).is_err() {
-                return Err(malformed("a row of a step that cannot be stored"));
+                return Err(malformed("a step has an invalid row"));
             }
         }
         let keys = match &*messages {
@@ -200,7 +200,7 @@ fn check_records(messages: &Messages, is_step: bool) -> Result<(), ProposeError>
                 )));
             }
             Ok(record) if is_step && !queued(&record) => {
-                return Err(malformed("a record of a step that stands in no queue"));
+                return Err(malformed("a step has a record that belongs to no queue"));
             }
             Ok(_) => found += 1,
         }
@@ -229,7 +229,11 @@ fn check_ops(ops: &[Op]) -> Result<(), ProposeError> {
             | Op::StartQueue(_) => Ok(()),
             Op::Step(step) if step.records == 0 => Ok(()),
             // A step has to be submitted together with its records, as `Submission::Step`.
-            Op::Step(_) => return Err(malformed("a step among operations")),
+            Op::Step(_) => {
+                return Err(malformed(
+                    "a step with records was submitted as a plain operation",
+                ));
+            }
         };
         readable.map_err(|error| malformed(error.to_string()))?;
     }

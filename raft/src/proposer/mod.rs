@@ -400,7 +400,7 @@ impl Proposer {
                 .responder(completion)
                 .await;
             if let Err(fatal) = sent {
-                tracing::debug!(%fatal, "the Raft core takes no proposals any more");
+                tracing::debug!(%fatal, "the Raft core no longer accepts proposals");
                 return false;
             }
         }

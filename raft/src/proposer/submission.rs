@@ -135,7 +135,7 @@ impl Deref for PhysicalOffsets {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This member does not lead, or has lost touch with a quorum. Nothing was stored.
-    #[error("this member does not lead the group (leader: {leader:?})")]
+    #[error("this member is not the leader (leader: {leader:?})")]
     NotLeader {
         /// The leader, if known.
         leader: Option<u64>,
@@ -165,7 +165,7 @@ pub enum ProposeError {
         limit_ms: u64,
     },
     /// Longer than any entry of the log may be. Nothing was stored; retrying is pointless.
-    #[error("{size} bytes do not fit into one log entry of at most {limit}")]
+    #[error("{size} bytes exceed the log entry limit of {limit}")]
     TooLarge {
         /// Bytes submitted.
         size: u64,
@@ -183,7 +183,7 @@ pub enum ProposeError {
     #[error("the assigned queue offsets had become stale; nothing was stored")]
     Renumber,
     /// An operation that no member can apply. The others of the submission were applied.
-    #[error("operation {nth} of {count} was refused when it was applied")]
+    #[error("operation {nth} of {count} was rejected when it was applied")]
     Refused {
         /// Its number, from 1.
         nth: usize,
@@ -192,7 +192,8 @@ pub enum ProposeError {
     },
     /// Members of an older version could not apply the submission. Nothing was stored.
     #[error(
-        "the group has feature level {level} until all its members run a version that knows level {needed} (see memberStatus)"
+        "the group has feature level {level} until all its members run a version that supports \
+         level {needed} (see memberStatus)"
     )]
     FeatureLevel {
         /// The group's level.

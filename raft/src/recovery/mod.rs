@@ -257,8 +257,9 @@ impl VotingRecovery {
         let knows_voters = (census.has_membership || !self.options.join) && !is_outdated;
         if knows_voters && census.needs_salvage() && *self.voter_state.borrow() != voter_state {
             tracing::error!(group = %self.options.group, member = self.options.self_id,
-                longest = ?floor, "too few members have kept all they acknowledged: going on with \
-                the longest log there is, entries may be lost");
+                longest = ?floor,
+                    "too few members have all the entries that they acknowledged: continuing with \
+                     the longest available log; entries may be lost");
             self.set(voter_state);
         }
         Some(())

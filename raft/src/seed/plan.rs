@@ -31,17 +31,17 @@ impl Goal {
                 && !name.contains(['/', '\0'])
         };
         if let Some(file) = plan.files.iter().find(|file| !plain(&file.name)) {
-            return Err(format!("{:?} is no file name", file.name));
+            return Err(format!("{:?} is not a valid file name", file.name));
         }
         let Some(applied) = plan.applied else {
-            return Err("it names no entry".to_owned());
+            return Err("it has no applied entry".to_owned());
         };
         if plan.segment_bytes == 0
             || plan.applied_end < plan.log_start
             || !plan.log_start.is_multiple_of(plan.segment_bytes)
         {
             return Err(format!(
-                "a log from {} to {}",
+                "invalid log range {} to {}",
                 plan.log_start, plan.applied_end
             ));
         }
@@ -69,9 +69,9 @@ pub(super) async fn next(stream: &mut Streaming<pb::SeedChunk>) -> Result<Bytes,
         .await
         .map_err(|_elapsed| "the source has stopped sending")?
         .map_err(|status| cause(&status))?;
-    let chunk = message.ok_or("the source ended too early")?;
+    let chunk = message.ok_or("the source closed the stream early")?;
     if crc32c::crc32c(&chunk.data) != chunk.crc {
-        return Err("a piece arrived damaged".to_owned());
+        return Err("received a corrupt chunk".to_owned());
     }
     Ok(chunk.data)
 }

@@ -66,11 +66,12 @@ async fn open(options: &GroupOptions, store: StoreOptions) -> Result<Store, Star
                 bring_up(options.clone(), store.clone()).await?;
                 hints::remove(&store.root);
                 tracing::info!(group = %options.group, member = options.self_id,
-                    "log and state are fetched: the member starts");
+                    "fetched the log and state; starting the member");
             }
             Err(Error::StateDamaged { path, what }) => {
                 tracing::error!(group = %options.group, member = options.self_id,
-                    path = %path.display(), "the state database is damaged and is built again: {what}");
+                    path = %path.display(),
+                        "the state database is corrupt and will be rebuilt: {what}");
                 blocking(move || raftmq_store::seed::set_aside(&path)).await??;
             }
             Err(error) => return Err(error.into()),
@@ -98,7 +99,7 @@ async fn beyond_repair(options: &GroupOptions, store: &Store) -> Option<String> 
     let hole = holes.iter().find(|hole| {
         hole.first_index < trimmed_to && (needs(store, hole) || hole.next_index > kept_from)
     })?;
-    Some(trimmed_elsewhere(hole) + ". Nobody has to do anything")
+    Some(trimmed_elsewhere(hole) + ". No action is needed")
 }
 
 /// Why an empty store is to be seeded although the leader could send the whole log; `None` if it is
@@ -268,7 +269,9 @@ impl Receiver {
         let mut client = link.client()?;
         let Ok(plan) = timeout(BEGIN_WITHIN, client.seed_begin(request)).await else {
             self.silent = Some(source);
-            return Err(Stop::Again(format!("n{source} does not copy its state")));
+            return Err(Stop::Again(format!(
+                "n{source} did not provide a state checkpoint in time"
+            )));
         };
         let plan = plan?.into_inner();
         self.copy = Some((source, plan.seed));
@@ -319,7 +322,7 @@ impl Receiver {
         let (own, is_corrupt) = match self.folder.own_log() {
             Ok(own) => (own, false),
             Err(error) if reuse::is_unusable(&error) => {
-                tracing::info!(%error, "the log here is of no use for what is fetched");
+                tracing::info!(%error, "the local log is unusable; fetching all of it");
                 (None, true)
             }
             Err(error) => return Err(error.into()),
@@ -451,7 +454,7 @@ impl Receiver {
             (Some(complete), _) => Ok((complete, true)),
             (None, Some((_, id))) => Ok((id, all_responded || self.options.vote_despite_loss)),
             (None, None) => Err(Stop::Again(
-                "no other member with a complete store answers; if the members have changed, \
+                "no other member with a complete store responds; if the membership has changed, \
                  update dLegerPeers and restart"
                     .to_owned(),
             )),
@@ -459,12 +462,15 @@ impl Receiver {
     }
 
     fn check(&self, plan: &pb::SeedPlan) -> Result<Goal, Stop> {
-        let wrong = |what: String| Err(Stop::Again(format!("the source's offer is wrong: {what}")));
+        let wrong = |what: String| {
+            Err(Stop::Again(format!(
+                "the source's seed plan is invalid: {what}"
+            )))
+        };
         let ours = self.folder.segment_bytes();
         if plan.segment_bytes != ours {
             return wrong(format!(
-                "its segments have {} bytes, the configuration here says \
-                 mappedFileSizeCommitLog={ours}",
+                "its segments have {} bytes, but this member has mappedFileSizeCommitLog={ours}",
                 plan.segment_bytes
             ));
         }
@@ -506,7 +512,10 @@ impl Receiver {
         while offset < info.size {
             let data = next(&mut stream).await.map_err(Stop::Again)?;
             if data.is_empty() || data.len() as u64 > info.size - offset {
-                return Err(Stop::Again(format!("{} came in pieces", info.name)));
+                return Err(Stop::Again(format!(
+                    "received a chunk of {} with an invalid size",
+                    info.name
+                )));
             }
             file.write_all_at(&data, offset)
                 .map_err(|error| here("write", error))?;
@@ -535,7 +544,7 @@ impl Receiver {
             while refill.position() < goal.end {
                 let data = next(&mut stream).await.map_err(Stop::Again)?;
                 if data.is_empty() {
-                    return Err(Stop::Again("the log came in pieces".to_owned()));
+                    return Err(Stop::Again("received an empty chunk of the log".to_owned()));
                 }
                 let before = refill.position();
                 match refill.push(&data) {
@@ -543,7 +552,9 @@ impl Receiver {
                     Err(error @ (Error::Malformed { .. } | Error::Diverged { .. })) => {
                         drop(refill);
                         self.folder.discard_log()?;
-                        return Err(Stop::Again(format!("what the source sent: {error}")));
+                        return Err(Stop::Again(format!(
+                            "the source sent invalid entries: {error}"
+                        )));
                     }
                     Err(error) => return Err(error.into()),
                 }
@@ -556,7 +567,7 @@ impl Receiver {
             drop(refill);
             self.folder.discard_log()?;
             return Err(Stop::Again(format!(
-                "the log that came ends with {last:?}, the state with {}",
+                "the received log ends at {last:?}, but the state at {}",
                 goal.applied
             )));
         }

@@ -83,7 +83,7 @@ pub(super) async fn decide(
     // Bisects `low..high`, but begins at the end: usually the member is merely behind.
     let mut probe = high.saturating_sub(1);
     while low < high {
-        let trimmed = || Status::not_found("the log has been trimmed since");
+        let trimmed = || Status::not_found("the log was trimmed during the copy");
         if own(log, probe) == Some(theirs(probe).await?.ok_or_else(trimmed)?) {
             reuse = Reuse::UpTo(probe);
             low = probe + 1;

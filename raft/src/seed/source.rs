@@ -76,7 +76,7 @@ impl Source {
         self.holds_log();
         if self.seeds.lock().len() >= SEEDS_MAX {
             return Err(Status::resource_exhausted(format!(
-                "{SEEDS_MAX} members or backups are copying from here already"
+                "{SEEDS_MAX} members or backups are already copying from this member"
             )));
         }
         let number = loop {
@@ -152,7 +152,7 @@ impl Source {
 
     fn seed(&self, number: u64) -> Result<Arc<Seed>, Status> {
         self.find(number)
-            .ok_or_else(|| Status::not_found("this copy is not kept any more"))
+            .ok_or_else(|| Status::not_found("the checkpoint for this copy has expired"))
     }
 
     /// A piece of a file; empty at its end. Waits for the disk.
@@ -164,7 +164,8 @@ impl Source {
     ) -> Result<pb::SeedChunk, Status> {
         let seed = self.seed(number)?;
         let file = seed.plan.files.iter().find(|file| file.name == name);
-        let file = file.ok_or_else(|| Status::not_found(format!("there is no file {name:?}")))?;
+        let file =
+            file.ok_or_else(|| Status::not_found(format!("file {name:?} does not exist")))?;
         let left = file.size.saturating_sub(offset);
         let mut data = vec![0; usize::try_from(left).unwrap_or(CHUNK).min(CHUNK)];
         let path = seed.dir.join(name);
@@ -187,7 +188,7 @@ impl Source {
             // The beginning of the log was being removed when the copy was made, and that did not
             // know of the copy. The next copy begins where the log begins now.
             self.seeds.lock().remove(&number);
-            return Err(Status::not_found("the log has been trimmed since"));
+            return Err(Status::not_found("the log was trimmed during the copy"));
         }
         let data = self.store.log.raw(position, CHUNK as u64, limit);
         let data = data.map_err(|error| Status::out_of_range(error.to_string()))?;
@@ -204,6 +205,6 @@ fn remove(dir: &Path) {
     if let Err(error) = std::fs::remove_dir_all(dir)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(dir = %dir.display(), %error, "cannot remove the copy of a state");
+        tracing::warn!(dir = %dir.display(), %error, "cannot remove a state checkpoint");
     }
 }

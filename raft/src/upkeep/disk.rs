@@ -72,10 +72,10 @@ pub(super) async fn watch(upkeep: &Upkeep, tell: watch::Sender<Option<DiskTroubl
 async fn hand_over(upkeep: &Upkeep, trouble: DiskTrouble) {
     let group = &upkeep.log_repair.options.group;
     match upkeep.transfer.run(None).await {
-        Ok(to) => tracing::warn!(%group, to, "handed over leadership: {trouble}"),
+        Ok(to) => tracing::warn!(%group, to, "transferred leadership: {trouble}"),
         Err(TransferError::NotLeader(_)) => {}
         Err(error) => {
-            tracing::warn!(%group, %error, "leadership stays here, although {trouble}");
+            tracing::warn!(%group, %error, "cannot transfer leadership, although {trouble}");
         }
     }
 }

@@ -48,7 +48,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
             Ok(Some(upto)) => purge(upkeep, upto).await,
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(%error, "the log's beginning is not removed yet");
+                tracing::warn!(%error, "cannot delete the log prefix yet; will retry");
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         }
@@ -83,7 +83,7 @@ async fn due(upkeep: &Upkeep) -> Result<Option<LogId>, Error> {
     match crate::blocking::spawn_blocking(look).await {
         Ok(upto) => upto,
         Err(error) => {
-            tracing::error!(%error, "a task failed");
+            tracing::error!(%error, "the log purge task failed");
             Ok(None)
         }
     }
@@ -97,7 +97,8 @@ async fn purge(upkeep: &Upkeep, upto: LogId) {
         metrics.snapshot.is_some_and(|id| id.index >= upto.index)
     };
     if !noted() && (raft.trigger().snapshot().await.is_err() || !until(noted).await) {
-        tracing::warn!(%upto, "no snapshot was noted: the log's beginning stays");
+        tracing::warn!(%upto,
+            "cannot delete the log prefix yet: the Raft core has not recorded a snapshot");
         return;
     }
     if raft.trigger().purge_log(upto.index).await.is_err() {
@@ -119,12 +120,12 @@ async fn purge(upkeep: &Upkeep, upto: LogId) {
     match crate::blocking::spawn_blocking(move || log.purge(upto.index)).await {
         Ok(Ok(bytes)) => {
             tracing::info!(group = %upkeep.log_repair.options.group, %upto, bytes,
-                log_start = upkeep.store.log.min_position(), "removed the log's beginning");
+                log_start = upkeep.store.log.min_position(), "deleted the log prefix");
         }
         // With a full disk the purge is tried again; any other failure has poisoned the store,
         // which ends this member.
-        Ok(Err(error)) => tracing::warn!(%error, "the log's beginning is not removed yet"),
-        Err(error) => tracing::error!(%error, "a task failed"),
+        Ok(Err(error)) => tracing::warn!(%error, "cannot delete the log prefix yet; will retry"),
+        Err(error) => tracing::error!(%error, "the log purge task failed"),
     }
 }
 

@@ -148,7 +148,7 @@ impl Shared {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the commit log cannot be read through");
+                    tracing::warn!(%error, "cannot scrub the commit log");
                     return;
                 }
             }
@@ -165,7 +165,7 @@ impl Shared {
             Err(Error::StateDamaged { .. }) => {
                 self.stats.found.fetch_add(1, Ordering::Relaxed);
             }
-            Err(error) => tracing::warn!(%error, "the state database cannot be read through"),
+            Err(error) => tracing::warn!(%error, "cannot scrub the state database"),
         }
     }
 

@@ -343,7 +343,7 @@ async fn leadership_is_not_handed_to_a_member_that_could_not_take_it() {
     while refused == TransferError::Silent(leaving) {
         refused = transfer(Some(leaving)).await.unwrap_err();
     }
-    let unable = "cannot lead now: it is being stopped";
+    let unable = "cannot become the leader now: it is shutting down";
     assert_eq!(refused.to_string(), format!("n{leaving} {unable}"));
     let refused = transfer(Some(dead)).await.unwrap_err();
     assert_eq!(refused, TransferError::Silent(dead));

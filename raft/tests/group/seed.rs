@@ -268,9 +268,9 @@ async fn a_member_starts_without_what_the_others_have_trimmed() {
     })
     .await;
     caught_up(&mut cluster).await;
-    let said = said("unneeded", "the others have trimmed already");
+    let said = said("unneeded", "the other members have already trimmed:");
     assert!(!said.is_empty());
-    assert!(said[0].contains("Nobody has to do anything"), "{said:?}");
+    assert!(said[0].contains("No action is needed"), "{said:?}");
 }
 
 /// The same, but the follower has to apply the lost entries once more: it is seeded, and says why.
@@ -284,10 +284,10 @@ async fn a_member_is_seeded_that_needs_what_the_others_have_trimmed() {
     fs::remove_dir_all(cluster.folder(member).join("state")).unwrap();
     cluster.start(member).await;
     caught_up(&mut cluster).await;
-    assert_eq!(said("needed", "no quorum has"), [""; 0]);
-    let said = said("needed", "the others have trimmed them already");
+    assert_eq!(said("needed", "not on a quorum"), [""; 0]);
+    let said = said("needed", "the other members have already trimmed them");
     assert!(!said.is_empty());
-    assert!(said[0].contains("Nobody has to do anything"), "{said:?}");
+    assert!(said[0].contains("No action is needed"), "{said:?}");
 }
 
 /// The same, but the others start later, so that the follower finds out only while it starts.
@@ -316,10 +316,10 @@ async fn a_member_that_waits_for_the_others_says_that_they_have_trimmed() {
     let group = starting.await.unwrap().unwrap();
     cluster.groups.insert(member, group);
     caught_up(&mut cluster).await;
-    assert_eq!(said("later", "no quorum has"), [""; 0]);
-    let said = said("later", "the others have trimmed them already");
+    assert_eq!(said("later", "not on a quorum"), [""; 0]);
+    let said = said("later", "the other members have already trimmed them");
     assert!(!said.is_empty());
-    assert!(said[0].contains("Nobody has to do anything"), "{said:?}");
+    assert!(said[0].contains("No action is needed"), "{said:?}");
 }
 
 /// Starts a member whose log has lost its second segment, on a disk that is in trouble, and waits until it says so. Then the
@@ -342,7 +342,7 @@ async fn start_in_trouble(
     };
     let starting = tokio::spawn(Group::start(options, store, Arc::new(echo)));
     until("it waits for the disk", || {
-        let waits = !said(&cluster.name, "waits for its repair").is_empty();
+        let waits = !said(&cluster.name, "cannot be repaired yet").is_empty();
         (waits || starting.is_finished() || log.last() != last).then_some(())
     })
     .await;
@@ -353,7 +353,7 @@ async fn start_in_trouble(
     let group = starting.await.unwrap().unwrap();
     cluster.groups.insert(member, group);
     caught_up(cluster).await;
-    assert_eq!(said(&cluster.name, "the log is truncated"), [""; 0]);
+    assert_eq!(said(&cluster.name, "truncated the log"), [""; 0]);
 }
 
 /// The others have the lost segment, and there is no room for it: the member waits until there is.
@@ -368,8 +368,8 @@ async fn a_lost_segment_waits_for_room() {
     now.segment.store(SEGMENT, Ordering::Release);
     let full = |full| now.full.store(full, Ordering::Release);
     start_in_trouble(&mut cluster, member, disk, full).await;
-    let said = said("room", "waits for its repair");
-    assert!(said[0].contains("the disk has no room for it"), "{said:?}");
+    let said = said("room", "cannot be repaired yet");
+    assert!(said[0].contains("not enough disk space"), "{said:?}");
 }
 
 /// The member has to apply the lost segment once more, and cannot read what follows there. So it does not know whether the
