@@ -29,7 +29,9 @@ pub enum Error {
         lock: PathBuf,
     },
     /// The store belongs to another group or member, or has another segment size.
-    #[error("{} says {key}={stored}, but the configuration says {key}={wanted}: this store belongs to another member or was created with other settings. If it is the right store, set {key}={stored}. {}", path.display(), crate::identity::RESTORE)]
+    #[error("{} has {key}={stored}, but the configuration has {key}={wanted}: this store belongs \
+        to another member or was created with other settings. If it is the right store, set \
+        {key}={stored}. {}", path.display(), crate::identity::RESTORE)]
     Identity {
         /// The identity file.
         path: PathBuf,
@@ -41,7 +43,7 @@ pub enum Error {
         wanted: String,
     },
     /// An option is outside its range.
-    #[error("{name} = {value} is not possible: {allowed}")]
+    #[error("{name} = {value} is invalid: {allowed}")]
     Option {
         /// Name of the option.
         name: &'static str,
@@ -82,7 +84,7 @@ pub enum Error {
         what: String,
     },
     /// An entry is larger than a segment or than [`crate::entry::ENTRY_MAX`].
-    #[error("entry of {size} bytes is larger than the {max} bytes an entry may have")]
+    #[error("entry of {size} bytes exceeds the limit of {max} bytes")]
     EntryTooLarge {
         /// Size of header and body.
         size: u64,
@@ -100,7 +102,7 @@ pub enum Error {
         next: u64,
     },
     /// A truncation below what is committed.
-    #[error("refusing to truncate the log after {after:?}: index {committed} is committed")]
+    #[error("cannot truncate the log after {after:?}: index {committed} is committed")]
     TruncateCommitted {
         /// Last index that was to stay.
         after: Option<u64>,
@@ -131,7 +133,7 @@ pub enum Error {
     },
     /// The state database cannot be relied on. What it held follows from the commit log, or can
     /// be copied from another member.
-    #[error("state database {} is damaged: {what}", path.display())]
+    #[error("state database {} is corrupt: {what}", path.display())]
     StateDamaged {
         /// Folder of the database.
         path: PathBuf,
@@ -140,7 +142,8 @@ pub enum Error {
     },
     /// The log begins after the entry that the state needs next, so the state cannot be built from
     /// it.
-    #[error("the state in {} needs entry {next} next, but the commit log begins at {first}: it has to be copied from another member", path.display())]
+    #[error("the state in {} needs entry {next}, but the commit log starts at {first}: the state \
+        must be copied from another member", path.display())]
     NeedsSeed {
         /// Folder of the state database.
         path: PathBuf,
@@ -150,7 +153,7 @@ pub enum Error {
         first: u64,
     },
     /// The store has to be seeded from another member before it can be opened, see [`crate::seed`].
-    #[error("store {} has to be seeded from another member: {why}", root.display())]
+    #[error("store {} must be seeded from another member: {why}", root.display())]
     SeedWanted {
         /// The store folder.
         root: PathBuf,

@@ -18,7 +18,7 @@ pub(crate) const NAME: &str = "identity";
 pub const FORMAT_NEWEST: u32 = table::FEATURE_LEVEL_NEWEST;
 /// The remedy for a corrupt file. It is not rewritten automatically, as nothing else tells whose
 /// store this is.
-pub(crate) const RESTORE: &str = "If the file identity is corrupt or lost, copy it from another \
+pub(crate) const RESTORE: &str = "If the identity file is corrupt or lost, copy it from another \
     member of the group and set its dLegerSelfId to this member's";
 /// Format of a new store.
 const FORMAT_OLDEST: u32 = 1;

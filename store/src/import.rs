@@ -242,7 +242,9 @@ fn refuse_used(folder: &Path, log_dir: &Path) -> Result<()> {
         if let Some(name) = inside.iter().find(|name| !IGNORED.contains(&name.as_str())) {
             return Err(Error::Inconsistent {
                 path: folder.to_path_buf(),
-                what: format!("it has {name} in it; storetool needs a folder for a new store"),
+                what: format!(
+                    "it contains {name}; storetool needs an empty directory for a new store"
+                ),
             });
         }
     }
@@ -313,7 +315,7 @@ mod tests {
             assert_eq!(store.state.applied(), Some(LogId::new(1, 6)));
             drop(store);
             let error = NewStore::begin(&options).err().unwrap().to_string();
-            assert!(error.contains("needs a folder for a new store"), "{error}");
+            assert!(error.contains("needs an empty directory"), "{error}");
         }
     }
 
@@ -329,7 +331,7 @@ mod tests {
             drop(NewStore::begin(&options(&root, first.clone())).unwrap());
             let to_other = options(&root, Some(other.clone()));
             let error = NewStore::begin(&to_other).err().unwrap().to_string();
-            assert!(error.contains("needs a folder for a new store"), "{error}");
+            assert!(error.contains("needs an empty directory"), "{error}");
             assert!(segment.exists());
             drop(NewStore::begin(&options(&root, first)).unwrap());
         }

@@ -102,7 +102,10 @@ impl Places {
         let first = known.ok_or_else(|| Error::Corrupt {
             path: path.clone(),
             offset: 0,
-            what: format!("{found:?} is no phase of an exchange; to have this member seeded again, remove the store"),
+            what: format!(
+                "{found:?} is not a valid seeding phase; to have this member seeded again, remove \
+                 the store"
+            ),
         })?;
         for (nth, phase) in Phase::ALL.into_iter().enumerate().skip(first) {
             if nth > first {
@@ -376,7 +379,7 @@ fn aside(dir: &Path) -> PathBuf {
 fn available(dir: &Path) -> Result<u64> {
     let space = RealDisk.space(dir);
     Ok(space
-        .map_err(Error::io("ask for the room of", dir))?
+        .map_err(Error::io("query the free space of", dir))?
         .available)
 }
 

@@ -35,7 +35,8 @@ pub(crate) fn read_copy(
 ) -> Result<bool> {
     match file.read_at(copy, offset) {
         Err(error) if error.raw_os_error() == Some(libc::EIO) => {
-            tracing::error!(path = %path.display(), offset, %error, "a copy cannot be read");
+            tracing::error!(path = %path.display(), offset, %error,
+                "cannot read one of the file's two copies");
             copy.fill(0);
             Ok(false)
         }

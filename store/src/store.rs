@@ -220,7 +220,7 @@ impl Store {
     pub fn space(&self) -> Result<DiskSpace> {
         self.disk
             .space(self.root())
-            .map_err(Error::io("ask for the room of", self.root()))
+            .map_err(Error::io("query the free space of", self.root()))
     }
 
     /// How the last process left the store. After [`LastStop::Machine`] with ASYNC_FLUSH, every
@@ -419,8 +419,8 @@ fn check_foreign(disk: &Arc<dyn Disk>, root: &Path, log_dir: &Path) -> Result<()
     Err(Error::Inconsistent {
         path: path.to_path_buf(),
         what: format!(
-            "it has {has}, but {} is missing: this is no store of RaftMQ. If it is one of RocketMQ, `storetool import` copies it \
-             into a new folder. {}",
+            "it has {has}, but {} is missing: this is not a RaftMQ store. If it is a RocketMQ \
+             store, `storetool import` copies it into a new directory. {}",
             identity.display(),
             crate::identity::RESTORE
         ),
@@ -458,10 +458,10 @@ fn check_disk_size(disk: &Arc<dyn Disk>, log_dir: &Path, options: &StoreOptions)
 fn check_room(disk: &dyn Disk, folder: &Path) -> Result<()> {
     let space = disk
         .space(folder)
-        .map_err(Error::io("ask for the room of", folder))?;
+        .map_err(Error::io("query the free space of", folder))?;
     if space.available < ROOM_AT_START {
         let text = format!(
-            "no space left: {} bytes are available, a start needs {ROOM_AT_START}",
+            "no space left: {} bytes are available, startup needs {ROOM_AT_START}",
             space.available
         );
         let source = io::Error::new(io::ErrorKind::StorageFull, text);

@@ -121,7 +121,7 @@ impl VoteFile {
         newest.map(|copy| Some(copy.vote)).ok_or_else(|| {
             self.corrupt(
                 0,
-                "vote is damaged; this member must be removed from its group and added again",
+                "the vote is corrupt; this member must be removed from its group and added again",
             )
         })
     }
@@ -135,7 +135,7 @@ impl VoteFile {
             .copies()?
             .and_then(|copies| copies.iter().position(Option::is_none));
         match damaged {
-            Some(nth) => Err(self.corrupt(COPIES_AT[nth] as u64, "a copy of the vote is damaged")),
+            Some(nth) => Err(self.corrupt(COPIES_AT[nth] as u64, "a copy of the vote is corrupt")),
             None => Ok(()),
         }
     }

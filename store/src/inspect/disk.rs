@@ -16,7 +16,7 @@ use crate::disk::{Disk, DiskFile, DiskSpace, Open, RealDisk};
 pub struct ReadOnlyDisk;
 
 fn refused<T>() -> io::Result<T> {
-    let text = "this disk is for reading only";
+    let text = "this disk is read-only";
     Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
 }
 

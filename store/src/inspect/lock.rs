@@ -57,7 +57,7 @@ pub fn is_locked_by_java(path: &Path) -> Result<bool> {
     lock.l_whence = libc::SEEK_SET as libc::c_short;
     // SAFETY: fcntl on a descriptor that `file` keeps open; `lock` is valid for reads and writes.
     if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLK, &raw mut lock) } != 0 {
-        return Err(Error::io("ask for the lock of", path)(
+        return Err(Error::io("query the lock on", path)(
             io::Error::last_os_error(),
         ));
     }

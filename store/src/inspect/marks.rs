@@ -139,7 +139,8 @@ impl Marks<'_> {
         let Some(bytes) = read(&path)? else {
             return Ok(None);
         };
-        let text = String::from_utf8(bytes).map_err(|_not_utf8| corrupt(&path, "is no text"))?;
+        let text =
+            String::from_utf8(bytes).map_err(|_not_utf8| corrupt(&path, "is not valid UTF-8"))?;
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         let pairs = lines.map(|line| {
             let (key, value) = line.split_once('=')?;
@@ -148,7 +149,7 @@ impl Marks<'_> {
         pairs
             .collect::<Option<Vec<_>>>()
             .map(Some)
-            .ok_or_else(|| corrupt(&path, "has a line that is no key=value"))
+            .ok_or_else(|| corrupt(&path, "has a line that is not key=value"))
     }
 
     /// The mark that a store is in use, left behind by a crash.

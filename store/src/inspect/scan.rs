@@ -133,7 +133,7 @@ impl SegmentScan {
         if next.is_none() && only_zeros {
             self.done = true;
             if self.len < self.size && self.start + self.len <= position {
-                let what = format!("file ends here, a segment has {} bytes", self.size);
+                let what = format!("the file is truncated: a segment has {} bytes", self.size);
                 let end = position;
                 return Ok(Some(Found::Damage {
                     position,

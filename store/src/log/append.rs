@@ -132,7 +132,10 @@ impl CommitLog {
                 NewEntry::Stored { raw } => {
                     let header = Header::decode(&raw).map_err(|what| Error::Malformed { what })?;
                     if u64::from(header.size) != size {
-                        let what = format!("{size} bytes say they are {}", header.size);
+                        let what = format!(
+                            "an entry of {size} bytes declares a size of {}",
+                            header.size
+                        );
                         return Err(Error::Malformed { what });
                     }
                     Planned {
@@ -364,7 +367,7 @@ fn stamp(body: &mut [u8], command_len: u32, position: u64) -> Result<()> {
     let end = position + (HEADER + size) as u64;
     if at != end {
         let what = format!(
-            "records break off {} bytes before the end of the body",
+            "the records end {} bytes before the end of the body",
             end - at
         );
         return Err(Error::Malformed { what });

@@ -59,7 +59,7 @@ impl LogBase {
     pub(crate) fn check(&self, segment_bytes: u64) -> std::result::Result<(), String> {
         if !self.position.is_multiple_of(segment_bytes) {
             return Err(format!(
-                "position {} is no multiple of the segment size {segment_bytes}",
+                "position {} is not a multiple of the segment size {segment_bytes}",
                 self.position
             ));
         }
@@ -70,7 +70,7 @@ impl LogBase {
         if fits {
             return Ok(());
         }
-        Err(format!("its values do not fit together: {self:?}"))
+        Err(format!("its values are inconsistent: {self:?}"))
     }
 
     /// The entry before the first one, which the first one has to continue. Where it was is not
@@ -126,7 +126,8 @@ impl BaseFile {
             }
         }
         if newest.is_none() && !blank {
-            let what = "it does not say where the log begins; remove the commit log and the state to have this member seeded by another one";
+            let what = "the start of the log is unreadable; remove the commit log and the state so \
+                that this member is seeded from another member";
             return Err(Error::Corrupt {
                 path,
                 offset: 0,

@@ -108,8 +108,8 @@ impl CommitLog {
 
     fn no_room(&self, budget: &Budget, class: WriteClass) -> Arc<str> {
         format!(
-            "the disk of the commit log {} has no room left: {} of {} bytes are usable, {} are \
-             reserved, pending messages use {}",
+            "the disk of the commit log {} is full: {} of {} bytes are usable, {} are reserved, \
+             pending messages use {}",
             self.options().dir.display(),
             budget.limit.saturating_sub(self.end_position()),
             budget.disk_bytes,

@@ -51,7 +51,7 @@ impl Hole {
         Error::Corrupt {
             path: self.path.clone(),
             offset: self.offset,
-            what: format!("entries {first}..{next} are damaged: {}", self.what),
+            what: format!("entries {first}..{next} are corrupt: {}", self.what),
         }
     }
 }
@@ -187,7 +187,7 @@ impl Holes {
         let listeners = self.listeners.lock().clone();
         for hole in &news {
             tracing::error!(path = %hole.path.display(), offset = hole.offset, first = hole.first_index,
-                next = hole.next_index, what = hole.what, "commit log is damaged");
+                next = hole.next_index, what = hole.what, "commit log is corrupt");
             for listener in &listeners {
                 listener(hole);
             }

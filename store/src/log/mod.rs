@@ -404,7 +404,7 @@ impl CommitLog {
         self.shared()
             .disk
             .space(dir)
-            .map_err(Error::io("ask for the room of", dir))
+            .map_err(Error::io("query the free space of", dir))
     }
 
     /// Current figures.

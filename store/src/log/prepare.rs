@@ -198,7 +198,8 @@ impl Preparer {
                 // again after [`VERIFIED_FOR`].
                 Err(error) if error.is_no_space() => {
                     if !self.no_space.swap(true, Ordering::Relaxed) {
-                        tracing::warn!(%error, "no room to prepare the commit log ahead");
+                        tracing::warn!(%error,
+                            "not enough disk space to preallocate the commit log");
                     }
                 }
                 // A truncation has removed the segment that was being prepared. It also wakes the
@@ -315,11 +316,11 @@ impl Shared {
 
     fn check_room(&self) -> Result<()> {
         let dir = &self.options.dir;
-        let ask = Error::io("ask for the room of", dir);
+        let ask = Error::io("query the free space of", dir);
         if self.disk.space(dir).map_err(ask)?.available >= RESERVE {
             return Ok(());
         }
-        Err(Error::io("prepare room in", dir)(
+        Err(Error::io("preallocate space in", dir)(
             ErrorKind::StorageFull.into(),
         ))
     }

@@ -92,7 +92,7 @@ impl CommitLog {
             position = base.position,
             first = base.next_index,
             bytes,
-            "removed the beginning of the commit log"
+            "deleted the commit log prefix"
         );
         Ok(bytes)
     }
@@ -121,7 +121,7 @@ impl CommitLog {
                 }
                 None => {
                     tracing::warn!(path = %before.path.display(),
-                        "the end of the segment is damaged: it cannot be removed");
+                        "cannot delete a segment because its end is corrupt");
                 }
             }
         }
@@ -145,7 +145,7 @@ impl CommitLog {
         match last_entry(before, first)? {
             Some((last, _)) => Ok(Some(last)),
             None => {
-                let what = "the last entry of the segment is damaged".to_owned();
+                let what = "the last entry of the segment is corrupt".to_owned();
                 Err(before.corrupt(before.start, what))
             }
         }

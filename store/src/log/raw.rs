@@ -30,7 +30,7 @@ impl CommitLog {
         }
         let gone = || Error::NoRecord {
             offset: position,
-            what: "it is before the beginning of the log",
+            what: "it is before the start of the log",
         };
         let look = |segment: &Arc<Segment>, position: u64| {
             shared.look(segment, position).map_err(|error| match error {
@@ -70,7 +70,7 @@ impl CommitLog {
                             continue;
                         }
                         Some(Err(error)) => error.to_string(),
-                        None => "entry is cut off".to_owned(),
+                        None => "entry is truncated".to_owned(),
                     }
                 }
             };

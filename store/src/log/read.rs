@@ -47,7 +47,7 @@ impl CommitLog {
             left = left.saturating_sub(size);
             let raw = here
                 .slice(header.position - here.start, size)
-                .ok_or_else(|| here.corrupt(header.position, "entry is cut off".to_owned()))?;
+                .ok_or_else(|| here.corrupt(header.position, "entry is truncated".to_owned()))?;
             self.check_entry(&here, &header, &raw)?;
             entries.push(StoredEntry::with_header(&header, raw));
             next = Some((here, header.end()));
@@ -139,7 +139,7 @@ impl CommitLog {
         }
         let what = match at {
             At::Entry(header) if header.id.index == index => return Ok((segment, header)),
-            At::Entry(header) => format!("entry {} where {index} is expected", header.id),
+            At::Entry(header) => format!("found entry {}, expected {index}", header.id),
             At::End => "segment has no entry".to_owned(),
             At::Bad(what) => what,
         };
@@ -230,10 +230,10 @@ impl CommitLog {
             return Err(none("there is no record"));
         }
         if u64_at(bytes, record::PHYSICAL_OFFSET_AT) != Some(offset) {
-            return Err(none("there is no record that says it is there"));
+            return Err(none("the record there has a different physical offset"));
         }
         if (total as usize) < record::RECORD_MIN || known.is_some_and(|(size, _)| size != total) {
-            return Err(none("the record has another size"));
+            return Err(none("the record has a different size"));
         }
         if offset + u64::from(total) > limit {
             return Err(none("it is beyond the readable end of the log"));
@@ -300,7 +300,7 @@ impl Shared {
                 wrong => {
                     let what = match wrong {
                         At::Bad(what) => what,
-                        _ => format!("entry {expected} is expected"),
+                        _ => format!("expected entry {expected}"),
                     };
                     let error = self.damaged(segment, position, what);
                     // Go on behind the hole. It may begin before the position where the damage was

@@ -135,7 +135,7 @@ impl Reader {
     pub(super) fn header(&mut self, position: u64) -> std::result::Result<Header, String> {
         match self.at(position).map_err(|error| error.to_string())? {
             At::Entry(header) => Ok(header),
-            At::End => Err("there is the end of the segment".to_owned()),
+            At::End => Err("unexpected end of the segment".to_owned()),
             At::Bad(what) => Err(what),
         }
     }

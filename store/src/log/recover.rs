@@ -71,20 +71,24 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
         return Err(Error::Corrupt {
             path: dir.join(file_name(0)),
             offset: 0,
-            what: "file is missing, and so is the file base, which would say that it was removed; to have this member seeded by another one, remove the store".to_owned(),
+            what: "file is missing, and no base file records its deletion; to have this member \
+                seeded from another member, remove the store"
+                .to_owned(),
         });
     }
     if starts.is_empty() && known.is_none() && slot.is_some() {
         return Err(Error::Corrupt {
             path: dir.join(file_name(base.position)),
             offset: 0,
-            what: "file is missing, and with it the whole log; to have this member seeded by another one, remove the store".to_owned(),
+            what: "file is missing, and with it the whole log; to have this member seeded from \
+                another member, remove the store"
+                .to_owned(),
         });
     }
     let boot_id = disk.boot_id();
     let is_exact = checkpoint.flush_mark.is_exact(&boot_id);
     if !is_exact && let Some(path) = short_segment(&**disk, options, &starts, flushed)? {
-        let what = format!("{} is short", path.display());
+        let what = format!("{} is truncated", path.display());
         record_loss(&mut checkpoint.flush_mark, &what)?;
     }
     let (mut segments, suspects) = open_segments(disk, options, &starts, &base, flushed)?;
@@ -106,7 +110,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
     let first_walked = (known.map_or(0, |known| known.position - base.position) / size) as usize;
     if let Some(what) = ended_by {
         tracing::info!(last = ?last.map(|l| l.id), position = end, what,
-            "commit log ends before bytes that do not continue it");
+            "ignoring invalid bytes after the end of the commit log");
     }
     let flush_mark = &mut checkpoint.flush_mark;
     if end < flush_mark.end() {
@@ -234,11 +238,11 @@ pub(crate) fn segment_starts(disk: &dyn Disk, dir: &Path, size: u64) -> Result<V
                 return Err(Error::Corrupt {
                     path: dir.join(&name),
                     offset: 0,
-                    what: format!("file name is no multiple of the segment size {size}"),
+                    what: format!("file name is not a multiple of the segment size {size}"),
                 });
             }
             _ if name == checkpoint::NAME || name == base::NAME => {}
-            _ => tracing::debug!(name, "not a file of the commit log"),
+            _ => tracing::debug!(name, "ignoring a file that is not a commit log segment"),
         }
     }
     starts.sort_unstable();
@@ -264,7 +268,8 @@ fn open_segments(
             path: dir.clone(),
             offset: 0,
             what: format!(
-                "{missing} of the files {} to {} are missing; to have this member seeded by another one, remove the store",
+                "{missing} of the files {} to {} are missing; to have this member seeded from \
+                 another member, remove the store",
                 file_name(base.position),
                 file_name(end - size)
             ),
@@ -285,7 +290,8 @@ fn open_segments(
         };
         let segment = Segment::open(disk, dir, start, size)?;
         if found < size && (start < flushed || start + size < end) {
-            tracing::error!(path = %path.display(), found, size, "file of the commit log is missing or short");
+            tracing::error!(path = %path.display(), found, size,
+                "a commit log segment is missing or truncated");
             segment.sync()?;
             lacking.push(segments.len());
         }
@@ -413,10 +419,13 @@ impl RecoveryScan {
         let what = match Reader::new(segment.clone())?.entry(known.position) {
             Ok(header) if header.id == known.id && header.crc == known.crc => None,
             Ok(header) => Some(format!(
-                "entry {} is not the flushed one, {}",
+                "found entry {} where entry {} was flushed",
                 header.id, known.id
             )),
-            Err(what) => Some(format!("entry {} was flushed, but {what}", known.id)),
+            Err(what) => Some(format!(
+                "entry {} was flushed, but cannot be read: {what}",
+                known.id
+            )),
         };
         if let Some(what) = what {
             let gap = Gap {
@@ -465,7 +474,7 @@ impl RecoveryScan {
             return segment.write_blank(hole.offset);
         }
         tracing::error!(path = %hole.path.display(), offset = hole.offset, first = hole.first_index,
-            next = hole.next_index, what = hole.what, "commit log is damaged");
+            next = hole.next_index, what = hole.what, "commit log is corrupt");
         join(&mut self.holes, hole);
         Ok(())
     }

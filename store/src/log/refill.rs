@@ -113,7 +113,7 @@ impl Refill {
         while !rest.is_empty() {
             let size = crate::entry::u32_at(&rest, 4).unwrap_or(u32::MAX) as usize;
             if size == 0 || size > rest.len() {
-                let what = format!("{} bytes at the end are no whole entry", rest.len());
+                let what = format!("the last {} bytes are not a complete entry", rest.len());
                 return Err(Error::Malformed { what });
             }
             let raw = rest.split_to(size);

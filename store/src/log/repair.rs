@@ -27,7 +27,7 @@ impl CommitLog {
         shared.poison.check()?;
         let malformed = |what| Error::Malformed { what };
         if !self.holes().iter().any(|other| other.is_at(hole)) {
-            return Err(malformed("there is no such hole (any more)".to_owned()));
+            return Err(malformed("the corrupt range no longer exists".to_owned()));
         }
         let mut last = match hole.first_index {
             first if first == self.first_index() => self.base().mark(),
@@ -45,7 +45,10 @@ impl CommitLog {
                 && header.position == place
                 && header.end() <= hole.end;
             if !fits {
-                let what = format!("entry {} is not what is missing: {header:?}", header.id);
+                let what = format!(
+                    "entry {} does not match the corrupt range: {header:?}",
+                    header.id
+                );
                 return Err(malformed(what));
             }
             last = Some(EntryLocation::of(&header));
@@ -56,7 +59,7 @@ impl CommitLog {
         let behind = self.behind(hole)?;
         if is_all && !last.is_some_and(|last| behind.fits(&last)) {
             let what = format!(
-                "what stands at position {} does not continue them",
+                "the data at position {} does not continue the fetched entries",
                 hole.end
             );
             return Err(malformed(what));
@@ -69,7 +72,7 @@ impl CommitLog {
         if is_all {
             shared.holes.repaired.fetch_add(1, Ordering::Relaxed);
             tracing::info!(path = %hole.path.display(), first = hole.first_index,
-                next = hole.next_index, "damage of the commit log is repaired");
+                next = hole.next_index, "repaired corruption in the commit log");
             return Ok(None);
         }
         let mut left = hole.clone();
@@ -92,7 +95,7 @@ impl CommitLog {
     pub fn truncate_hole(&self, hole: &Hole) -> Result<()> {
         let holes = self.holes();
         if !holes.iter().any(|other| other.is_at(hole)) {
-            let what = "there is no such hole (any more)".to_owned();
+            let what = "the corrupt range no longer exists".to_owned();
             return Err(Error::Malformed { what });
         }
         // After the truncation the checkpoint says that everything left was flushed. With such a
@@ -101,7 +104,7 @@ impl CommitLog {
             .iter()
             .any(|other| other.end <= hole.position && !other.flushed)
         {
-            let what = "there is a hole before it that may never have been flushed".to_owned();
+            let what = "an earlier corrupt range may never have been flushed".to_owned();
             return Err(Error::Malformed { what });
         }
         self.truncate_after(hole.first_index.checked_sub(1))

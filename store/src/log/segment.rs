@@ -120,16 +120,18 @@ pub(crate) fn at(bytes: &[u8], position: u64, room: u64) -> At {
         if u64::from(left) == room {
             return At::End;
         }
-        return At::Bad(format!("blank end says {left} bytes are left of {room}"));
+        return At::Bad(format!(
+            "the end marker declares {left} bytes of padding, but {room} are left"
+        ));
     }
     match Header::decode(bytes) {
         Err(what) => At::Bad(what),
         Ok(header) if header.position != position => At::Bad(format!(
-            "entry says position {}, found at {position}",
+            "entry declares position {}, but is at {position}",
             header.position
         )),
         Ok(header) if u64::from(header.size) > room => At::Bad(format!(
-            "entry of {} bytes where {room} are left",
+            "entry of {} bytes exceeds the {room} bytes left in the segment",
             header.size
         )),
         Ok(header) => At::Entry(header),
@@ -353,7 +355,7 @@ impl Segment {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 zero(&*file, *prepared_to, end).map_err(Error::io("write", &self.path))?;
             }
-            taken => taken.map_err(Error::io("take room for", &self.path))?,
+            taken => taken.map_err(Error::io("allocate space for", &self.path))?,
         }
         *prepared_to = end;
         self.ready.store(end, Ordering::Release);

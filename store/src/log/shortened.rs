@@ -146,7 +146,7 @@ impl Shared {
         let mut restored = Vec::new();
         for (loss, segment) in &lost {
             tracing::error!(path = %segment.path.display(), ?loss,
-                "a file of the commit log was truncated or deleted while it is in use");
+                "a commit log segment was truncated or deleted while in use");
             segment.watch.was_short.store(true, Ordering::Release);
             let end = self.end().min(segment.end());
             self.distrusted_to.fetch_max(end, Ordering::AcqRel);

@@ -49,7 +49,7 @@ impl End {
 }
 
 fn only_zeros() -> String {
-    "there are only zeros".to_owned()
+    "found only zeros".to_owned()
 }
 
 /// Bytes that should hold entries, or the blank end of a segment, and do not.
@@ -254,7 +254,7 @@ impl Walk {
             // An end that is too short for the filler is only zeros.
             let filler = if room < 8 { 0 } else { 8 };
             if !self.reader.is_zero(self.position + filler)? {
-                let what = "there is something in the blank end of the segment";
+                let what = "the padding at the end of the segment is not zero";
                 return Ok(Err(Some(what.to_owned())));
             }
             self.position = next.start;

@@ -122,7 +122,7 @@ pub(super) fn parse<'a>(
         let total = u32_at(rest, 0).map_or(0, |total| total as usize);
         let Some((bytes, after)) = rest.split_at_checked(total).filter(|_| total >= RECORD_MIN)
         else {
-            tracing::error!(entry = %entry.id, position, "record with a wrong size is refused");
+            tracing::error!(entry = %entry.id, position, "rejected a record with a wrong size");
             parsed.refused.push(position);
             break;
         };
@@ -135,7 +135,7 @@ pub(super) fn parse<'a>(
             }
             Err(_) if in_step => records.push(ParsedRecord::unusable(position)),
             Err(error) => {
-                tracing::error!(entry = %entry.id, position, %error, "malformed record is refused");
+                tracing::error!(entry = %entry.id, position, %error, "rejected a malformed record");
                 parsed.refused.push(position);
             }
             // A half message or a rolled-back one is in no queue: it is read by its physical offset

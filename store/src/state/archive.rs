@@ -44,7 +44,7 @@ pub struct Unarchived {
 
 fn decode<T: Row + Default>(value: &[u8]) -> Result<T> {
     T::decode(value).map_err(|error| Error::Malformed {
-        what: format!("a row of the archive: {error}"),
+        what: format!("malformed archive row: {error}"),
     })
 }
 

@@ -43,7 +43,7 @@ impl State {
         let Some(applied) = persisted.applied else {
             return Err(Error::Inconsistent {
                 path: inner.path.clone(),
-                what: "no entry is applied yet".to_owned(),
+                what: "no entry has been applied yet".to_owned(),
             });
         };
         let made = Checkpoint::new(&inner.db).and_then(|made| made.create_checkpoint(dir));

@@ -281,16 +281,13 @@ impl State {
             let mut end = tables.meta.applied_end;
             for (index, entry) in (next..).zip(entries) {
                 if entry.id.index != index {
-                    let what = format!(
-                        "entry {} is to be applied, expected index {index}",
-                        entry.id
-                    );
+                    let what = format!("cannot apply entry {}: expected index {index}", entry.id);
                     return Err(Error::Malformed { what });
                 }
                 // Invariant: nothing that was applied is replaced.
                 if entry.id.term < term || entry.position < end {
                     let what = format!(
-                        "entry {} at position {} is to be applied after term {term}, position {end}",
+                        "cannot apply entry {} at position {} after term {term}, position {end}",
                         entry.id, entry.position
                     );
                     return Err(Error::Diverged { what });
@@ -422,7 +419,7 @@ impl Inner {
     /// damage is kept.
     fn damaged(&self, what: String) -> Error {
         let first = self.damage.get_or_init(|| {
-            tracing::error!(path = %self.path.display(), what, "state database is damaged");
+            tracing::error!(path = %self.path.display(), what, "state database is corrupt");
             open::note_damage(&self.path, &what);
             what
         });

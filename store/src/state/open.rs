@@ -96,7 +96,7 @@ pub(super) fn damaged(path: &Path, what: String) -> Error {
 /// the damage is found again when it is read.
 pub(super) fn note_damage(path: &Path, what: &str) {
     if let Err(error) = std::fs::write(path.join(DAMAGED), what) {
-        tracing::warn!(%error, "cannot note that the state database is damaged");
+        tracing::warn!(%error, "cannot mark the state database as corrupt");
     }
 }
 
@@ -294,7 +294,8 @@ fn check_log(tables: &Tables, log: &CommitLog, path: &Path) -> Result<()> {
             // The last applied entry is in a hole of the log, which is repaired before anything is
             // applied.
             Err(error @ Error::Corrupt { .. }) => {
-                tracing::warn!(%applied, %error, "the state is not compared with its log");
+                tracing::warn!(%applied, %error,
+                    "cannot check the state against the log: its last applied entry is corrupt");
                 return Ok(());
             }
             found => found?,
@@ -302,7 +303,8 @@ fn check_log(tables: &Tables, log: &CommitLog, path: &Path) -> Result<()> {
     };
     if found != applied {
         return inconsistent(format!(
-            "state has applied entry {applied}, the commit log in {dir} has {found} there: they do not belong together"
+            "state has applied entry {applied}, but the commit log in {dir} has {found} there: \
+             they do not belong together"
         ));
     }
     Ok(())

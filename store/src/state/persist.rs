@@ -217,7 +217,7 @@ impl Inner {
     /// Fails when there is little disk space, before the database is written: if RocksDB met the
     /// full disk itself, the store would be poisoned.
     pub(super) fn check_room(&self) -> Result<()> {
-        let ask = Error::io("ask for the room of", &self.path);
+        let ask = Error::io("query the free space of", &self.path);
         let is_full = |space: DiskSpace| space.available < ROOM_TO_PERSIST;
         let log_is_full = || self.log.stats().no_space || self.log.space().is_ok_and(is_full);
         let is_full = is_full(RealDisk.space(&self.path).map_err(ask)?);
@@ -366,19 +366,19 @@ impl Inner {
                 // has no room for more entries either.
                 Err(error) if error.is_no_space() => {
                     if !std::mem::replace(&mut told, true) {
-                        tracing::warn!(%error, "no room to persist the state");
+                        tracing::warn!(%error, "not enough disk space to persist the state");
                     }
                     self.unpersisted.store(0, Ordering::Relaxed);
                 }
                 // A poisoned store and a damaged database tell their listeners, which end the member.
                 Err(error) if self.log.poison().check().is_err() || self.damage.get().is_some() => {
-                    tracing::debug!(%error, "state is not persisted any more");
+                    tracing::debug!(%error, "stopped persisting the state after a store failure");
                     return;
                 }
                 // Such as a read that failed because the process has too many files open.
                 Err(error) => {
                     if !std::mem::replace(&mut told, true) {
-                        tracing::warn!(%error, "state not persisted, trying again");
+                        tracing::warn!(%error, "cannot persist the state; will retry");
                     }
                     self.unpersisted.store(0, Ordering::Relaxed);
                 }

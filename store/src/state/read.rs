@@ -128,7 +128,8 @@ impl State {
                 // The error is not returned, as the queue's maximum is known. Reading the queue's
                 // units fails with it.
                 if !matches!(error, Error::NotCached) {
-                    tracing::warn!(topic, queue_id, %error, "cannot look up a queue's minimum");
+                    tracing::warn!(topic, queue_id, %error,
+                        "cannot look up a queue's minimum offset");
                 }
                 let tables = self.tables();
                 let queue = tables.queue(topic, queue_id);
@@ -188,7 +189,7 @@ impl State {
                     return Ok(Vec::new());
                 }
                 let what = format!(
-                    "units {at}..{} of {topic}, queue {queue_id} are missing",
+                    "index entries {at}..{} of {topic}, queue {queue_id} are missing",
                     at + count
                 );
                 return Err(self.inner.damaged(what));
@@ -312,7 +313,7 @@ impl super::Inner {
             // The record's segment may have been removed, or be about to be.
             return Err(Error::NoRecord {
                 offset: physical_offset,
-                what: "it is below the beginning of the log",
+                what: "it is before the start of the log",
             });
         }
         let limit = self.applied_end.load(Ordering::Acquire);

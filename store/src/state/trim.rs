@@ -109,7 +109,8 @@ impl Inner {
                     Some(min) => min,
                     None if self.has_changed(&stale, queue_id) => continue,
                     None => {
-                        let what = format!("units of {topic}, queue {queue_id} are missing");
+                        let what =
+                            format!("index entries of {topic}, queue {queue_id} are missing");
                         return Err(self.damaged(what));
                     }
                 },

@@ -279,7 +279,7 @@ fn lock_keeps_others_out() {
     assert_eq!(store.last_stop(), LastStop::Never);
     assert!(refused(two.clone()).contains("in use"));
     drop(store);
-    assert!(refused(StoreOptions { self_id: 2, ..two }).contains("this is no store"));
+    assert!(refused(StoreOptions { self_id: 2, ..two }).contains("not a RaftMQ store"));
 }
 
 /// A stop of the machine with ASYNC_FLUSH is reported at every start, until it has been noted
@@ -386,7 +386,7 @@ fn unusable_folders_are_refused() {
     let java = dir.path().join("java");
     std::fs::create_dir_all(java.join("commitlog")).unwrap();
     std::fs::write(java.join("commitlog/00000000000000000000"), "x").unwrap();
-    assert!(refused(mine(&java)).contains("no store of RaftMQ"));
+    assert!(refused(mine(&java)).contains("not a RaftMQ store"));
 
     let prepared = dir.path().join("prepared");
     for name in ["commitlog", "consumequeue", "index"] {

@@ -40,7 +40,7 @@ impl Inner {
                 // Tried again: a hole in the log may be repaired, and a full disk may get room.
                 Err(error) => {
                     if !std::mem::replace(&mut told, true) {
-                        tracing::warn!(%error, "key index does not go on");
+                        tracing::warn!(%error, "cannot update the key index; will retry");
                     }
                 }
             }
