@@ -248,10 +248,10 @@ impl Write {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum CommandError {
     /// Not the encoding of a command.
-    #[error("command cannot be read: {0}")]
+    #[error("cannot decode the command: {0}")]
     Malformed(#[from] prost::DecodeError),
     /// The operation comes from a newer version.
-    #[error("operation {at} of a command is of a kind this version does not know")]
+    #[error("operation {at} of a command has a type that this version does not support")]
     UnknownOp {
         /// Number of the operation, from 0.
         at: usize,

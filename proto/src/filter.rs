@@ -10,7 +10,7 @@ use crate::message::tags_code;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum FilterError {
     /// Separators without any tag.
-    #[error("the subscription names no tag")]
+    #[error("the subscription has no tag")]
     NoTags,
 }
 

@@ -49,10 +49,10 @@ pub enum RegisterBodyError {
     #[error("registration: {0}")]
     Json(#[from] JsonError),
     /// The unpacked bytes end early.
-    #[error("registration ends inside its {0}")]
+    #[error("registration is truncated in its {0}")]
     Truncated(&'static str),
     /// A topic's line cannot be read.
-    #[error("registration has the topic line '{0}'")]
+    #[error("registration has a malformed topic line: '{0}'")]
     TopicLine(String),
 }
 

@@ -35,7 +35,7 @@ pub(super) fn decode(header: &[u8]) -> Result<RemotingCommand, FrameError> {
     }
     scan.end()?;
     if !has_code {
-        return Err(scan.error("member code is missing").into());
+        return Err(scan.error("field code is missing").into());
     }
     command.serialize = SerializeType::Json;
     Ok(command)

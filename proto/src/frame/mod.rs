@@ -59,7 +59,7 @@ pub enum FrameError {
         len: usize,
     },
     /// The frame ends before the word that holds its header's length.
-    #[error("frame of {len} bytes has no room for its header length")]
+    #[error("frame of {len} bytes is too short for the header length field")]
     Truncated {
         /// Bytes in the frame.
         len: usize,
@@ -68,7 +68,7 @@ pub enum FrameError {
     #[error("header encoding {0} is neither 0 (JSON) nor 1 (ROCKETMQ)")]
     UnknownSerializeType(u8),
     /// The header is announced longer than the frame.
-    #[error("header of {header} bytes in a frame with {room} bytes after its header length")]
+    #[error("header of {header} bytes exceeds the {room} bytes left in the frame")]
     HeaderTooLong {
         /// Announced header length.
         header: usize,
@@ -79,7 +79,7 @@ pub enum FrameError {
     #[error("frame header: {0}")]
     Json(#[from] JsonError),
     /// A field of the binary header ends beyond the header.
-    #[error("binary frame header ends inside its field {field}")]
+    #[error("binary frame header is truncated in field {field}")]
     Binary {
         /// The field that was being read.
         field: &'static str,

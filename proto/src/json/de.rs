@@ -68,7 +68,7 @@ impl Parser<'_> {
 /// Refuses fastjson's back references. Reading one as an empty object would lose data silently.
 fn refuse_reference(scan: &Scanner<'_>, key: &str) -> Result<(), JsonError> {
     if key == "$ref" {
-        return Err(scan.error("a $ref to another place of the text is not supported"));
+        return Err(scan.error("$ref references are not supported"));
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ impl<'a> Scanner<'a> {
                 "expected '{wanted}', found '{}'",
                 found.escape_ascii()
             )),
-            None => self.error(format!("expected '{wanted}', found the end")),
+            None => self.error(format!("expected '{wanted}', found the end of the input")),
         }
     }
 
@@ -66,7 +66,7 @@ impl<'a> Scanner<'a> {
     pub(crate) fn end(&mut self) -> Result<(), JsonError> {
         match self.peek() {
             None => Ok(()),
-            Some(_) => Err(self.error("text after the end of the value")),
+            Some(_) => Err(self.error("trailing characters after the value")),
         }
     }
 
@@ -140,7 +140,7 @@ impl<'a> Scanner<'a> {
         loop {
             text.push_str(&self.plain_run(quote));
             match self.input.get(self.at) {
-                None => return Err(self.error("a string without its closing quote")),
+                None => return Err(self.error("unterminated string")),
                 Some(b'\\') => {
                     self.at += 1;
                     self.escape(text)?;
@@ -155,7 +155,7 @@ impl<'a> Scanner<'a> {
 
     fn escape(&mut self, text: &mut String) -> Result<(), JsonError> {
         let Some(&byte) = self.input.get(self.at) else {
-            return Err(self.error("a string without its closing quote"));
+            return Err(self.error("unterminated string"));
         };
         self.at += 1;
         text.push(match byte {
@@ -280,7 +280,7 @@ impl<'a> Scanner<'a> {
                 loop {
                     self.plain_run(quote);
                     match self.input.get(self.at) {
-                        None => return Err(self.error("a string without its closing quote")),
+                        None => return Err(self.error("unterminated string")),
                         Some(b'\\') => self.at += 2,
                         Some(_) => break,
                     }

@@ -34,7 +34,7 @@ pub struct BatchItem<'a> {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum BatchError {
     /// An item ends beyond the body.
-    #[error("batch item {item} ends inside its {field}")]
+    #[error("batch item {item} is truncated in its {field}")]
     Truncated {
         /// Number of the item, from 0.
         item: usize,
@@ -42,7 +42,7 @@ pub enum BatchError {
         field: &'static str,
     },
     /// An item's parts do not add up to its length.
-    #[error("batch item {item} of {total} bytes has parts of another length")]
+    #[error("the fields of batch item {item} do not add up to its size of {total} bytes")]
     WrongLength {
         /// Number of the item, from 0.
         item: usize,
@@ -50,7 +50,7 @@ pub enum BatchError {
         total: usize,
     },
     /// An item's body or properties are longer than their length fields can say.
-    #[error("batch item {item} is longer than a batch carries")]
+    #[error("batch item {item} is too large for a batch")]
     TooLong {
         /// Number of the item, from 0.
         item: usize,

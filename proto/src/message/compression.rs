@@ -52,10 +52,10 @@ impl CompressionType {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum CompressionError {
     /// The stream is damaged or cut off.
-    #[error("compressed data cannot be read: {0}")]
+    #[error("cannot decompress the data: {0}")]
     Corrupt(String),
     /// The decompressed data is longer than the caller allows.
-    #[error("compressed data is longer than {max} bytes")]
+    #[error("the decompressed data exceeds {max} bytes")]
     TooLong {
         /// Most bytes allowed.
         max: usize,

@@ -13,16 +13,16 @@ use crate::read::Reader;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum IdError {
     /// Neither 32 nor 56 digits.
-    #[error("message id of {len} characters, expected 32 or 56 hexadecimal digits")]
+    #[error("message ID has {len} characters, expected 32 or 56 hexadecimal digits")]
     Length {
         /// Characters in the text.
         len: usize,
     },
     /// A character that is not a hexadecimal digit.
-    #[error("message id with a character that is not a hexadecimal digit")]
+    #[error("message ID has a character that is not a hexadecimal digit")]
     NotHex,
     /// The port is beyond 65535.
-    #[error("message id with port {port}")]
+    #[error("message ID has the invalid port {port}")]
     Port {
         /// The port found.
         port: u32,

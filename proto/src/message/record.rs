@@ -56,25 +56,25 @@ const BORN_HOST_AT: usize = 48;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum RecordError {
     /// The topic does not fit.
-    #[error("topic of {len} bytes is longer than a record holds ({TOPIC_V2_MAX})")]
+    #[error("topic of {len} bytes exceeds the record limit of {TOPIC_V2_MAX}")]
     TopicTooLong {
         /// Bytes of the topic.
         len: usize,
     },
     /// The properties do not fit.
-    #[error("properties of {len} bytes are longer than a record holds ({PROPERTIES_MAX})")]
+    #[error("properties of {len} bytes exceed the record limit of {PROPERTIES_MAX}")]
     PropertiesTooLong {
         /// Bytes of the properties.
         len: usize,
     },
     /// The record does not fit a 32-bit length.
-    #[error("record of {len} bytes is longer than its length field can say")]
+    #[error("record of {len} bytes overflows its length field")]
     TooLong {
         /// Bytes of the record.
         len: usize,
     },
     /// Fewer bytes than the record says it has.
-    #[error("record ends after {have} bytes, inside its {field}")]
+    #[error("record is truncated after {have} bytes, in its {field}")]
     Truncated {
         /// The field that was being read.
         field: &'static str,
@@ -82,7 +82,7 @@ pub enum RecordError {
         have: usize,
     },
     /// The record's parts do not add up to its length.
-    #[error("record of {total} bytes has {left} bytes left after its properties")]
+    #[error("record of {total} bytes has {left} trailing bytes after its properties")]
     TrailingBytes {
         /// Announced length of the record.
         total: usize,
@@ -93,7 +93,7 @@ pub enum RecordError {
     #[error("record magic {0:#010x} is unknown")]
     BadMagic(u32),
     /// A host's port is beyond 65535.
-    #[error("record field {field} has port {port}")]
+    #[error("record field {field} has the invalid port {port}")]
     BadPort {
         /// Name of the field.
         field: &'static str,
@@ -107,7 +107,7 @@ pub enum RecordError {
         field: &'static str,
     },
     /// The body's checksum does not match.
-    #[error("record body has checksum {found:#010x}, recorded {recorded:#010x}")]
+    #[error("record body has checksum {found:#010x}, expected {recorded:#010x}")]
     BodyCrc {
         /// Checksum in the record.
         recorded: u32,

@@ -125,7 +125,8 @@ pub fn parse(bytes: &[u8]) -> Parsed {
             parsed.problems.push(Problem {
                 line,
                 what: format!(
-                    "is not UTF-8 and is taken for ISO-8859-1: {key} = '{value}'. If that is not what it says, save the file as UTF-8"
+                    "is not UTF-8 and was read as ISO-8859-1: {key} = '{value}'. If that is wrong, \
+                     save the file as UTF-8"
                 ),
             });
         }

@@ -10,7 +10,7 @@ use super::{
 
 /// A value that cannot stand in a conf file: whatever quotes are put around it, [`clean_value`] reads another value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{value}' cannot be written into a conf file: leave its quotes or its '#' out")]
+#[error("'{value}' cannot be written to a config file: remove its quotes or its '#'")]
 pub struct Unwritable {
     /// The value.
     pub value: String,
