@@ -202,7 +202,7 @@ impl Client {
         let outcome = match timeout_at(deadline, attempt.wait_for(Option::is_some)).await {
             Ok(Ok(outcome)) => outcome.clone(),
             Ok(Err(_gone)) => None,
-            Err(_elapsed) => return Err(failed("no connection in time".to_owned())),
+            Err(_elapsed) => return Err(failed("timed out".to_owned())),
         };
         match outcome {
             Some(Ok(connection)) => Ok(connection),
@@ -408,7 +408,7 @@ fn give_up_after(stream: &TcpStream, write_stall: Duration) {
     // Zero would stand for the system's own limit.
     let ms = u32::try_from(write_stall.as_millis()).map_or(max, |ms| ms.clamp(1, max));
     if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, ms) {
-        debug!(%error, "no limit for unconfirmed bytes");
+        debug!(%error, "cannot set TCP_USER_TIMEOUT");
     }
 }
 

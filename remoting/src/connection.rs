@@ -330,7 +330,8 @@ impl Connection {
             Ok(()) => {}
             Err(write_queue::Refused::Closed) => self.release(share),
             Err(write_queue::Refused::Full { bytes, limit }) => {
-                debug!(peer = %self.peer(), bytes, limit, "closing a connection that does not read its answers");
+                debug!(peer = %self.peer(), bytes, limit, "closing a connection that does not read \
+                    its responses");
                 self.close();
             }
         }
@@ -348,7 +349,7 @@ impl Connection {
         } = self.shared.limits;
         if bytes > frame_max {
             let text =
-                format!("the answer has about {bytes} bytes, the frame limit is {frame_max}");
+                format!("the response has about {bytes} bytes, the frame limit is {frame_max}");
             return Err((response::SYSTEM_ERROR, text));
         }
         let heap = bytes - mapped + size_of_val(answer.body.chunks());
@@ -413,7 +414,7 @@ impl Connection {
             let mut answer = match parked.answer_on_close {
                 Some(answer_on_close) => *answer_on_close,
                 None => {
-                    let text = "this connection is closed: ask again";
+                    let text = "this connection is closed: retry the request";
                     RemotingCommand::failure(response::FLOW_CONTROL, text.to_owned())
                 }
             };
@@ -542,7 +543,7 @@ impl Connection {
             if matches!(end, End::Stopped) {
                 let answered = self.until_in_flight(|requests, _| requests == 0);
                 if timeout(drain, answered).await.is_err() {
-                    debug!(peer = %self.peer(), "closing a connection with unanswered requests");
+                    debug!(peer = %self.peer(), "closing a connection with pending requests");
                 }
                 self.dismiss_held();
                 self.shared.queue.finish();
@@ -721,7 +722,7 @@ impl Connection {
             self.shared.in_flight.bytes.fetch_add(share.bytes, SeqCst);
             let responder = Responder::new(self.clone(), command.meta(), share, lease);
             if self.shared.replaced.load(SeqCst) && connects_again(&command) {
-                let text = "another member leads: connect again".to_owned();
+                let text = "the leader has changed: reconnect".to_owned();
                 responder.reply(RemotingCommand::failure(response::GO_AWAY, text));
                 continue;
             }

@@ -15,7 +15,7 @@ pub enum ClientError {
         reason: String,
     },
     /// No answer came in time. The peer may or may not have executed the request.
-    #[error("no answer from {peer} within {} ms", after.as_millis())]
+    #[error("no response from {peer} within {} ms", after.as_millis())]
     Timeout {
         /// The server's address.
         peer: String,
@@ -29,7 +29,7 @@ pub enum ClientError {
         peer: SocketAddr,
     },
     /// A bound of this side is reached; the request was not sent.
-    #[error("too many {what} to {peer}: {value} reach the limit {limit}")]
+    #[error("too many {what} to {peer}: {value}, limit {limit}")]
     TooManyInFlight {
         /// The server's address.
         peer: String,

@@ -83,7 +83,7 @@ pub async fn greet(
         match preface::detect(&first) {
             Preface::Bad(reason) => return Err(io::Error::other(reason)),
             Preface::Proxied { .. } if is_proxied => {
-                return Err(io::Error::other("a second PROXY header"));
+                return Err(io::Error::other("duplicate PROXY header"));
             }
             Preface::Proxied { source, length } => {
                 remote.peer = source.map_or(remote.peer, canonical);
@@ -94,7 +94,7 @@ pub async fn greet(
                 first.drain(..length);
             }
             Preface::NeedMore if first.len() >= READ_MIN => {
-                return Err(io::Error::other("a PROXY header above 4 KiB"));
+                return Err(io::Error::other("PROXY header exceeds 4 KiB"));
             }
             Preface::NeedMore => {
                 if socket.read_buf(&mut first).await? == 0 {

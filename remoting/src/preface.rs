@@ -61,12 +61,12 @@ fn version_1(bytes: &[u8]) -> Preface {
     let Some(end) = bytes.iter().take(V1_MAX).position(|b| *b == b'\n') else {
         return match bytes.len() < V1_MAX {
             true => Preface::NeedMore,
-            false => Preface::Bad("PROXY line without an end"),
+            false => Preface::Bad("unterminated PROXY line"),
         };
     };
     let line = bytes.get(..end).and_then(|line| line.strip_suffix(b"\r"));
     let Some(line) = line.and_then(|line| std::str::from_utf8(line).ok()) else {
-        return Preface::Bad("PROXY line is not text ended by CR LF");
+        return Preface::Bad("PROXY line is not text terminated by CRLF");
     };
     let length = end + 1;
     let mut words = line.split(' ').skip(1);
@@ -86,7 +86,7 @@ fn version_1(bytes: &[u8]) -> Preface {
                 None => Preface::Bad("PROXY line without a source address and port"),
             }
         }
-        _ => Preface::Bad("PROXY line of an unknown protocol"),
+        _ => Preface::Bad("PROXY line has an unknown protocol"),
     }
 }
 
@@ -120,7 +120,7 @@ fn version_2(bytes: &[u8]) -> Preface {
             None => return Preface::Bad("PROXY header too short for IPv6 addresses"),
         },
         (0x21, _) => None,
-        _ => return Preface::Bad("PROXY header of an unknown version or command"),
+        _ => return Preface::Bad("PROXY header has an unknown version or command"),
     };
     Preface::Proxied { source, length }
 }

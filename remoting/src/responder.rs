@@ -111,7 +111,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         if !self.answered {
             let text = format!(
-                "outcome unknown: request {} was dropped without an answer",
+                "outcome unknown: request {} was dropped without a response",
                 self.request.code
             );
             self.answer(RemotingCommand::failure(response::SYSTEM_ERROR, text), 0);

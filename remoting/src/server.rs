@@ -333,7 +333,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             .flatten();
         let Some(place) = place else {
             log_limited!(warn, %peer, limit,
-                "refusing connections: too many are open, or too few file descriptors are left");
+                "rejecting connections: too many are open, or too few file descriptors are left");
             continue;
         };
         shared
@@ -382,7 +382,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
     let shared = &place.shared;
     let local = match stream.local_addr() {
         Ok(local) => canonical(local),
-        Err(error) => return debug!(%peer, %error, "connection broke before it began"),
+        Err(error) => return debug!(%peer, %error, "connection failed during setup"),
     };
     // A plain client may be silent until its first request; a TLS client starts at once.
     let within = match shared.tls.mode() {
@@ -397,7 +397,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, place: ConnectionSlot) {
     };
     let greeted = tokio::select! {
         greeted = tokio::time::timeout(within, greeting) => greeted.unwrap_or_else(|it| Err(it.into())),
-        () = stopping => Err(io::Error::other("the server stops")),
+        () = stopping => Err(io::Error::other("the server is shutting down")),
     };
     let greeted = match greeted {
         Ok(greeted) => greeted,
