@@ -82,12 +82,12 @@ impl Failures {
         Some(match error.get_ref()?.downcast_ref()? {
             rustls::Error::InvalidCertificate(cause) => match cause {
                 CertificateError::ExpiredContext { time, not_after } => format!(
-                    "the peer's certificate expired at {}; the clock here shows {}",
+                    "the peer's certificate expired at {}; the local time is {}",
                     at(not_after),
                     at(time)
                 ),
                 CertificateError::NotValidYetContext { time, not_before } => format!(
-                    "the peer's certificate is not valid before {}; the clock here shows {}",
+                    "the peer's certificate is not valid before {}; the local time is {}",
                     at(not_before),
                     at(time)
                 ),

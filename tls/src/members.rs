@@ -112,7 +112,7 @@ fn load(
         let verdict = verdict.and_then(|()| verifier.client_chain(leaf, rest, start));
         verdict.map_err(|error| {
             identity.chain.error(format_args!(
-                "has to be signed by a CA in {}, for both serverAuth and clientAuth ({error})",
+                "must be signed by a CA in {}, for both serverAuth and clientAuth ({error})",
                 trust_file.path.display()
             ))
         })?;

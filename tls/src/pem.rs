@@ -101,7 +101,9 @@ impl File {
         password: Option<&Password>,
     ) -> Result<PrivateKeyDer<'static>, Error> {
         let Some(Password { setting, secret }) = password else {
-            return Err(self.unsupported_key("the key is encrypted, and takes no password here"));
+            return Err(
+                self.unsupported_key("the key is encrypted, which this setting does not support")
+            );
         };
         let written = secret.as_ref().map_or("", Secret::expose);
         let info = rest.split_once("-----END");

@@ -130,7 +130,7 @@ fn narrow<T>(
         let supported = supported.join(", ");
         return Err(Error::of(
             setting,
-            format_args!("= '{list}' names none of: {supported}"),
+            format_args!("= '{list}' contains none of: {supported}"),
         ));
     }
     if !unknown.is_empty() {

@@ -308,7 +308,7 @@ async fn servers_are_verified_as_configured() {
     );
     for trust in ["", pinned] {
         let outcome = files.talk(&[SERVER, VERIFY_SERVER, trust]).await;
-        assert_fails(outcome, ["has expired", "the clock here shows"]);
+        assert_fails(outcome, ["has expired", "the local time is"]);
     }
 }
 
@@ -448,7 +448,7 @@ fn members_need_a_ca_of_their_own() {
     let shared = with(&|it| it.client_trust = Some(files.path("ca.pem")));
     assert!(shared.unwrap_err().contains("use a separate CA"));
     let foreign = with(&|it| it.trust = others.path("ca.pem"));
-    assert!(foreign.unwrap_err().contains("has to be signed by a CA in"));
+    assert!(foreign.unwrap_err().contains("must be signed by a CA in"));
 }
 
 #[test]
