@@ -53,7 +53,8 @@ pub enum Error {
         cause: raftmq_remoting::ClientError,
     },
     /// The time allowed is over. The request may have been carried out.
-    #[error("no success within {} ms{}", allowed.as_millis(), after_last(last.as_deref()))]
+    #[error("the request did not succeed within {} \
+        ms{}", allowed.as_millis(), after_last(last.as_deref()))]
     Deadline {
         /// The time that was allowed.
         allowed: Duration,
@@ -61,7 +62,7 @@ pub enum Error {
         last: Option<Box<Error>>,
     },
     /// The server's answer cannot be read.
-    #[error("unreadable answer of {address}: {reason}")]
+    #[error("malformed response from {address}: {reason}")]
     Unreadable {
         /// Address of the server.
         address: String,

@@ -68,7 +68,7 @@ impl Admin {
             .next()
             .ok_or_else(|| Error::Unreadable {
                 address: address.to_owned(),
-                reason: "no message in it".to_owned(),
+                reason: "the response has no message".to_owned(),
             })
     }
 
@@ -117,9 +117,9 @@ impl Admin {
                 }
                 Err(error) if error.is_access_denied() => return Err(error),
                 Err(Error::Refused { code, .. }) => {
-                    tracing::debug!(address, code, "no message by key")
+                    tracing::debug!(address, code, "the broker returned no message for the key")
                 }
-                Err(error) => tracing::warn!(address, %error, "broker not asked for a key"),
+                Err(error) => tracing::warn!(address, %error, "query by key failed on a broker"),
             }
         }
         found.retain(|message| query.matches(message));

@@ -233,7 +233,7 @@ impl Inner {
         let group = consumer.data.group_name.clone();
         if registered.consumers.contains_key(&group) {
             return Err(Error::Invalid(format!(
-                "the consumer group {group} already runs in this client instance"
+                "consumer group {group} is already running in this client instance"
             )));
         }
         registered.consumers.insert(group, consumer);

@@ -162,7 +162,8 @@ fn decode_record(
         Ok(Cow::Owned(plain)) => (Bytes::from(plain), false),
         // This is no error, as that would keep a consumer from all messages after this one.
         Err(error) => {
-            tracing::warn!(topic = record.topic(), offset = record.queue_offset(), %error, "the body stays as it is stored");
+            tracing::warn!(topic = record.topic(), offset = record.queue_offset(), %error,
+                "cannot decompress the message body; delivering it as stored");
             (whole.slice_ref(stored), true)
         }
     };

@@ -67,7 +67,7 @@ impl NameServers {
     /// # Errors
     /// [`Error::Invalid`] if the list is empty.
     pub(crate) fn require_any(&self) -> Result<()> {
-        let none = "no name server address: give -n or set NAMESRV_ADDR, e.g. 127.0.0.1:9876";
+        let none = "no name server address: pass -n or set NAMESRV_ADDR, e.g. 127.0.0.1:9876";
         match self.addresses.is_empty() {
             true => Err(Error::Invalid(none.to_owned())),
             false => Ok(()),

@@ -119,7 +119,7 @@ impl Preparer<'_> {
         let topic = first.topic.clone();
         if topic.starts_with(name::RETRY_TOPIC_PREFIX) {
             return Err(Error::Invalid(
-                "a batch cannot go to a retry topic".to_owned(),
+                "a batch cannot be sent to a retry topic".to_owned(),
             ));
         }
         let mut msg_ids = Vec::with_capacity(messages.len());
@@ -128,7 +128,9 @@ impl Preparer<'_> {
         for message in messages {
             self.check(message)?;
             if message.topic != topic {
-                return Err(Error::Invalid("a batch must be of one topic".to_owned()));
+                return Err(Error::Invalid(
+                    "all messages of a batch must have the same topic".to_owned(),
+                ));
             }
             // A dead letter has the level 0 or -1.
             let level = message.properties.get(properties::DELAY);
@@ -187,7 +189,7 @@ fn encode_properties(given: &BTreeMap<String, String>, added: &[(&str, &str)]) -
     for (name, value) in given {
         if name.is_empty() || name.contains(SEPARATORS) || value.contains(SEPARATORS) {
             return Err(Error::Invalid(format!(
-                "property {name:?} is empty or holds a control character 1 or 2"
+                "property {name:?} has an empty name, or contains the separator U+0001 or U+0002"
             )));
         }
     }

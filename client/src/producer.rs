@@ -139,7 +139,7 @@ impl Producer {
         let begun = Instant::now();
         if message.topic != queue.topic {
             return Err(Error::Invalid(format!(
-                "the queue is of topic {}, the message of {}",
+                "the queue belongs to topic {}, but the message to topic {}",
                 queue.topic, message.topic
             )));
         }

@@ -215,7 +215,7 @@ impl PushConsumer {
         name::check_group(&options.group).map_err(|error| Error::Invalid(error.to_string()))?;
         if options.subscriptions.is_empty() {
             return Err(Error::Invalid(format!(
-                "the consumer group {} subscribes to nothing",
+                "consumer group {} has no subscriptions",
                 options.group
             )));
         }
@@ -314,7 +314,7 @@ impl PushConsumer {
         if tokio::time::timeout(CLOSE_WAIT, ended).await.is_err() {
             tracing::warn!(
                 group = self.shared.options.group,
-                "a listener still works on a batch; it will be delivered again"
+                "a listener is still processing a batch, which will be redelivered"
             );
         }
         self.shared.save_progress().await;
@@ -428,7 +428,7 @@ impl Shared {
                 Err(error) => {
                     // The member goes on with its queues of this topic. Another member may read
                     // them too, but that is better than if nobody does.
-                    tracing::debug!(topic, %error, "rebalance put off");
+                    tracing::debug!(topic, %error, "rebalance postponed");
                     complete = false;
                 }
             }
@@ -469,7 +469,7 @@ impl Shared {
         if !ids.iter().any(|id| *id == inner.client_id) {
             inner.heartbeat_soon();
             return Err(Error::Invalid(
-                "the broker does not know this member yet".to_owned(),
+                "the broker has not registered this consumer yet".to_owned(),
             ));
         }
         let mut queues = route.subscribe_queues.clone();
@@ -529,7 +529,7 @@ impl Shared {
         readers.retain(|queue, reader| {
             let keep = queue.topic != subscription.topic || share.binary_search(queue).is_ok();
             if !keep && !reader.is_stopped() {
-                tracing::debug!(?queue, "queue given up");
+                tracing::debug!(?queue, "queue released");
                 // The reader saves its progress once its listener is done; this does not wait for it.
                 reader.stop();
             }
@@ -540,7 +540,7 @@ impl Shared {
                 complete &= !reader.is_stopped();
                 continue;
             }
-            tracing::debug!(?queue, "queue taken");
+            tracing::debug!(?queue, "queue assigned");
             let reader = Reader::spawn(|stop| {
                 read_queue(Arc::clone(self), subscription.clone(), queue.clone(), stop)
             });
@@ -567,7 +567,7 @@ impl Shared {
         let inner = &self.instance.inner;
         match inner.save_offset(&self.options.group, queue, offset).await {
             Ok(()) => self.progress.saved(queue, offset),
-            Err(error) => tracing::debug!(?queue, offset, %error, "offset not saved"),
+            Err(error) => tracing::debug!(?queue, offset, %error, "offset commit failed"),
         }
     }
 }

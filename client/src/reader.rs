@@ -234,7 +234,7 @@ impl Reading {
                         queue = ?self.queue,
                         offset,
                         next = result.next_offset,
-                        "offset outside the queue, moved"
+                        "offset out of range; continuing at the next valid offset"
                     );
                 }
                 Some((Pulled { messages, records }, result.next_offset))
@@ -296,13 +296,14 @@ impl Reading {
         let listener = Arc::clone(&self.shared.listener);
         let consuming = tokio::spawn(async move { listener.consume(batch).await });
         consuming.await.unwrap_or_else(|error| {
-            tracing::error!(queue = ?self.queue, %error, "listener failed, its batch comes again");
+            tracing::error!(queue = ?self.queue, %error,
+                "listener failed; its batch will be redelivered");
             ConsumeStatus::ReconsumeLater
         })
     }
 
     async fn failed(&mut self, error: &Error) {
-        tracing::debug!(queue = ?self.queue, %error, "queue not readable right now");
+        tracing::debug!(queue = ?self.queue, %error, "queue temporarily unreadable");
         let code = error.code().filter(|code| is_lasting(*code));
         if code.is_some_and(|code| self.shared.warned.is_due(&self.queue, code, Instant::now())) {
             tracing::warn!(
@@ -310,7 +311,7 @@ impl Reading {
                 topic = self.queue.topic,
                 broker = self.queue.broker_name,
                 %error,
-                "the broker refuses to serve this consumer, which gets no messages from it"
+                "the broker rejects this consumer's requests, so it delivers no messages"
             );
         }
         self.broker_id = 0;

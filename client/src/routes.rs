@@ -139,7 +139,7 @@ impl Routes {
         }
         if topics.len() >= TOPICS_MAX {
             return Err(Error::Invalid(format!(
-                "this client already uses {TOPICS_MAX} topics, its limit"
+                "this client has reached its limit of {TOPICS_MAX} topics"
             )));
         }
         let topic = Arc::new(Topic {

@@ -180,7 +180,7 @@ impl SimpleConsumer {
     pub async fn receive(&self, max_messages: i32, invisible: Duration) -> Result<Vec<Received>> {
         if !(1..=BATCH_MAX).contains(&max_messages) {
             return Err(Error::Invalid(format!(
-                "max_messages is {max_messages}; allowed are 1 to {BATCH_MAX}"
+                "max_messages is {max_messages}; it must be 1 to {BATCH_MAX}"
             )));
         }
         check_invisible(invisible, INVISIBLE_MIN)?;
@@ -239,7 +239,7 @@ fn check_invisible(time: Duration, min: Duration) -> Result<()> {
         return Ok(());
     }
     Err(Error::Invalid(format!(
-        "the invisible time is {time:?}; allowed are {} ms to 12 h",
+        "the invisible time is {time:?}; it must be {} ms to 12 h",
         min.as_millis()
     )))
 }
@@ -250,7 +250,7 @@ fn consumer_data(options: &SimpleConsumerOptions) -> Result<ConsumerData> {
     let subscriptions = &options.subscriptions;
     if subscriptions.is_empty() {
         return Err(Error::Invalid(format!(
-            "the consumer group {} subscribes to nothing",
+            "consumer group {} has no subscriptions",
             options.group
         )));
     }
