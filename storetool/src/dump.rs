@@ -33,12 +33,12 @@ pub(crate) fn run(path: &Path, options: &Options, out: &mut Output) -> anyhow::R
     })?;
     let meta =
         std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
-    ensure!(meta.is_file(), "{} is no file", path.display());
+    ensure!(meta.is_file(), "{} is not a file", path.display());
     let end = start + meta.len();
     let from = options.from.unwrap_or(start);
     ensure!(
         (start..=end).contains(&from),
-        "--from {from}: {} holds the positions {start} to {end}",
+        "--from {from}: {} contains positions {start} to {end}",
         path.display()
     );
     let mut scan = SegmentScan::open(path, start, meta.len())?;
@@ -123,7 +123,7 @@ fn entry(header: &Header, crc: bool, chain: Option<bool>, out: &mut Output) -> a
 }
 
 fn damage(position: u64, end: u64, what: &str, out: &mut Output) -> anyhow::Result<()> {
-    out.text(format!("  damage at {position}..{end}: {what}"))?;
+    out.text(format!("  corruption at {position}..{end}: {what}"))?;
     out.value(&json!({"damage": what, "position": position, "end": end}))
 }
 
@@ -159,7 +159,7 @@ fn contents(header: &Header, raw: &[u8], out: &mut Output) -> anyhow::Result<()>
         EntryKind::Data => {}
     }
     let Some((command, rest)) = body.split_at_checked(header.command_len as usize) else {
-        bail!("entry {}: its command is longer than itself", header.id);
+        bail!("entry {}: its command length exceeds the entry", header.id);
     };
     match Command::decode(command) {
         Ok(command) => {

@@ -156,8 +156,8 @@ impl StorePaths {
         for dir in [&root, &commit_log] {
             anyhow::ensure!(
                 dir.is_dir(),
-                "{} is no folder: name the store folder (storePathRootDir), and with --commitlog \
-                 the commit log's if it is elsewhere (storePathCommitLog)",
+                "{} is not a directory: specify the store directory (storePathRootDir), and \
+                 --commitlog if the commit log is elsewhere (storePathCommitLog)",
                 dir.display()
             );
         }
@@ -217,12 +217,12 @@ fn command() -> Command {
         .value_name("STORE")
         .required(true)
         .value_parser(value_parser!(PathBuf))
-        .help("Store folder of a stopped member (storePathRootDir)");
+        .help("Store directory of a stopped member (storePathRootDir)");
     let commit_log = Arg::new("commitlog")
         .long("commitlog")
         .value_name("DIR")
         .value_parser(value_parser!(PathBuf))
-        .help("Folder of the commit log, when it is not commitlog/ below the store folder");
+        .help("Commit log directory, if it is not commitlog/ in the store directory");
     let number = |name: &'static str, value: &'static str| {
         Arg::new(name)
             .long(name)
@@ -231,7 +231,7 @@ fn command() -> Command {
     };
     Command::new("storetool")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("Inspects, backs up and restores stores, and imports RocketMQ's")
+        .about("Inspects, backs up and restores stores, and imports RocketMQ stores")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
@@ -242,17 +242,17 @@ fn command() -> Command {
                         .value_name("FILE")
                         .required(true)
                         .value_parser(value_parser!(PathBuf))
-                        .help("Segment file of the commit log, with its name of 20 digits"),
+                        .help("Commit log segment file, with its original 20-digit name"),
                 )
-                .arg(number("from", "POSITION").help("Begin at this position of the log"))
-                .arg(number("count", "N").help("Print at most so many entries"))
+                .arg(number("from", "POSITION").help("Start at this log position"))
+                .arg(number("count", "N").help("Maximum number of entries to print"))
                 .arg(
                     Arg::new("records")
                         .long("records")
                         .action(ArgAction::SetTrue)
-                        .help("Print the message records of each entry too"),
+                        .help("Also print the message records of each entry"),
                 )
-                .arg(json.clone().help("Print one JSON object a line")),
+                .arg(json.clone().help("Print one JSON object per line")),
         )
         .subcommand(
             Command::new("verify")
@@ -296,17 +296,18 @@ fn import_command(json: Arg) -> Command {
         .arg(
             folder("from")
                 .required(true)
-                .help("Store folder of the stopped RocketMQ broker (storePathRootDir)"),
+                .help("Store directory of the stopped RocketMQ broker (storePathRootDir)"),
         )
         .arg(folder("from-commitlog").help(
-            "Folder of its log, when it is neither commitlog/ nor dledger-ID/data below that",
+            "Its commit log directory, if that is neither commitlog/ nor dledger-ID/data in the \
+             store",
         ))
-        .arg(conf_arg().help("Configuration of the member whose store is made"))
-        .arg(flag("dry-run").help("Say what would be imported, and write nothing"))
+        .arg(conf_arg().help("Config file of the member whose store is created"))
+        .arg(flag("dry-run").help("Show what would be imported, and write nothing"))
         .arg(flag("committed-only").help(
-            "Leave out DLedger entries beyond the committed index of its checkpoint, which may lag",
+            "Skip DLedger entries after the committed index of its checkpoint, which may lag",
         ))
-        .arg(flag("skip-damaged").help("Import what can be read around damaged places"))
+        .arg(flag("skip-damaged").help("Skip corrupt ranges, and import the rest"))
         .arg(json)
 }
 

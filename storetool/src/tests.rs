@@ -205,11 +205,11 @@ fn a_store_in_use() {
 fn a_damaged_store() {
     let segment = |n: u64| format!("commitlog/{:020}", n * 4096);
     let cases: [(&str, u64, &[u8], &str, u64); 7] = [
-        (&segment(1), 60, &[1], "is damaged", 31),
+        (&segment(1), 60, &[1], "is corrupt", 31),
         (&segment(2), 0, &[0; 2000], "zeros", 29),
-        ("vote", 9, &[9], "vote is damaged", 32),
+        ("vote", 9, &[9], "vote is corrupt", 32),
         ("committed", 3, &[9], "CRC is wrong", 32),
-        ("identity", 0, &[0xFF], "no text", 32),
+        ("identity", 0, &[0xFF], "not valid UTF-8", 32),
         (&segment(0), 0, &[9; 20], "magic", 31),
         ("state/CURRENT", 0, b"x", "state database", 32),
     ];
@@ -321,7 +321,7 @@ fn refused_messages() {
     let (fine, report) = verify(dir.path());
     assert!(fine, "{report:#}");
     let notes = report["notes"].to_string();
-    assert!(notes.contains("1 messages were refused"), "{notes}");
+    assert!(notes.contains("1 messages were rejected"), "{notes}");
 }
 
 /// Wrong arguments are answered with the path or value, and what is allowed.
@@ -331,7 +331,7 @@ fn wrong_arguments() {
     make(dir.path());
     let root = dir.path().display();
     let error = |line: String| tool(&line).0.unwrap_err().to_string();
-    assert!(error("verify /nowhere".to_owned()).contains("/nowhere is no folder"));
+    assert!(error("verify /nowhere".to_owned()).contains("/nowhere is not a directory"));
     assert!(error(format!("dump {root}/identity")).contains("20 digits"));
     let segment = format!("{root}/commitlog/00000000000000004096");
     let text = error(format!("dump {segment} --from 5"));

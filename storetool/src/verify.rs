@@ -137,7 +137,7 @@ impl Verify<'_> {
                 self.base = base;
                 if !both {
                     let path = place.commit_log.join("base");
-                    self.finding(&path, None, "one of its two copies is damaged")?;
+                    self.finding(&path, None, "one of its two copies is corrupt")?;
                 }
             }
             Err(error) => self.error(&place.commit_log.join("base"), error)?,
@@ -155,12 +155,16 @@ impl Verify<'_> {
             self.finding(
                 &refill,
                 None,
-                "filling this log from a peer was not finished",
+                "seeding this log from another member was not finished",
             )?;
         }
         match marks.vote() {
             Ok(Some(bytes)) if offline::Ballot::decode(&bytes).is_none() => {
-                self.finding(&root.join("vote"), Some(8), "its content is no vote")?;
+                self.finding(
+                    &root.join("vote"),
+                    Some(8),
+                    "its content is not a valid vote",
+                )?;
             }
             Ok(Some(_)) => {
                 if let Err(error) = marks.verify_vote() {
@@ -194,7 +198,7 @@ impl Verify<'_> {
             }
             Ok(None) => self
                 .notes
-                .push("there is no state database: it is built from the log".to_owned()),
+                .push("there is no state database: it will be rebuilt from the log".to_owned()),
             Err(error) => self.error(&dir, error)?,
         }
         Ok(())
@@ -257,13 +261,13 @@ impl Verify<'_> {
         let out = self.out;
         if self.refused_steps > 0 {
             self.notes.push(format!(
-                "{} steps were refused: their messages are in no queue",
+                "{} steps were rejected: their messages are in no queue",
                 self.refused_steps
             ));
         }
         if self.refused_messages > 0 {
             self.notes.push(format!(
-                "{} messages were refused: they are in no queue",
+                "{} messages were rejected: they are in no queue",
                 self.refused_messages
             ));
         }

@@ -37,12 +37,12 @@ const TLS_OPTIONS: [(&str, &str, &str); 3] = [
     (
         "tls-key",
         "raftTlsKeyPath",
-        "Its key [default: raftTlsKeyPath]",
+        "Private key of that certificate [default: raftTlsKeyPath]",
     ),
     (
         "tls-ca",
         "raftTlsTrustCertPath",
-        "CA of the members [default: raftTlsTrustCertPath]",
+        "CA certificate of the members [default: raftTlsTrustCertPath]",
     ),
 ];
 
@@ -90,9 +90,9 @@ pub(crate) fn commands() -> [Command; 4] {
                 "Restore a continuous backup up to this time, not to its end \
                  [yyyy-MM-dd#HH:mm:ss:SSS|milliseconds since 1970]",
             ),
-            number("position", "POSITION")
-                .conflicts_with("at")
-                .help("Or up to this position of the log, as the first member's restore prints it"),
+            number("position", "POSITION").conflicts_with("at").help(
+                "Restore up to this log position instead, as printed by the first member's restore",
+            ),
         ])
         .args(bucket::group_args());
     let list = Command::new("list-backups")
@@ -101,7 +101,7 @@ pub(crate) fn commands() -> [Command; 4] {
             Arg::new("url")
                 .value_name("URL")
                 .required(true)
-                .help("The archiveUrl"),
+                .help("The broker group's archiveUrl"),
             access,
         ])
         .args(bucket::group_args());

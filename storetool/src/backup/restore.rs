@@ -97,7 +97,7 @@ impl Target {
     pub(super) fn check(&self, segment_bytes: u64, bytes: u64) -> anyhow::Result<()> {
         ensure!(
             self.options.segment_bytes == segment_bytes,
-            "mappedFileSizeCommitLog is {}, and has to be {segment_bytes} as in the backup",
+            "mappedFileSizeCommitLog is {}, but must be {segment_bytes} as in the backup",
             self.options.segment_bytes
         );
         NewStore::check(&self.options)?;

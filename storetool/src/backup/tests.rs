@@ -233,13 +233,9 @@ fn unsuitable_targets_are_rejected() {
     let used = fixture.dir.path().join("used");
     let its_log = format!("storePathCommitLog={}/commitlog", used.display());
     for (name, more, expected) in [
-        ("used", "", "needs a folder for a new store"),
-        ("new", &*its_log, "needs a folder for a new store"),
-        (
-            "new",
-            "mappedFileSizeCommitLog=4194304",
-            "has to be 3145728",
-        ),
+        ("used", "", "needs an empty directory"),
+        ("new", &*its_log, "needs an empty directory"),
+        ("new", "mappedFileSizeCommitLog=4194304", "must be 3145728"),
         ("a/new", "", "inside the backup"),
     ] {
         let error = fixture.restore(&backup, name, 4, more).unwrap_err();

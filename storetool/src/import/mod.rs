@@ -116,8 +116,8 @@ fn check_apart(source: &Source, target: &StoreOptions) -> anyhow::Result<()> {
         ] {
             ensure!(
                 !real(path).starts_with(real(read)),
-                "configuration key {key} = '{}' lies in {option} {}: the import writes a new \
-                 store, name another folder",
+                "config key {key} = '{}' is inside {option} {}: the import writes a new store, so \
+                 choose another directory",
                 path.display(),
                 read.display()
             );
@@ -162,19 +162,19 @@ impl Import {
                 Found::Damage(what) => {
                     damaged += 1;
                     if damaged <= DAMAGE_SHOWN {
-                        self.report.notes.push(format!("damaged: {what}"));
+                        self.report.notes.push(format!("corrupt: {what}"));
                     }
                 }
                 Found::TornEnd(what) => self.report.notes.push(format!(
-                    "{what}; nothing follows it, it is taken for the end of the log"
+                    "{what}; nothing follows it, so it is treated as the end of the log"
                 )),
             }
         }
         progress.end();
         if damaged > 0 && !skip_damaged {
             bail!(
-                "{damaged} damaged places in the source, the messages there are lost; \
-                 --skip-damaged imports the others: {}",
+                "{damaged} corrupt ranges in the source, whose messages are lost; --skip-damaged \
+                 imports the rest: {}",
                 self.report.notes.join("; ")
             );
         }
@@ -205,7 +205,7 @@ impl Import {
             let last = queues.and_then(|queues| queues.keys().next_back());
             let queue_nums = last.map_or(1, |last| last + 1);
             report.notes.push(format!(
-                "topic {topic} is not in topics.json: made with {queue_nums} queues"
+                "topic {topic} is not in topics.json: created with {queue_nums} queues"
             ));
             let config = TopicConfig::new(&topic, queue_nums, perm::READ | perm::WRITE);
             self.tables.topics.insert(topic, config);
@@ -217,8 +217,8 @@ impl Import {
             report.queues += 1;
             if queue.moves() {
                 report.notes.push(format!(
-                    "queue {topic}/{queue_id} has gaps or repeated offsets: its earlier messages \
-                     and consumers' offsets move, the first message is at {}",
+                    "queue {topic}/{queue_id} has gaps or duplicate offsets: its earlier messages \
+                     and consumer offsets are renumbered, and the first message is at {}",
                     queue.start()
                 ));
             }
@@ -237,10 +237,9 @@ impl Import {
         self.waiting.find_waiting(&self.plan, &self.tables);
         self.report.waiting = self.waiting.counts;
         if self.source.unclean {
-            self.report.notes.push(
-                "the broker was not shut down in order: what it had not flushed is missing"
-                    .to_owned(),
-            );
+            self.report
+                .notes
+                .push("the broker was not shut down cleanly: unflushed data is missing".to_owned());
         }
     }
 
@@ -272,7 +271,7 @@ impl Import {
         progress.end();
         ensure!(
             taken == self.report.messages,
-            "{taken} messages were read, {} the first time: the source was changed meanwhile",
+            "read {taken} messages, but {} in the first pass: the source changed during the import",
             self.report.messages
         );
         Ok(())

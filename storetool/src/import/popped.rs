@@ -126,8 +126,8 @@ impl Popped {
         let count: usize = self.0.values().map(BTreeSet::len).sum();
         if count > 0 {
             tables.notes.push(format!(
-                "{count} popped messages are not acknowledged: their groups continue at the first \
-                 of them, and get later messages again"
+                "{count} popped messages are not acknowledged: their consumer groups resume at the \
+                 first of them, so later messages are redelivered"
             ));
         }
     }

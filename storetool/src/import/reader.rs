@@ -194,7 +194,7 @@ impl PartReader {
                     } else if self.file.start != expected {
                         self.last = None;
                         return Ok(Some(NextEntry::Found(Found::Damage(format!(
-                            "{}: the file before it is missing, at position {expected}",
+                            "{}: the previous file, at position {expected}, is missing",
                             self.file.path.display()
                         )))));
                     }
@@ -351,12 +351,12 @@ impl Segment {
         let size = u64::from(second);
         if !(1..=3).contains(&first) || size < DLEDGER_HEADER || size > room {
             return Ok(EntryAt::Bad(format!(
-                "no DLedger entry: magic {first:#x}, size {second}, {room} bytes left"
+                "not a DLedger entry: magic {first:#x}, size {second}, {room} bytes left"
             )));
         }
         let says = self.u64(position + 24)?;
         if says != position {
-            return Ok(EntryAt::Bad(format!("entry says position {says}")));
+            return Ok(EntryAt::Bad(format!("entry declares position {says}")));
         }
         let index = self.u64(position + 8)?;
         if first != 1 {
@@ -391,7 +391,9 @@ impl Segment {
         }
         if record.physical_offset() != offset {
             let says = record.physical_offset();
-            return Ok(EntryAt::Bad(format!("record says physical offset {says}")));
+            return Ok(EntryAt::Bad(format!(
+                "record declares physical offset {says}"
+            )));
         }
         // As RocketMQ: an empty body has no checksum.
         if !record.body().is_empty()

@@ -74,7 +74,8 @@ impl Report {
             half,
         } = self.waiting;
         out.text(format!(
-            "of them wait: {delayed} for a delay level, {timed} for their time, {half} for the end of their transaction"
+            "pending among them: {delayed} with a delay level, {timed} scheduled, {half} in open \
+             transactions"
         ))?;
         if let Some((last, end)) = &self.written {
             out.text(format!(

@@ -31,7 +31,8 @@ impl Source {
     ) -> anyhow::Result<Source> {
         ensure!(
             root.is_dir(),
-            "--from {}: is no folder; name the store folder of a RocketMQ broker (storePathRootDir)",
+            "--from {}: not a directory; specify the store directory of a RocketMQ broker \
+             (storePathRootDir)",
             root.display()
         );
         ensure!(
@@ -41,7 +42,7 @@ impl Source {
         );
         ensure!(
             !root.join("identity").exists(),
-            "--from {}: this is a store of RaftMQ, not of RocketMQ",
+            "--from {}: this is a RaftMQ store, not a RocketMQ store",
             root.display()
         );
         let (folders, ledgers) = match log {
@@ -70,7 +71,7 @@ impl Source {
         if parts.is_empty() {
             let names: Vec<String> = folders.iter().map(|f| f.display().to_string()).collect();
             bail!(
-                "--from {}: no commit log found in {}; name its folder with --from-commitlog",
+                "--from {}: no commit log found in {}; specify its directory with --from-commitlog",
                 root.display(),
                 names.join(" or ")
             );
@@ -79,8 +80,9 @@ impl Source {
             !committed_only
                 || committed_index.is_some()
                 || parts.iter().all(|part| part.layout == Layout::Plain),
-            "--committed-only: the source does not say which entries are committed, as DLedger has saved no \
-             checkpoint; newer releases save none. Import the leader's store without this option"
+            "--committed-only: the source does not record which entries are committed, as DLedger \
+             has saved no checkpoint; newer releases save none. Import the leader's store without \
+             this option"
         );
         Ok(Source {
             root: root.to_path_buf(),
@@ -136,8 +138,8 @@ fn dledger_folder(root: &Path) -> anyhow::Result<Option<PathBuf>> {
     found.sort();
     if let [first, second, ..] = found.as_slice() {
         bail!(
-            "--from {}: holds stores of several members, {} and {}; name the data folder of one \
-             with --from-commitlog",
+            "--from {}: contains the stores of several members, {} and {}; specify the data \
+             directory of one with --from-commitlog",
             root.display(),
             first.display(),
             second.display()
@@ -182,7 +184,7 @@ fn part(folder: &Path, last_index: Option<u64>) -> anyhow::Result<Option<Part>> 
         return Ok(None);
     } else {
         bail!(
-            "{} begins neither with a message nor with a DLedger entry",
+            "{} starts with neither a message nor a DLedger entry",
             first.path.display()
         );
     };

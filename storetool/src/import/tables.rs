@@ -50,7 +50,7 @@ impl Tables {
         }
         if !parsed.forbidden_table.is_empty() {
             tables.notes.push(format!(
-                "which topics {} groups must not read is not taken over",
+                "the forbidden topics of {} consumer groups are not imported",
                 parsed.forbidden_table.len()
             ));
         }
@@ -65,9 +65,9 @@ impl Tables {
                     let key = (topic.to_owned(), group.to_owned());
                     tables.offsets.insert(key, queues);
                 }
-                _ => tables
-                    .notes
-                    .push(format!("consumerOffset.json: {name:?} is no topic@group")),
+                _ => tables.notes.push(format!(
+                    "consumerOffset.json: {name:?} is not of the form topic@group"
+                )),
             }
         }
         let parsed = tables.table(
@@ -99,7 +99,7 @@ impl Tables {
             match parse(&bytes) {
                 Ok(parsed) => {
                     if let Some(wrong) = wrong {
-                        self.notes.push(format!("{wrong}; its .bak is taken"));
+                        self.notes.push(format!("{wrong}; using its .bak file"));
                     }
                     return Ok(parsed);
                 }
@@ -111,7 +111,7 @@ impl Tables {
             Some(wrong) => anyhow::bail!("{wrong}"),
             None => {
                 self.notes.push(format!(
-                    "{} is missing: nothing is taken from it",
+                    "{} is missing and was skipped",
                     config.join(name).display()
                 ));
                 Ok(T::default())

@@ -275,7 +275,7 @@ fn both_layouts() {
         assert_eq!(store.log.last(), state.applied());
         assert_eq!(store.committed.load().unwrap(), state.applied());
         drop(store);
-        assert!(error(&java, "").contains("needs a folder for a new store"));
+        assert!(error(&java, "").contains("needs an empty directory"));
     }
 }
 
@@ -711,7 +711,7 @@ fn damage() {
         std::fs::write(&path, &bytes).unwrap();
         let text = error(&java, "");
         assert!(
-            text.contains("2 damaged places") && text.contains("at byte"),
+            text.contains("2 corrupt ranges") && text.contains("at byte"),
             "{text}"
         );
         assert!(!java.target().exists());
@@ -736,7 +736,7 @@ fn a_target_in_use_is_refused_first() {
     let body = windows.position(|bytes| bytes == b"T/0/1 ").unwrap();
     java.segment[body] ^= 1;
     java.save();
-    assert!(error(&java, "--dry-run").contains("damaged places"));
+    assert!(error(&java, "--dry-run").contains("corrupt ranges"));
     std::fs::create_dir(java.target()).unwrap();
     std::fs::write(java.target().join("anything"), "x").unwrap();
     for options in ["", "--dry-run"] {
@@ -763,7 +763,7 @@ fn refusals() {
         java.root().display(),
         conf.display()
     ));
-    assert!(result.unwrap_err().to_string().contains("lies in --from"));
+    assert!(result.unwrap_err().to_string().contains("is inside --from"));
     // The source's log may be elsewhere.
     let log = java.dir.path().join("log");
     std::fs::rename(java.log(), &log).unwrap();
@@ -780,7 +780,7 @@ fn refusals() {
         conf.display()
     ));
     let text = result.unwrap_err().to_string();
-    assert!(text.contains("lies in the source's log"), "{text}");
+    assert!(text.contains("is inside the source's log"), "{text}");
     std::fs::rename(&log, java.log()).unwrap();
     std::fs::create_dir(java.root().join("dledger-n0")).unwrap();
     std::fs::create_dir(java.root().join("dledger-n1")).unwrap();
@@ -792,6 +792,11 @@ fn refusals() {
         java.target().display(),
         java.dir.path().join("conf").display()
     ));
-    assert!(result.unwrap_err().to_string().contains("store of RaftMQ"));
+    assert!(
+        result
+            .unwrap_err()
+            .to_string()
+            .contains("is a RaftMQ store")
+    );
     assert!(Path::new(&java.target()).join("identity").is_file());
 }

@@ -107,8 +107,8 @@ impl Writer {
         let row_bytes = if row.is_some() { ROW_BYTES } else { 0 };
         ensure!(
             HEADER + row_bytes + bytes.len() <= max,
-            "a message has {} bytes, an entry of a log with mappedFileSizeCommitLog = {} has room \
-             for {}",
+            "a message has {} bytes, but with mappedFileSizeCommitLog = {} a log entry holds at \
+             most {}",
             bytes.len(),
             self.store.log.options().segment_bytes,
             max - HEADER - row_bytes
@@ -203,13 +203,13 @@ impl Writer {
         for applied in self.store.state.apply(&entries)? {
             ensure!(
                 applied.refused_ops.is_empty(),
-                "entry {}: operations {:?} are refused",
+                "entry {}: operations {:?} were rejected",
                 applied.id,
                 applied.refused_ops
             );
             ensure!(
                 applied.refused.is_empty(),
-                "entry {}: the messages at {:?} are refused",
+                "entry {}: the messages at {:?} were rejected",
                 applied.id,
                 applied.refused
             );

@@ -42,8 +42,8 @@ pub(crate) fn command() -> Command {
             nameservers
                 .value_name("ADDRESSES")
                 .help("Nameservers of the new primary [default: namesrvAddr]"),
-            flag("skip-damaged").help("Give up archived messages that cannot be read"),
-            flag("rejoin").help("Then give up this log: the next start seeds the member again"),
+            flag("skip-damaged").help("Skip archived messages that cannot be read"),
+            flag("rejoin").help("Then discard this log: the next start seeds the member again"),
         ])
 }
 
@@ -52,8 +52,8 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     let options = store_options(&conf.group, &conf.node);
     let fence = Fence::of(&options.root)?.with_context(|| {
         format!(
-            "{} is not fenced. Start its member once where it reaches the region that has taken \
-             over: it either rejoins by itself or logs that it is fenced",
+            "{} is not fenced. Start its member once where it can reach the region that has taken \
+             over: it either rejoins automatically or logs that it is fenced",
             options.root.display()
         )
     })?;
@@ -69,7 +69,7 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         let nameservers = given.get_one::<String>("namesrv").cloned();
         let nameservers = nameservers.unwrap_or_else(|| conf.node.nameservers.addresses.join(";"));
         Primary::connect(&nameservers, &conf.group.broker_name)
-            .context("cannot reach the new primary; -n names its nameservers")
+            .context("cannot reach the new primary; specify its nameservers with -n")
     });
     let primary = primary.transpose()?;
     let last = log.last().unwrap_or_default();
@@ -83,8 +83,8 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     let skipped: u64 = unreadable.iter().map(|it| u64::from(it.count)).sum();
     anyhow::ensure!(
         skips || skipped == 0,
-        "{skipped} archived message(s) cannot be read, so nothing was sent or changed. Put those \
-         objects back into {}, or give up these messages with --skip-damaged",
+        "{skipped} archived message(s) cannot be read, so nothing was sent or changed. Restore \
+         those objects to {}, or skip these messages with --skip-damaged",
         bucket.url()
     );
     let (mut trimmed, mut gaps) = (0..0, Vec::new());
@@ -104,7 +104,7 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     })?;
     if damaged > 0 {
         crate::warn([format!(
-            "{damaged} damaged entries are skipped. After a power loss, these are usually writes \
+            "{damaged} corrupt entries were skipped. After a power loss, these are usually writes \
              that this member never acknowledged. Compare with the other members of this region"
         )]);
     }
@@ -168,7 +168,7 @@ fn usable_archive(store: &Store, bucket: &Bucket, skips: bool) -> anyhow::Result
         anyhow::bail!(
             "this log was trimmed after the fork, and its archive is not read because the config \
              file has no archiveUrl. Set it to the bucket that has {}, with its credentials, or \
-             give up these messages with --skip-damaged",
+             skip these messages with --skip-damaged",
             settings.marker
         );
     }

@@ -52,7 +52,8 @@ impl Primary {
         let info = runtime.block_on(admin.cluster_info())?;
         let group = info.broker_addr_table.get(broker_name);
         let leader = group.and_then(|group| group.broker_addrs.get(&0)).cloned();
-        let unknown = || format!("{nameservers} knows no leader of broker group {broker_name}");
+        let unknown =
+            || format!("no leader of broker group {broker_name} is registered with {nameservers}");
         Ok(Primary {
             admin,
             leader: leader.with_context(unknown)?,
@@ -71,7 +72,7 @@ impl Primary {
         let theirs = info.table.get("raftTerm").and_then(|it| it.parse().ok());
         anyhow::ensure!(
             theirs.is_some_and(|theirs| generation_of(theirs) > generation_of(term)),
-            "the leader {} is not of the region that has taken over; name that region's \
+            "the leader {} is not in the region that has taken over; specify that region's \
              nameservers with -n",
             self.leader
         );

@@ -21,7 +21,7 @@ impl Verify<'_> {
         for file in files.drain(..below) {
             let path = file.path.display();
             self.notes
-                .push(format!("{path}: is before the log's beginning"));
+                .push(format!("{path}: is before the start of the log"));
         }
         let Some(first) = files.first() else {
             if self.flushed.is_some() {
@@ -46,11 +46,11 @@ impl Verify<'_> {
         for file in &files {
             if file.start != expected && file.start.is_multiple_of(size) {
                 let missing = dir.join(format!("{expected:020}"));
-                let what = format!("file is missing, {} is there", file.path.display());
+                let what = format!("file is missing; the next one is {}", file.path.display());
                 self.finding(&missing, None, &what)?;
                 self.lost();
             } else if file.start != expected {
-                let what = format!("file name is no multiple of the segment size {size}");
+                let what = format!("file name is not a multiple of the segment size {size}");
                 self.finding(&file.path, None, &what)?;
                 continue;
             }
@@ -94,7 +94,7 @@ impl Verify<'_> {
                 })) => {
                     let offset = position - file.start;
                     let what = match header {
-                        Some(header) => format!("entry {} is damaged: {what}", header.id),
+                        Some(header) => format!("entry {} is corrupt: {what}", header.id),
                         None => what,
                     };
                     let what = format!("{what} ({} bytes up to {end})", end - position);
@@ -131,7 +131,7 @@ impl Verify<'_> {
     /// damage, and not the end of the log.
     fn unread_is_damage(&mut self) -> anyhow::Result<()> {
         if let Some(unread) = self.unread.take() {
-            let what = format!("{}, but the log goes on behind it", unread.what);
+            let what = format!("{}, but the log continues after it", unread.what);
             self.finding(&unread.path, Some(unread.offset), &what)?;
             self.lost();
         }
@@ -157,7 +157,7 @@ impl Verify<'_> {
             }
             Some(unread) if !unread.blank => {
                 self.notes.push(format!(
-                    "{}: {}; nothing follows it, the next start cuts it off",
+                    "{}: {}; nothing follows it, so the next start truncates it",
                     file_and_byte(&unread.path, Some(unread.offset)),
                     unread.what
                 ));
@@ -177,22 +177,23 @@ impl Verify<'_> {
         let before = self.readable.last().map(|stretch| stretch.last);
         let wrong = match (self.last, before) {
             (Some(last), _) if header.id.index != last.id.index + 1 => Some(format!(
-                "entry {} does not follow {}: another index",
+                "entry {} does not follow {}: the index is not consecutive",
                 header.id, last.id
             )),
             (Some(last), _) if header.prev_crc != last.crc => Some(format!(
-                "entry {} continues CRC {:#010x}, the entry before has {:#010x}",
+                "entry {} has previous CRC {:#010x}, but the previous entry has {:#010x}",
                 header.id, header.prev_crc, last.crc
             )),
-            (_, Some(before)) if header.id.index <= before.id.index => {
-                Some(format!("entry {} stands behind {}", header.id, before.id))
-            }
+            (_, Some(before)) if header.id.index <= before.id.index => Some(format!(
+                "entry {} is out of order after {}",
+                header.id, before.id
+            )),
             (_, Some(before)) if header.id.term < before.id.term => Some(format!(
                 "entry {} has a lower term than {} before it",
                 header.id, before.id
             )),
             (None, None) if header.position == 0 && header.id.index != 0 => {
-                Some(format!("log begins with entry {}", header.id))
+                Some(format!("log starts with entry {}", header.id))
             }
             _ => None,
         };
@@ -313,7 +314,7 @@ impl Verify<'_> {
         let message = Message { record };
         if record.physical_offset() != position {
             let what = format!(
-                "{} says physical offset {}, it stands at {position}",
+                "{} declares physical offset {}, but is at {position}",
                 message.name(),
                 record.physical_offset()
             );

@@ -32,8 +32,9 @@ pub(super) fn url_of(path: &Path) -> Option<&str> {
 pub(super) fn group_args() -> [Arg; 2] {
     let arg = |name: &'static str, value| Arg::new(name).long(name).value_name(value);
     [
-        arg("broker-name", "NAME").help("The broker group whose backup in a bucket is meant"),
-        arg("log-id", "ID").help("The same by its log ID, if several groups have had that name"),
+        arg("broker-name", "NAME")
+            .help("Broker group whose backup to use, if the bucket has several"),
+        arg("log-id", "ID").help("Log ID of that broker group, if several have had its name"),
     ]
 }
 
@@ -214,9 +215,7 @@ fn read_files(
             if left == 0 {
                 break;
             }
-            part = parts
-                .next()
-                .context("a checkpoint ends within its files")??;
+            part = parts.next().context("a checkpoint is truncated")??;
         }
     }
     // The checksum comes with the last part.
