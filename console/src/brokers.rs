@@ -92,7 +92,9 @@ impl Brokers {
         let groups = self.known();
         if groups.is_empty() {
             refreshed?;
-            return Err(Failure::upstream("the nameservers know no broker"));
+            return Err(Failure::upstream(
+                "no broker is registered with the nameservers",
+            ));
         }
         Ok(groups)
     }

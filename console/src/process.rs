@@ -36,9 +36,9 @@ fn command() -> Command {
     };
     let name_servers =
         "Nameservers, as in 'a:9876;b:9876' [default: $NAMESRV_ADDR, 127.0.0.1:9876]";
-    let bind = "IP address to listen on; beyond loopback, changes need a login";
+    let bind = "IP address to listen on; unless it is loopback, changes require a login";
     let host = "A host name by which browsers reach the console; repeatable";
-    let try_command = "Set by fast-try.sh: the command that kills and restarts members";
+    let try_command = "Set by raftmq try: the command that kills and restarts members";
     Command::new("raftmq console")
         .version(env!("CARGO_PKG_VERSION"))
         .no_binary_name(true)
@@ -57,7 +57,7 @@ fn command() -> Command {
             Arg::new("read-only")
                 .long("read-only")
                 .action(ArgAction::SetTrue)
-                .help("Rejects every change, whoever has logged in"),
+                .help("Reject all changes, even from logged-in users"),
             option("try-command", "COMMAND", try_command).hide(true),
         ])
 }
@@ -76,7 +76,7 @@ fn run(given: &ArgMatches) -> Result<()> {
         let is_part = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
         ensure!(
             !host.is_empty() && host.chars().all(is_part),
-            "--host '{host}' is not a host name; give it without scheme, port or path"
+            "--host '{host}' is not a host name; omit the scheme, port and path"
         );
     }
     let options = Options {
@@ -91,8 +91,9 @@ fn run(given: &ArgMatches) -> Result<()> {
     raftmq_admin::trace_to_stderr();
     raftmq_admin::runtime()?.block_on(async {
         let listener = TcpListener::bind(address).await;
-        let listener =
-            listener.with_context(|| format!("cannot listen on {address}; --port sets another"))?;
+        let listener = listener.with_context(|| {
+            format!("cannot listen on {address}; choose another port with --port")
+        })?;
         let mut terminate = signal(SignalKind::terminate())?;
         let url = format!("http://{}/", listener.local_addr()?);
         // A closed output is no reason to stop.

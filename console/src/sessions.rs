@@ -137,7 +137,7 @@ impl Sessions {
             None => {
                 let users = sessions.values().map(|it| it.account.user());
                 if users.collect::<std::collections::HashSet<_>>().len() >= USERS_MAX {
-                    let text = format!("{USERS_MAX} users are logged in, which is the limit");
+                    let text = format!("too many users are logged in (limit {USERS_MAX})");
                     return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, text));
                 }
                 Arc::new(account)
@@ -152,7 +152,7 @@ impl Sessions {
 /// A broker accepts any password if access control is off or in audit mode, or if this host is on
 /// a white list. So a login counts only at a group that also rejects a wrong one.
 async fn verify(account: &Account, wrong: &Account) -> Result<()> {
-    let text = "the brokers do not check passwords from this host, so there is no login";
+    let text = "login is unavailable because the brokers do not check passwords from this host";
     let mut failure = Failure::new(StatusCode::CONFLICT, text);
     let (groups, mut checks) = (account.brokers.groups().await?, FuturesUnordered::new());
     for group in &groups {

@@ -69,7 +69,7 @@ pub(super) async fn user(brokers: &Brokers, Named { name }: Named) -> Result<Val
     let Responses { found, failures } = brokers.fetch_all::<UserInfo>(&get).await?;
     let found = found.into_iter().find(|it| !it.1.username.is_empty());
     let (group, user) =
-        found.ok_or_else(|| Failure::not_found(format!("there is no user '{name}'")))?;
+        found.ok_or_else(|| Failure::not_found(format!("user '{name}' does not exist")))?;
     let get = RemotingCommand::request(request::AUTH_GET_ACL).with_field("subject", subject(&name));
     let acl: AclInfo = brokers.fetch(&group, &get).await?;
     Ok(json!({"user": without_password(user), "policies": acl.policies, "failures": failures}))

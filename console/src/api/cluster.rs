@@ -118,7 +118,7 @@ pub(super) async fn kill_leader(
     brokers: &Brokers,
     target: Target,
 ) -> Result<Value> {
-    let text = "only the console of a local try cluster kills members";
+    let text = "only the console of a local try cluster can kill members";
     let kill = options.kill_member.clone();
     let kill = kill.ok_or_else(|| Failure::new(StatusCode::FORBIDDEN, text))?;
     let group = brokers.group(&target.broker).await?;
@@ -127,7 +127,7 @@ pub(super) async fn kill_leader(
     let leader = status.members.iter().find(|it| it.role == "leader");
     let leader = leader.ok_or_else(|| Failure::upstream("the group has no leader"))?;
     if target.member.is_some_and(|id| id != leader.id) {
-        let text = format!("n{} leads by now", leader.id);
+        let text = format!("the leader has changed to n{}", leader.id);
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
     // A transfer to the leader itself changes nothing, but needs the right to change the cluster.

@@ -287,7 +287,8 @@ pub(super) async fn stack(brokers: &Brokers, query: ClientQuery) -> Result<Value
     let request = running_info_request(&query.name, &query.client_id, true);
     let all: Responses<ConsumerRunningInfo> = brokers.fetch_all(&request).await?;
     let stack = all.found.into_iter().find_map(|it| it.1.jstack);
-    let stack = stack.ok_or_else(|| Failure::not_found("this client reports no stack"))?;
+    let stack =
+        stack.ok_or_else(|| Failure::not_found("this client did not report a stack trace"))?;
     Ok(json!({"stack": stack}))
 }
 

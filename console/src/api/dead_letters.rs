@@ -45,7 +45,7 @@ pub(super) async fn resend(brokers: &Brokers, resend: Resend) -> Result<Value> {
             let _turn = turns[&at.broker].lock().await;
             let outcome = match groups.iter().find(|it| it.name == at.broker) {
                 Some(group) => resend_one(brokers, group, consumers, &at.position).await,
-                None => Err(Failure::not_found("there is no such broker group")),
+                None => Err(Failure::not_found("the broker group does not exist")),
             };
             let error = outcome.err().map(|it| it.text);
             json!({"broker": at.broker, "position": at.position, "error": error})
@@ -72,7 +72,7 @@ async fn resend_one(
     let record = only_record(&body)?;
     if record.topic() != name::dlq_topic(group) {
         return Err(Failure::invalid(format!(
-            "this is no dead letter of {group}"
+            "the message is not a dead letter of {group}"
         )));
     }
     let header = ConsumerSendMsgBackRequestHeader {

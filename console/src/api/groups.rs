@@ -57,7 +57,7 @@ pub(super) async fn create(brokers: &Brokers, group: NewGroup) -> Result<Value> 
         Ok(_) => {
             return Err(Failure::new(
                 StatusCode::CONFLICT,
-                format!("the consumer group '{name}' exists"),
+                format!("consumer group '{name}' already exists"),
             ));
         }
     }

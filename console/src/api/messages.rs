@@ -57,7 +57,7 @@ pub(super) async fn view(
     position: &str,
 ) -> Result<(String, Bytes)> {
     let Ok(offset @ 0..) = position.parse::<i64>() else {
-        let text = format!("the position '{position}' is not a number of 0 or more");
+        let text = format!("position '{position}' is not a non-negative integer");
         return Err(Failure::invalid(text));
     };
     let request = RemotingCommand::request(request::VIEW_MESSAGE_BY_ID);
@@ -99,7 +99,7 @@ pub(super) async fn search(brokers: &Brokers, search: Search) -> Result<Value> {
         return Ok(json!({"messages": [message], "truncated": false, "failures": []}));
     }
     if topic.is_empty() {
-        let text = "give a topic: only the offset message ID of a running broker needs none";
+        let text = "a topic is required, except with the offset message ID of a running broker";
         return Err(Failure::invalid(text));
     }
     let times = (search.from.unwrap_or(0), search.to.unwrap_or(i64::MAX));

@@ -144,7 +144,7 @@ pub(crate) async fn handle(
             return console.set_cookie(head, &token);
         }
         let Ok(Ok(_permit)) = timeout(TURN_WITHIN, console.in_flight.acquire()).await else {
-            let text = format!("{IN_FLIGHT_MAX} requests are in flight, which is the limit");
+            let text = format!("too many requests in flight (limit {IN_FLIGHT_MAX})");
             return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, text));
         };
         let value = match head.method {
@@ -167,7 +167,7 @@ pub(crate) async fn handle(
         Ok(json_response(&value?))
     };
     timeout(HANDLED_WITHIN, handled).await.unwrap_or_else(|_| {
-        let text = format!("no result within {HANDLED_WITHIN:?}; a change may have been made");
+        let text = format!("timed out after {HANDLED_WITHIN:?}; the change may have been applied");
         Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, text))
     })
 }
@@ -245,11 +245,12 @@ fn session(console: &Console, account: &Account) -> Value {
 }
 
 fn query<T: DeserializeOwned>(text: &str) -> Result<T> {
-    serde_urlencoded::from_str(text).map_err(|it| Failure::invalid(format!("bad query: {it}")))
+    serde_urlencoded::from_str(text).map_err(|it| Failure::invalid(format!("invalid query: {it}")))
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    serde_json::from_slice(body).map_err(|it| Failure::invalid(format!("bad body: {it}")))
+    serde_json::from_slice(body)
+        .map_err(|it| Failure::invalid(format!("invalid request body: {it}")))
 }
 
 #[cfg(test)]

@@ -200,7 +200,7 @@ pub(super) async fn queues(
     to: Option<i64>,
 ) -> Result<Responses<Vec<Queue>>> {
     if from.zip(to).is_some_and(|(from, to)| from > to) {
-        return Err(Failure::invalid("the time range ends before it begins"));
+        return Err(Failure::invalid("the time range ends before it starts"));
     }
     let groups = brokers.groups().await?;
     let mut calls = Vec::new();
@@ -345,7 +345,11 @@ async fn in_parallel(calls: Vec<impl Future<Output = Result<()>>>) -> Result<()>
 
 fn cursor(text: &Option<String>) -> Result<Cursor> {
     let parsed = serde_json::from_str(text.as_deref().unwrap_or("{}"));
-    parsed.map_err(|it| Failure::invalid(format!("the cursor is not from an earlier page: {it}")))
+    parsed.map_err(|it| {
+        Failure::invalid(format!(
+            "invalid cursor; use the one from the previous page: {it}"
+        ))
+    })
 }
 
 fn offset_in(cursor: &Cursor, queue: &Queue) -> Option<u64> {

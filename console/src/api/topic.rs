@@ -157,7 +157,7 @@ pub(super) async fn create(brokers: &Brokers, topic: NewTopic) -> Result<Value> 
         Err(error) if error.status == StatusCode::NOT_FOUND => {}
         Err(error) => return Err(error),
         Ok(_) => {
-            let text = format!("the topic '{name}' exists");
+            let text = format!("topic '{name}' already exists");
             return Err(Failure::new(StatusCode::CONFLICT, text));
         }
     }
