@@ -13,7 +13,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.group }} has no leader: sends fail"
-          action: "Start the members that are down; a majority has to run and reach each other. /readyz of a member that runs names the voters that it can reach."
+          action: "Start the members that are down; a majority must be running and able to reach each other. /readyz of a running member lists the voters that it can reach."
 
       - alert: RaftMQGroupAbsent
         # One nameserver that has a member shows that the group runs.
@@ -33,8 +33,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: "Look whether the process runs and what its log says last, and start it. Until it is back, its groups survive one failure less."
+          summary: "{{ $labels.instance }} is down or unreachable"
+          action: "Check the process and the end of its log, and start it. Until then, its groups tolerate one failure fewer."
 
       - alert: RaftMQMemberImpaired
         # Smoothed, so that a member that recovers for moments does not reset the alert.
@@ -52,8 +52,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Member {{ $labels.member }} of {{ $labels.group }} does not keep up with its leader"
-          action: "Look at its process, its disk (RaftMQSlowFlush) and the network between the members. It catches up by itself once it can."
+          summary: "Member {{ $labels.member }} of {{ $labels.group }} is lagging behind its leader"
+          action: "Check its process, its disk (RaftMQSlowFlush) and the network between the members. It catches up automatically."
 
       - alert: RaftMQMemberDoesNotVote
         expr: raftmq_raft_voting == 0
@@ -62,7 +62,7 @@ groups:
           severity: warning
         annotations:
           summary: "The member of {{ $labels.group }} at {{ $labels.instance }} does not vote"
-          action: "It may lack what it once acknowledged and waits until it has caught up with a leader. mqadmin brokerStatus shows how far it is."
+          action: "It may lack entries that it acknowledged, and votes again once it has caught up with a leader. mqadmin brokerStatus shows its progress."
 
       - alert: RaftMQElectsOften
         expr: changes(raftmq_raft_term[15m]) > 4
@@ -70,15 +70,15 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.group }} had more than four elections within 15 minutes"
-          action: "Look for a disk that hangs, a machine without processor time, or a network that drops packets."
+          action: "Check for disk stalls, CPU starvation and packet loss."
 
       - alert: RaftMQDiskFull
         expr: raftmq_log_full == 1
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} refuses messages of {{ $labels.group }}: its disk is full"
-          action: "Give the file system more room, or keep messages for a shorter time (fileReservedTime)."
+          summary: "{{ $labels.instance }} rejects sends to {{ $labels.group }}: its disk is full"
+          action: "Free space, enlarge the disk, or shorten the retention (fileReservedTime)."
 
       - alert: RaftMQDiskFillsUp
         expr: raftmq_disk_free_bytes / raftmq_disk_size_bytes < 0.15
@@ -86,8 +86,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has less than 15 % of its {{ $labels.disk }} disk left"
-          action: "Find out what fills it. The broker gives up its oldest messages first, then it refuses new ones."
+          summary: "{{ $labels.instance }} has less than 15% free space on its {{ $labels.disk }} disk"
+          action: "Find out what uses the space. The broker first deletes its oldest messages, then rejects sends."
 
       - alert: RaftMQSlowFlush
         expr: histogram_quantile(0.99, rate(raftmq_log_flush_duration_seconds_bucket[5m])) > 0.2
@@ -95,8 +95,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "One flush in a hundred takes more than 200 ms at {{ $labels.instance }}"
-          action: "Sends wait for a majority of the disks. Look for other load on this disk, or signs that it fails."
+          summary: "The p99 flush latency exceeds 200 ms at {{ $labels.instance }}"
+          action: "Sends wait for a majority of the disks. Check this disk for other load and for hardware errors."
 
       - alert: RaftMQLogDamaged
         expr: raftmq_log_damaged_places > 0
@@ -104,8 +104,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The commit log of {{ $labels.group }} at {{ $labels.instance }} has damaged places that are not repaired"
-          action: "They are repaired from the other members: see that these run. Replace the disk."
+          summary: "The commit log of {{ $labels.group }} at {{ $labels.instance }} has unrepaired corruption"
+          action: "Repair needs the other members: check that they are running. Replace the disk."
 
       - alert: RaftMQSendsFail
         expr: >
@@ -115,8 +115,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "More than one send in a hundred to {{ $labels.group }} fails"
-          action: "raftmq_requests_total has the reasons by outcome. MESSAGE_ILLEGAL and TOPIC_NOT_EXIST are the producers' own."
+          summary: "More than 1% of sends to {{ $labels.group }} fail"
+          action: "The outcome label of raftmq_requests_total shows the cause. MESSAGE_ILLEGAL and TOPIC_NOT_EXIST are producer errors."
 
       - alert: RaftMQConsumersBehind
         expr: raftmq_consumer_lag_seconds > 900
@@ -124,8 +124,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.consumer_group }} has left messages of {{ $labels.topic }} waiting for more than 15 minutes"
-          action: "mqadmin consumerProgress -g {{ $labels.consumer_group }} shows the queues. Start more consumers, or look why they fail."
+          summary: "{{ $labels.consumer_group }} has a backlog in {{ $labels.topic }} that is more than 15 minutes old"
+          action: "mqadmin consumerProgress -g {{ $labels.consumer_group }} shows the queues. Start more consumers, or check why they fail."
 
       - alert: RaftMQDeadLetters
         # All members report the same age, so a restart or a leader change does not end the alert.
@@ -135,8 +135,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.consumer_group }} gave up on messages of {{ $labels.group }} within the last hour"
-          action: "mqadmin printMsg -t %DLQ%{{ $labels.consumer_group }} shows them. Fix the consumer, and send them again before retention deletes them."
+          summary: "{{ $labels.consumer_group }} has new dead letters in {{ $labels.group }} within the last hour"
+          action: "mqadmin printMsg -t %DLQ%{{ $labels.consumer_group }} shows them. Fix the consumer, and resend them before retention deletes them."
 
       - alert: RaftMQDelayedMessagesLate
         expr: raftmq_timers_late_seconds > 60
@@ -144,8 +144,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Delayed messages and retries of {{ $labels.group }} come more than a minute late"
-          action: "They are delivered by the leader: see that there is one (RaftMQNoLeader) and that its disk is not full."
+          summary: "Delayed messages and retries of {{ $labels.group }} are delivered more than a minute late"
+          action: "The leader delivers them: check that there is one (RaftMQNoLeader) and that its disk is not full."
 
       - alert: RaftMQClockSkew
         expr: abs(raftmq_clock_skew_seconds) > 5
@@ -153,7 +153,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The clock of {{ $labels.instance }} differs from the time of {{ $labels.group }}"
+          summary: "The clock of {{ $labels.instance }} differs from the group time of {{ $labels.group }}"
           action: "Check NTP on this host. The group ignores wrong clocks only while they are a minority."
 
       - alert: RaftMQCertificateExpires
@@ -223,7 +223,7 @@ groups:
           severity: warning
         annotations:
           summary: "The quota for {{ $labels.subject }} in {{ $labels.group }} keeps rejecting sends"
-          action: "Raise it with mqadmin updateQuota, or have its producers keep fewer sends in flight."
+          action: "Raise it with mqadmin updateQuota, or reduce its producers' in-flight sends."
 
       - alert: RaftMQResizeStuck
         expr: max by (group) (raftmq_topics_fenced) > 0
@@ -259,7 +259,7 @@ groups:
           severity: warning
         annotations:
           summary: "Consumers of {{ $labels.group }} wait for an archived object that is missing or corrupt"
-          action: "mqadmin archiveStatus names it. Put it back, or skip its messages with resetOffsetByTime."
+          action: "mqadmin archiveStatus names it. Restore it, or skip its messages with resetOffsetByTime."
 
       - alert: RaftMQArchiveDropped
         # The count is replicated and survives restarts.
