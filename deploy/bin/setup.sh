@@ -35,23 +35,22 @@ apt() {
     fi
 }
 
-# The archive's tests need an S3 server, which Debian does not package. Without it they are skipped.
-# Version 4.18 works too, but accepts no write in its first 15 s.
-install_seaweedfs() {
+# from_conda_forge PACKAGE VERSION PROGRAM: puts a program that Debian does not package into the cache.
+from_conda_forge() {
     local installer scratch
     for installer in micromamba mamba conda; do
         has "$installer" || continue
-        echo "setup: installing SeaweedFS with $installer"
-        mkdir -p "$CACHE/seaweedfs"
-        scratch="$(mktemp -d "$CACHE/seaweedfs/unfinished-XXXXXX")"
-        if "$installer" create -qy -p "$scratch/env" --override-channels -c conda-forge seaweedfs=4.09; then
-            cp -L "$scratch/env/bin/weed" "$scratch/weed"
-            mv "$scratch/weed" "$CACHE/seaweedfs/weed"
+        echo "setup: installing $1 with $installer"
+        mkdir -p "$CACHE/$1"
+        scratch="$(mktemp -d "$CACHE/$1/unfinished-XXXXXX")"
+        if "$installer" create -qy -p "$scratch/env" --override-channels -c conda-forge "$1=$2"; then
+            cp -L "$scratch/env/bin/$3" "$scratch/$3"
+            mv "$scratch/$3" "$CACHE/$1/$3"
         fi
         rm -rf "$scratch"
         break
     done
-    "$PROJECT/tests/seaweedfs.sh" find > /dev/null || echo "setup: the archive's tests will be skipped"
+    [ -x "$CACHE/$1/$3" ] || echo "setup: the tests that need $1 will be skipped"
 }
 
 need gcc gcc
@@ -127,6 +126,8 @@ if $TESTS; then
     if ! has java || [ "$(java -version 2>&1 | sed -nE '1s/.*"(1\.)?([0-9]+).*/\2/p')" -lt 11 ]; then
         die "java is missing or older than 11"
     fi
-    "$PROJECT/tests/seaweedfs.sh" find > /dev/null 2>&1 || install_seaweedfs
+    # The archive's S3 server. Version 4.18 works too, but accepts no write in its first 15 s.
+    "$PROJECT/tests/seaweedfs.sh" find > /dev/null 2>&1 || from_conda_forge seaweedfs 4.09 weed
+    has cargo-deny || [ -x "$CACHE/cargo-deny/cargo-deny" ] || from_conda_forge cargo-deny 0.19.0 cargo-deny
 fi
 echo "setup: rustc $FOUND, $(gcc --version | head -1)$($TESTS && echo ", $(java -version 2>&1 | head -1), $(go version)")"

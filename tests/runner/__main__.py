@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 from . import jobs, rust, steps
-from .paths import BINARIES, LOGS, PROJECT
+from .paths import BINARIES, LOGS
 from .report import Report
 
 # Most tests wait for timers, so several share a core. Beyond the maximum, the disk is the limit.
@@ -76,9 +76,6 @@ def main() -> int:
     # Some tests expect panics, whose backtraces would hide the message.
     os.environ.update(TMPDIR=str(scratch), RAFTMQ_BIN_DIR=str(BINARIES), RUST_BACKTRACE="0")
     os.environ.update({**(FULL if arguments.full else SHORT), **os.environ})
-    # Here nothing that a test needs is missing, so a skip is a failure.
-    if os.geteuid() == 0 and (PROJECT / "../shared/releases").is_dir():
-        os.environ["RAFTMQ_TESTS_COMPLETE"] = "1"
     report = Report(arguments.verbose)
     try:
         _run(arguments, scratch, report)

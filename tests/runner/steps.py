@@ -1,5 +1,6 @@
 """The steps of a test run, and their jobs other than single Rust tests."""
 
+import os
 import shlex
 import sys
 from dataclasses import replace
@@ -15,7 +16,8 @@ STEPS = {
     "clippy": "Rust lints",
     "doc": "cargo doc with its link check, the client crate's API, and the documentation tests",
     "lint": "Python, shell, Java, Go and JavaScript linters and type checkers",
-    "tools": "tests of this runner and of the linearizability checker",
+    "deny": "licences, duplicates and sources of dependencies",
+    "tools": "tests of the manual, of this runner and of the linearizability checker",
     "build": "binaries and tests, with overflow checks and debug assertions",
     "unit": "unit, property and in-process tests",
     "system": "real processes under faults, and the README's first command",
@@ -41,7 +43,7 @@ def preparation(steps: set[str], quick: bool, full: bool) -> list[Job]:
     jobs = [Job("setup", "setup", [SCRIPTS / "setup.sh", "--tests"])]
     if steps & (NEED_BUILD | {"clippy"}):
         jobs.append(Job("setup", "RocksDB", [SCRIPTS / "cargo.sh", "--version"]))
-    if full and "system" in steps:
+    if (full or verdicts.COMPLETE in os.environ) and "system" in steps:
         jobs.append(Job("build", "earlier releases", [PROJECT / "tests/upgrade/build-releases.sh"]))
     if full and steps & {"build", "system", "compat"}:
         jobs.append(Job("build", "release build", [SCRIPTS / "build.sh"]))
@@ -56,6 +58,7 @@ def checks(quick: bool) -> list[Job]:
     python = [sys.executable, "-B", "-m"]
     targets = ["--lib", "--bins", "--tests", "--examples"]
     runner = [*python, "unittest", "-v", "tests.runner.test_runner"]
+    manual = [*python, "unittest", "-v", "tests.runner.test_manual"]
     doc = _cargo("doc", "--no-deps", "--lib", "--keep-going", quick=True)
     api = shlex.join([*python, "tests.runner.api"])
     checker = PROJECT / "tests/linearizability"
@@ -65,6 +68,8 @@ def checks(quick: bool) -> list[Job]:
         Job("lint", "lint", [*python, "tests.runner.lint"]),
         Job("doc", "cargo doc and the client API", ["sh", "-c", f'"$@" && {api}', "sh", *doc]),
         Job("doc", "doctest", _cargo("test", "--doc", quick=True)),
+        Job("deny", "cargo deny", [PROJECT / "tests/deny.sh"], verdicts.optional),
+        Job("tools", "manual", manual, verdicts.unittest),
         Job("tools", "runner", runner, verdicts.unittest),
         Job("tools", "linearizability", ["go", "test", "-count=1", "-v"], verdicts.go, checker),
     ]

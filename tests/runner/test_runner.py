@@ -1,10 +1,12 @@
 """The runner reports failures and skips, and each linter rejects a faulty file."""
 
+import os
 import subprocess
 import sys
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from . import jobs, verdicts
 from .jobs import Job
@@ -20,6 +22,18 @@ def run(script, parser, **options):
 
 
 class Runner(unittest.TestCase):
+    def setUp(self):
+        environment = mock.patch.dict(os.environ)
+        environment.start()
+        self.addCleanup(environment.stop)
+        os.environ.pop(verdicts.COMPLETE, None)
+
+    def test_a_variable_turns_a_skip_into_a_failure(self):
+        script = "echo 'SKIPPED: no tool'"
+        self.assertEqual(run(script, verdicts.optional), [("SKIP", "no tool")])
+        os.environ[verdicts.COMPLETE] = "1"
+        self.assertEqual(run(script, verdicts.optional), [("FAIL", "no tool")])
+
     def test_only_a_complete_test_passes(self):
         for script, expected in [
             (PASSED, ("PASS", "")),

@@ -3,10 +3,14 @@
 Invariant: a test passes only if its program says so, and it has left nothing out.
 """
 
+import os
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
+
+# If this variable is set, a skipped test is a failure.
+COMPLETE = "RAFTMQ_TESTS_COMPLETE"
 
 
 class Status(Enum):
@@ -39,6 +43,8 @@ def judge(name: str, code: int, output: str, parser: Parser | None) -> list[Verd
         return [v for v in verdicts if v.name != name] + [Verdict(name, Status.FAIL, reason)]
     if parser and not verdicts:
         return [Verdict(name, Status.FAIL, "no test ran")]
+    if COMPLETE in os.environ:
+        return [replace(v, status=Status.FAIL) if v.status is Status.SKIP else v for v in verdicts]
     return verdicts
 
 
@@ -47,13 +53,18 @@ def program(name: str, _output: str) -> list[Verdict]:
     return [Verdict(name, Status.PASS)]
 
 
+def optional(name: str, output: str) -> list[Verdict]:
+    """A program that is one test, and prints `SKIPPED: reason` if it cannot run."""
+    skipped = re.search(r"SKIPPED: (.*)", output)
+    return [Verdict(name, Status.SKIP, skipped[1])] if skipped else program(name, output)
+
+
 def benchmark(name: str, output: str) -> list[Verdict]:
     """`bench` continues after a failure, so that a long comparison still gives its table."""
     problem = re.search(r".*(failed|left out): .*", output)
     if problem:
         return [Verdict(name, Status.FAIL, problem[0])]
-    skipped = re.search(r"SKIPPED: (.*)", output)
-    return [Verdict(name, Status.SKIP, skipped[1])] if skipped else program(name, output)
+    return optional(name, output)
 
 
 def rust(name: str, output: str) -> list[Verdict]:

@@ -12,7 +12,7 @@ export CARGO_PROFILE_RELEASE_OPT_LEVEL="${CARGO_PROFILE_RELEASE_OPT_LEVEL:-1}"
 
 for release in format-1:de197e9 format-2:a7e3f59 format-5:a37dd0e; do
     name="${release%:*}" commit="${release#*:}"
-    if [ -x "$CACHE/releases/$name/quickstart" ] || [ -d "$PROJECT/../shared/releases/$name" ]; then
+    if [ -x "$CACHE/releases/$name/quickstart" ] || [ -d "${RAFTMQ_RELEASES:-/nonexistent}/$name" ]; then
         continue
     fi
     git -C "$PROJECT" cat-file -e "$commit^{commit}" \

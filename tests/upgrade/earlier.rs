@@ -26,7 +26,11 @@ pub(crate) fn programs(format: u64) -> Result<Option<Binaries>> {
     let folder = cache()?.join(format!("releases/format-{format}"));
     std::fs::create_dir_all(&folder)
         .with_context(|| format!("create the folder {}", folder.display()))?;
-    let archives = crate_dir().join(format!("../../shared/releases/format-{format}"));
+    // Optional: a directory with a `format-N` of zstd-compressed binaries for each release.
+    let archives = std::env::var_os("RAFTMQ_RELEASES").map_or_else(
+        || folder.clone(),
+        |releases| Path::new(&releases).join(format!("format-{format}")),
+    );
     for name in PROGRAMS {
         if provide(&archives, &folder, name)? {
             continue;
