@@ -17,7 +17,7 @@ if [ -x "$HERE/../lib/mqbroker" ]; then
     CONF="$(cd "$HERE/../conf" && pwd)"
     BIN_DIR="$(cd "$HERE/../lib" && pwd)"
 fi
-BINARIES=(mqbroker mqnamesrv mqadmin quickstart storetool)
+BINARIES=(mqbroker mqnamesrv mqadmin quickstart storetool benchmark)
 
 die() {
     echo "$(basename "$0"): $*" >&2

@@ -1,12 +1,12 @@
 #!/bin/bash
 # Builds packages that need no toolchain: raftmq-VERSION-ARCH.tar.gz with RocketMQ's layout (bin conf lib docs); a Debian package
 # with the same files, systemd units and a system user; an archive of debug symbols; and raftmq-try, a single file that contains
-# all programs.
+# all programs. SHA256SUMS has their checksums.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/common.sh"
 set -euo pipefail
 
-[ $# -le 1 ] && [[ "${1:-}" != -* ]] || die "usage: package.sh [FOLDER]; without one into $CARGO_TARGET_DIR/package"
+[ $# -le 1 ] && [[ "${1:-}" != -* ]] || die "usage: package.sh [DIRECTORY]; the default is $CARGO_TARGET_DIR/package"
 TO="${1:-$CARGO_TARGET_DIR/package}"
 mkdir -p "$TO"
 TO="$(cd "$TO" && pwd)"
@@ -22,7 +22,7 @@ trap 'rm -rf "$WORK"' EXIT
 # ---- the folder that both packages hold
 
 ROOT="$WORK/$NAME"
-mkdir -p "$ROOT"/{bin,conf,lib,docs} "$WORK/$NAME-symbols"
+mkdir -p "$ROOT"/{bin,conf,lib,docs,completions} "$WORK/$NAME-symbols"
 [ -x "$BIN_DIR/raftmq" ] || die "$BIN_DIR has no raftmq"
 objcopy --only-keep-debug "$BIN_DIR/raftmq" "$WORK/$NAME-symbols/raftmq.debug"
 strip -o "$ROOT/lib/raftmq" "$BIN_DIR/raftmq"
@@ -38,22 +38,35 @@ cp -r "$PROJECT"/deploy/{haproxy,observability} "$ROOT/conf"
 cp "$PROJECT"/docs/*.{md,svg,png} "$ROOT/docs"
 # Links from the pages to other folders of the checkout would lead nowhere in a package.
 sed -i -E 's/\[([^]]*)\]\(\.\.[^)]*\)/\1/g' "$ROOT"/docs/*.md
-cp "$PROJECT"/{deploy/package/README.md,CHANGELOG.md,LICENSE} "$ROOT"
+cp "$PROJECT"/{deploy/package/README.md,CHANGELOG.md,SECURITY.md,LICENSE} "$ROOT"
+"$HERE/licenses.sh" "$ROOT"
+"$ROOT/lib/raftmq" completion bash >"$ROOT/completions/raftmq.bash"
+"$ROOT/lib/raftmq" completion zsh >"$ROOT/completions/_raftmq"
+"$ROOT/lib/raftmq" completion fish >"$ROOT/completions/raftmq.fish"
+(cd "$ROOT" && find . -type f -printf '%P\0' | LC_ALL=C sort -z | xargs -0 sha256sum) >"$WORK/sums"
+mv "$WORK/sums" "$ROOT/SHA256SUMS"
 
 tar -C "$WORK" --owner=0 --group=0 -czf "$TO/$NAME.tar.gz" "$NAME"
 tar -C "$WORK" --owner=0 --group=0 --use-compress-program='gzip -1' -cf "$TO/$NAME-symbols.tar.gz" "$NAME-symbols"
 cp "$ROOT/lib/raftmq" "$TO/raftmq-try-${NAME#raftmq-}"
+cp "$ROOT"/THIRD-PARTY-* "$TO"
+(cd "$TO" && sha256sum "$NAME.tar.gz" "$NAME-symbols.tar.gz" "raftmq-try-${NAME#raftmq-}" >SHA256SUMS)
 echo "$TO/$NAME.tar.gz"
 
 # ---- Debian
 
 if ! command -v dpkg-deb >/dev/null; then
-    echo "no dpkg-deb here: no Debian package" >&2
+    echo "dpkg-deb is not installed, so no Debian package is built" >&2
     exit
 fi
 DEB="$WORK/deb"
 mkdir -p "$DEB"/{DEBIAN,opt,lib/systemd/system,etc/raftmq}
 cp -r "$ROOT" "$DEB/opt/raftmq"
+install -Dm644 "$ROOT/completions/raftmq.bash" "$DEB/usr/share/bash-completion/completions/raftmq"
+install -Dm644 -t "$DEB/usr/share/zsh/vendor-completions" "$ROOT/completions/_raftmq"
+install -Dm644 -t "$DEB/usr/share/fish/vendor_completions.d" "$ROOT/completions/raftmq.fish"
+mkdir -p "$DEB/usr/bin"
+ln -s /opt/raftmq/bin/raftmq "$DEB/usr/bin/raftmq"
 cp "$PROJECT"/deploy/systemd/* "$DEB/lib/systemd/system"
 cp "$PROJECT/deploy/package/namesrv.conf" "$DEB/etc/raftmq"
 echo /etc/raftmq/namesrv.conf >"$DEB/DEBIAN/conffiles"
@@ -74,7 +87,7 @@ Depends: $LIBRARIES, procps, adduser
 Section: net
 Priority: optional
 Description: message broker for Apache RocketMQ applications, replicated by Raft
- Existing RocketMQ clients, dledger-style confs and mqadmin work unchanged.
+ Existing RocketMQ clients, DLedger config files and mqadmin work unchanged.
  Members run as raftmq-broker@NAME, each with /etc/raftmq/NAME.conf.
 TEXT
 cat >"$DEB/DEBIAN/postinst" <<'TEXT'
@@ -87,4 +100,5 @@ chown raftmq: /etc/raftmq
 TEXT
 chmod 755 "$DEB/DEBIAN/postinst"
 dpkg-deb --build --root-owner-group -z1 "$DEB" "$TO/$NAME.deb" >/dev/null
+(cd "$TO" && sha256sum "$NAME.deb" >>SHA256SUMS)
 echo "$TO/$NAME.deb"

@@ -1,0 +1,37 @@
+#!/bin/bash
+# Writes the list of the dependencies in the binary, and their licence texts, into a directory.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
+# shellcheck source=deploy/bin/common.sh
+. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+set -euo pipefail
+
+[ $# = 1 ] || die "usage: licenses.sh DIRECTORY"
+LIST="$1/THIRD-PARTY-LICENSES.md" TEXTS="$1/THIRD-PARTY-NOTICES.txt"
+SOURCES="${CARGO_HOME:-$HOME/.cargo}/registry/src"
+CRATES="$(cargo tree --manifest-path "$PROJECT/Cargo.toml" --locked --package raftmq \
+    --edges normal,no-proc-macro --prefix none --no-dedupe --format '{p}|{l}' \
+    | grep -v '^raftmq' | LC_ALL=C sort -u)"
+
+cat > "$LIST" << 'TEXT'
+# Third-party licences
+
+RaftMQ's binary contains these crates. [THIRD-PARTY-NOTICES.txt](THIRD-PARTY-NOTICES.txt) has the
+licence texts that they ship. `librocksdb-sys` includes RocksDB, which is used under Apache-2.0, and
+`lz4-sys` includes the LZ4 library, under BSD-2-Clause.
+
+| crate | version | licence |
+|---|---|---|
+TEXT
+: > "$TEXTS"
+while IFS='|' read -r package license; do
+    name="${package%% *}" version="${package#* v}"
+    echo "| $name | $version | $license |" >> "$LIST"
+    crate=("$SOURCES"/*/"$name-$version")
+    [ -d "${crate[0]}" ] || die "the sources of $name $version are not in $SOURCES"
+    find "${crate[0]}" -maxdepth 3 -type f -regextype posix-extended \
+        -iregex '.*/(licen[cs]e|copyright|notice)[^/]*' ! -name '*.rs' | LC_ALL=C sort \
+        | while read -r file; do
+            printf '\n==== %s %s: %s\n\n' "$name" "$version" "${file#"${crate[0]}"/}"
+            cat "$file"
+        done >> "$TEXTS"
+done <<< "$CRATES"
