@@ -20,7 +20,7 @@ const FINDINGS = [
     "达到上限后将拒绝新订阅：让客户端取消订阅，或调大 maxLiteSubscriptionCount",
   ],
   [
-    "{}: the lite topics that wait for {} do not fit in memory, and take turns",
+    "{}: the active lite topics of {} do not fit in memory, and are scheduled round-robin",
     "{0}：等待 {1} 消费的轻量主题无法全部放入内存，将轮流加载",
   ],
   [

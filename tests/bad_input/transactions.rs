@@ -88,7 +88,7 @@ fn ends_of_transactions_of_others() -> Result<()> {
             let reply = connection.call(&end_request(GROUP, half, how), PATIENCE)?;
             let what = format!("a second end ({how})");
             require_refusal(&reply, &[response::SYSTEM_ERROR], &what)?;
-            ensure!(reply.remark.contains("ended already"), "{what}: {reply:?}");
+            ensure!(reply.remark.contains("already ended"), "{what}: {reply:?}");
         }
         require_arrived(&leader, TOPIC, &wanted)?;
     }

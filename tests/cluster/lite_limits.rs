@@ -41,7 +41,7 @@ fn what_lite_topics_lack_is_rejected_with_its_reason() -> Result<()> {
     for (request, reason) in [
         (pull.field("liteTopic", "a"), "cannot be pulled"),
         (search.field("liteTopic", "a"), "searched by time"),
-        (reset.field("isForce", true), "an offset in each lite topic"),
+        (reset.field("isForce", true), "an offset per lite topic"),
     ] {
         let reply = broker.call(&request, PATIENCE)?;
         ensure!(format!("{reply:?}").contains(reason), "{reply:?}");

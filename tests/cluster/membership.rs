@@ -14,7 +14,7 @@ use serde_json::Value;
 const WITHIN: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(50);
 
-const REMOVED: &str = "this member does not belong to the group (any more)";
+const REMOVED: &str = "this member is not in the group's membership";
 
 /// A fourth member joins and gets a vote, one of the first three leaves, another one dies and is replaced. At the end one
 /// of the first three is left, and after a restart of all the members are those in the log, not those in the confs.
@@ -26,7 +26,7 @@ fn members_come_and_go_under_load() -> Result<()> {
     let third = trial.cluster.prepare_joining()?;
     let place = trial.cluster.raft_address(third);
     let add = ["addMember", "-g", GROUP, "-i", "n3", "-a", &place];
-    refused(&trial.cluster, &add, "n3 does not answer")?;
+    refused(&trial.cluster, &add, "n3 does not respond")?;
     trial.cluster.start_member(third)?;
     wait_for("n3 to be added", WITHIN, STEP, || {
         trial.cluster.admin(&add).ok()
@@ -109,7 +109,7 @@ fn a_member_moves_under_load() -> Result<()> {
     trial.cluster.move_member(mover)?;
     let (id, place) = (format!("n{mover}"), trial.cluster.raft_address(mover));
     let update = ["updateMember", "-g", GROUP, "-i", &id, "-a", &place];
-    refused(&trial.cluster, &update, "does not answer")?;
+    refused(&trial.cluster, &update, "does not respond")?;
     let taken = trial.cluster.raft_address(other);
     let wrong = ["updateMember", "-g", GROUP, "-i", &id, "-a", &taken];
     refused(&trial.cluster, &wrong, "is in use")?;
@@ -152,7 +152,7 @@ fn a_learner_that_is_behind_gets_no_vote() -> Result<()> {
     refused(
         &cluster,
         &promote,
-        "n3 has not caught up: it does not answer",
+        "n3 has not caught up: it does not respond",
     )?;
     // A learner that lacks at most 1,000 entries gets a vote.
     send_each(&cluster, leader, 1_100)?;
@@ -164,7 +164,7 @@ fn a_learner_that_is_behind_gets_no_vote() -> Result<()> {
     ensure!(complaint.lines().count() == 1, "{complaint}");
     ensure!(
         complaint.contains("n3 has not caught up: it lacks 11")
-            && complaint.contains("try again when memberStatus shows less"),
+            && complaint.contains("retry when memberStatus shows that it has"),
         "{complaint}"
     );
     let before = "n0 voter, n1 voter, n2 voter, n3 learner";
@@ -301,16 +301,16 @@ fn refusals(cluster: &Cluster) -> Result<()> {
         ),
         (
             ["promoteMember", "-i", "n0", "", ""],
-            "n0 has a vote already",
+            "n0 is already a voter",
         ),
         (
             ["removeMember", "-i", "n9", "", ""],
             "its members are n0, n1, n2",
         ),
         (["addMember", "-i", "n0", "-a", free], "the id n0 is in use"),
-        (["addMember", "-i", "n7", "-a", "nowhere"], "is no address"),
-        (["addMember", "-i", "n7", "-a", free], "n7 does not answer"),
-        (["transferLeader", "-i", "n7", "", ""], "n7 has no vote"),
+        (["addMember", "-i", "n7", "-a", "nowhere"], "not a valid address"),
+        (["addMember", "-i", "n7", "-a", free], "n7 does not respond"),
+        (["transferLeader", "-i", "n7", "", ""], "n7 is not a voter"),
     ] {
         let mut words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
         words.extend(["-g", GROUP]);

@@ -102,7 +102,7 @@ fn stuck_leader() -> Result<()> {
         page(member, &own_group, 200)?;
         send_large(&cluster, member)?;
     }
-    let turns = cluster.said(0, "gives way");
+    let turns = cluster.said(0, "is stepping down");
     ensure!(turns == 1, "the preferred member gave way {turns} times");
 
     // No client sends anything to n0 meanwhile.
@@ -127,7 +127,7 @@ fn stuck_follower() -> Result<()> {
     wait_named(&cluster, 1, "replication", "it is behind its leader")?;
     drop(hole);
     wait_status(1, "/readyz", 200)?;
-    ensure!(cluster.said(0, "gives way") == 0);
+    ensure!(cluster.said(0, "is stepping down") == 0);
     cluster.passed()
 }
 
@@ -161,17 +161,17 @@ fn hung_disks() -> Result<()> {
         cluster.set_flush(member, Flush::Slow(WITHIN * 4))?;
     }
     ensure!(send_large(&cluster, 0).is_err(), "no quorum has flushed");
-    cluster.wait_said(0, "no other member can do better")?;
+    cluster.wait_said(0, "no other member can take over")?;
     pause(QUIET);
     for member in 0..3 {
         page(member, "/availz", 200)?;
     }
-    wait_named(&cluster, 0, "commit", "it leads and has committed nothing")?;
+    wait_named(&cluster, 0, "commit", "is the leader and has committed nothing")?;
     wait_named(&cluster, 1, "disk", "its disk has not finished a flush")?;
     for member in [1, 2] {
         cluster.set_flush(member, Flush::Well)?;
     }
     wait_status(0, "/readyz", 200)?;
-    ensure!(cluster.said(0, "gives way") == 0);
+    ensure!(cluster.said(0, "is stepping down") == 0);
     cluster.passed()
 }

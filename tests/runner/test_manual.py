@@ -13,7 +13,7 @@ LINK = re.compile(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)")
 
 def tracked(*patterns):
     names = subprocess.check_output(["git", "ls-files", *patterns], cwd=PROJECT, text=True)
-    return [PROJECT / name for name in names.splitlines()]
+    return [PROJECT / name for name in names.splitlines() if (PROJECT / name).exists()]
 
 
 def prose(page):
@@ -44,11 +44,10 @@ class Manual(unittest.TestCase):
 
     def test_links_resolve(self):
         broken = []
-        for page in tracked("*.md"):
-            # A package has this page at its top level.
-            base = PROJECT if page.parent.name == "package" else page.parent
+        # The package's README is checked in the package.
+        for page in tracked("*.md", ":!deploy/package"):
             for name, anchor in LINK.findall(prose(page)):
-                target = base / name if name else page
+                target = page.parent / name if name else page
                 if not target.exists() or (anchor and anchor not in anchors(target)):
                     broken.append(f"{page.relative_to(PROJECT)}: {name}#{anchor}")
         self.assertEqual(broken, [])
@@ -64,7 +63,7 @@ class Manual(unittest.TestCase):
         self.assertEqual(broken, [])
 
     def test_troubleshooting_quotes_existing_messages(self):
-        files = [file for file in tracked("*/src/*.rs") if file.parts[len(PROJECT.parts)] != "tests"]
+        files = tracked("*/src/*.rs", ":!tests")
         source = re.sub(r"\\\n\s*", "", "".join(file.read_text() for file in files))
         tables = (DOCS / "troubleshooting.md").read_text().partition("## Log messages")[2]
         cells = re.findall(r"(?m)^\| (`.*?) \|", tables)

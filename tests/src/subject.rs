@@ -246,7 +246,7 @@ impl Subject for Cluster {
         } else {
             let words = ["addMember", "-i", &new, "-a", &place];
             self.change(&words, "is in use", within)?;
-            self.change(&["promoteMember", "-i", &new], "has a vote already", within)?;
+            self.change(&["promoteMember", "-i", &new], "is already a voter", within)?;
         }
         self.replacing = None;
         Ok(())

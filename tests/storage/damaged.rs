@@ -18,7 +18,7 @@ use crate::{SEGMENT, options};
 const WITHIN: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(50);
 
-const REPAIRED: &str = "damage in the log is repaired";
+const REPAIRED: &str = "repaired corruption in the log";
 
 /// Two members have damage in closed segments, each at other places. No consumer is ever given damaged bytes, and each member
 /// repairs its log from the others.
@@ -151,7 +151,7 @@ pub(crate) fn while_stopped() -> Result<()> {
         say(format!("n{victim} is up again with {what}"));
         trial.wait_progress()
     };
-    let rebuilt = "the state database is damaged";
+    let rebuilt = "the state database is corrupt";
     step(&mut trial, "a flipped byte in its state database", &|| {
         for table in tables(&store)? {
             flip_byte(&table, table.metadata()?.len() / 3)?;

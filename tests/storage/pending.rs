@@ -164,7 +164,7 @@ pub(crate) fn corrupt() -> Result<()> {
             &mut broker,
             &later::end_request("Other", lost, COMMIT),
         ));
-        (cluster.said(0, "commit log is damaged") > 0).then_some(())
+        (cluster.said(0, "commit log is corrupt") > 0).then_some(())
     })?;
     until_full(&mut broker, &calls::send_request(FLOW, 0, "", &LARGE))?;
     wait_doctor(&cluster, "one is corrupt")?;

@@ -17,7 +17,7 @@ use crate::{SEGMENT, options};
 const WITHIN: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(20);
 
-const SEEDED: &str = "log and state are fetched: the member starts";
+const SEEDED: &str = "fetched the log and state";
 const VOTES: &str = "has caught up and votes again";
 
 /// A member is down while the log it would need is trimmed. It is seeded from another one, by itself.

@@ -89,7 +89,7 @@ pub(crate) fn seeded() -> Result<()> {
     std::fs::write(store.join("seed-wanted"), "the test says so")?;
     fill(&store, 0)?;
     cluster.start_member(member)?;
-    cluster.wait_said(member, "log and state are fetched")?;
+    cluster.wait_said(member, "fetched the log and state")?;
 
     cluster.kill(member)?;
     wipe(&store)?;

@@ -219,7 +219,8 @@ impl Upgrade {
             wait_caught_up(cluster, member)?;
             cluster.wait_member(member)?;
             // What one version wrote must not look damaged to the other, which would build its state again or fetch it.
-            let damaged = cluster.said(member, "state database is damaged");
+            let damaged = cluster.said(member, "state database is damaged")
+                + cluster.said(member, "state database is corrupt");
             ensure!(damaged == 0, "n{member} took its state for damaged");
             require_absent_offsets(cluster)?;
             // Members of two versions carry the load together.

@@ -755,16 +755,16 @@ async fn a_new_member_and_the_others_have_to_find_each_other() {
     assert!(refused.ends_with(&remedy), "{refused}");
     for local in ["127.0.0.1:1", "localhost:1", "[::1]:1"] {
         let silent = change("add", 1, local).await;
-        assert!(silent.contains("does not answer"), "{silent}");
+        assert!(silent.contains("does not respond"), "{silent}");
     }
-    for (id, address, part) in [(0, "0.0.0.0:1", "in use"), (1, "elsewhere", "no address")] {
+    for (id, address, part) in [(0, "0.0.0.0:1", "in use"), (1, "elsewhere", "host:port")] {
         let refused = change("add", id, address).await;
         assert!(refused.contains(part), "{refused}");
     }
 
     assert_eq!(change("move", 0, &format!("0.0.0.0:{port}")).await, "");
     let silent = change("add", 1, "0.0.0.0:1").await;
-    assert!(silent.contains("does not answer"), "{silent}");
+    assert!(silent.contains("does not respond"), "{silent}");
     for local in ["127.0.0.1:1", "localhost:1", "[::1]:1"] {
         let refused = change("add", 1, local).await;
         assert!(refused.ends_with("-i n1 -a HOST:1"), "{refused}");

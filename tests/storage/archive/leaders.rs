@@ -103,7 +103,7 @@ fn seeded(s3: &S3, cluster: &mut Cluster, ledger: &Ledger) -> Result<()> {
     cluster.kill(wiped)?;
     wipe(&cluster.members[wiped].store)?;
     cluster.start_member(wiped)?;
-    cluster.wait_said(wiped, "log and state are fetched")?;
+    cluster.wait_said(wiped, "fetched the log and state")?;
     cluster.wait_said(wiped, "has caught up and votes again")?;
     let broker = &mut lead(cluster, wiped)?;
     ensure!(
@@ -144,7 +144,7 @@ pub(super) fn misconfigured() -> Result<()> {
     for mode in [Mode::Failing, Mode::Healthy] {
         s3.proxy.set_mode(mode);
         let rejection = format!("{:?}", detach(&cluster));
-        ensure!(rejection.contains("may still lead to"), "{rejection}");
+        ensure!(rejection.contains("still point to"), "{rejection}");
     }
     let good = cluster.wait_leader()?;
     let [wrong, without] = [1, 2].map(|nth| (good + nth) % 3);

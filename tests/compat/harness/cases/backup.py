@@ -27,7 +27,7 @@ BODY_BYTES = 64 * 1024
 # More than a source can have in transit (16 MiB), so that its death interrupts the backup.
 USUAL_MIB = 40
 NO_QUORUM = "no quorum of intact members"
-OTHER_GROUP = "do not begin with the same entry"
+OTHER_GROUP = "have different first entries"
 
 # Queue offset → CRC of the body.
 Messages = dict[int, int]

@@ -154,7 +154,7 @@ def doctor(ours: Tool, first: Scene) -> None:
         ours("doctor", status=1),
         f"problem: {GROUP} at .*: it has 10 of at most 10 lite topics",
         f"problem: {GROUP} at .*: it has 9 of at most 10 lite subscriptions",
-        "problem: .* the lite topics that wait for agents do not fit in memory.*",
+        "problem: .* the active lite topics of agents do not fit in memory.*",
         "problem: consumer group lost is bound to topic missing, which has no route",
         "problem: consumer group wrong is bound to topic plain, whose message type is not LITE",
         "problem: .* differs .*Group:agents.*",

@@ -91,7 +91,7 @@ def topics(browser, scene):
     window = ["updateTopic", "-c", CLUSTER, "-t", "scratch", "-a", "+dedup.window=120"]
     run([binaries() / "mqadmin", *window, "-n", scene.cluster.namesrv])
     browser.open("topics/scratch")
-    browser.sees("Deduplication window", "120 s", "As the log")
+    browser.sees("Deduplication window", "120 s", "Same as the log")
     browser.submit("Edit", {"Retention": "90m"}, "Save")
     browser.sees("90m")
     scene.send("scratch", b"purged")
@@ -183,7 +183,7 @@ def consumers(browser, scene, consumer):
 
     browser.open("consumers/audit")
     browser.press("Reset offsets")
-    browser.fill({"Continue at": "The end: skip the backlog"})
+    browser.fill({"Reset to": "The end: skip the backlog"})
     browser.press("Preview")
     browser.page.locator("dialog .stats div", has_text="skipped").get_by_text("65").wait_for()
     browser.shot("reset")
@@ -312,12 +312,12 @@ def archive(browser, cluster, bucket):
 
 def quotas(browser, scene):
     browser.open("quotas")
-    browser.sees("Nothing is limited.")
+    browser.sees("No quotas.")
     browser.submit("Add quota", {"Subject": "Group:audit", "Receive, msg/s": "0"}, "Save")
     browser.row("Group:audit", GROUP, "Paused")
     browser.shot("quotas")
     browser.submit("Edit", {"Receive, msg/s": ""}, "Save")
-    browser.sees("Nothing is limited.")
+    browser.sees("No quotas.")
     check(not scene.api.get("quotas")["quotas"], "the quota is still there")
 
 

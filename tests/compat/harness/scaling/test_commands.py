@@ -140,7 +140,7 @@ def resize(fleet):
 
     fleet.mqadmin(f"{RESIZE} 0 --without a", fails="has not finished")
     wait_until(lambda: fleet.mqadmin("scalingStatus").count("Draining") == 3, 60, "the switch")
-    check("other queues" in send(fleet, "a", "shop-fifo")["error"], "a removed queue is open")
+    check("queue layout" in send(fleet, "a", "shop-fifo")["error"], "a removed queue is open")
     check("msgId" in send(fleet, "c", "shop-fifo"), "the new queue is closed")
     check(pull().get("error", "").startswith("19"), f"a new message has overtaken: {pull()}")
     fleet.mqadmin(f"{RESIZE} 0 --cancel", fails="the switch has begun")

@@ -65,7 +65,7 @@ pub(crate) fn measure(mib: usize, rate: usize, whole_log: bool) -> Result<()> {
             cluster.start_member(wiped)?;
             let said = |words| (cluster.said(wiped, words) > 0).then(|| started.elapsed());
             let filled = wait_for("it to be filled", WITHIN, STEP, || {
-                said("log and state are fetched: the member starts")
+                said("fetched the log and state")
             })?;
             let log = cluster.members[wiped].commit_log();
             let fetched = last_entry(&log)?.1 - starts(&log)?.first().context("no segment")?;
