@@ -21,6 +21,7 @@ mod names;
 mod nameservers;
 mod offsets;
 mod preloaded;
+mod production;
 mod reads;
 mod recalls;
 mod regions;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use raftmq_client::Admin;
 use raftmq_client::local_time::now_ms;
 use raftmq_proto::address::is_loopback;
@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::exposure::{self, Server};
 use super::lag::Sample;
+use super::production::{Facts, Report};
 use super::trouble::Troubles;
 use super::{Call, Command, Running, absent_groups};
 use crate::command::dedup::Windows;
@@ -21,6 +22,7 @@ use crate::command::message_text::visible;
 use crate::command::regions::Absent;
 use crate::command::{concurrently, links, one_line};
 use crate::known_groups::Survey;
+use crate::options::Opt;
 use crate::security;
 
 /// Prefix of the keys in a leader's configuration that name a setting in which its members differ.
@@ -102,8 +104,12 @@ const WITHOUT_ENDPOINT: &str = "set leaderEndpoint to a load balancer over all m
 pub(super) const COMMAND: Command = Command {
     name: "doctor",
     class: "DoctorCommand",
-    description: "Look for what is wrong in the cluster, and say what to do.",
-    own_options: &[],
+    description: "Check the cluster for problems, and suggest remedies.",
+    own_options: &[Opt::flag(
+        "",
+        "production",
+        "also check the setup against the production checklist",
+    )],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
 
@@ -131,6 +137,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
         groups.push(join_all(members));
     }
+    let is_production = call.given.has("production");
+    let facts = OptionFuture::from(is_production.then(|| Box::pin(Facts::of(admin, &info))));
     // All at once, so that silent servers cost one timeout together.
     let (
         access,
@@ -144,6 +152,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         scaling,
         archives,
         bindings,
+        facts,
     ) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
@@ -170,7 +179,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         Box::pin(tokio::time::timeout(
             STATUS_TIMEOUT,
             crate::command::lite::findings(admin, &info)
-        ))
+        )),
+        facts
     );
     let (servers, locked_out, without_account) = access;
     let silent = silent
@@ -187,8 +197,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(bindings.unwrap_or_default());
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
-            "the nameserver knows no broker",
-            "start the brokers with this nameserver in namesrvAddr; if they run, their logs say whom they register with",
+            "no broker is registered at the nameserver",
+            "start the brokers with this nameserver in namesrvAddr; if they run, their logs show \
+             where they register",
         ));
     }
     let mut without_endpoint = Vec::new();
@@ -223,10 +234,16 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     // Silent members have their own findings.
     let (of_links, link_advice) = links.ok().transpose()?.unwrap_or_default().findings();
     findings.extend(of_links);
+    let absent_names = Vec::from_iter(survey.absent().keys().map(ToString::to_string));
+    let report = facts.map(|facts| Report::of(facts, &absent_names));
     let as_json = || {
         let findings = findings.iter();
         let findings = findings.map(|found| json!({"problem": found.what, "remedy": found.remedy}));
-        findings.collect()
+        let problems = findings.collect();
+        match &report {
+            Some(report) => report.json(&problems),
+            None => problems,
+        }
     };
     if !call.json(as_json)? {
         for found in &findings {
@@ -258,6 +275,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 found.what, found.remedy
             )?;
         }
+        if let Some(report) = &report {
+            report.write(call.out)?;
+        }
+    }
+    if let Some(report) = report {
+        return report.result(findings.len());
     }
     match findings.len() {
         0 => Ok(()),
@@ -359,11 +382,11 @@ async fn nameservers(admin: &Admin) -> Vec<(&String, Finding)> {
     for (address, outcome) in addresses.iter().zip(outcomes) {
         if let Some(error) = outcome.err().filter(|it| !it.is_access_denied()) {
             let what = format!(
-                "nameserver {address} does not answer: {}",
+                "nameserver {address} does not respond: {}",
                 one_line(&error.into())
             );
-            let remedy = "start it, or take it out of namesrvAddr and NAMESRV_ADDR: clients ask it \
-                          in their turn, and wait";
+            let remedy = "start it, or remove it from namesrvAddr and NAMESRV_ADDR: clients that try it \
+                 wait for a timeout";
             findings.push((address, finding(what, remedy)));
         }
     }
@@ -408,8 +431,8 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
     let members = responses.iter().find_map(|it| it.status.as_ref());
     let Some(members) = members else {
         findings.push(finding(
-            format!("no member of broker group {name} answers"),
-            "start its members; their logs say why they ended",
+            format!("no member of broker group {name} responds"),
+            "start its members; their logs show why they exited",
         ));
         return findings;
     };
@@ -453,7 +476,7 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
                     "the disk of {name} at {address} is {:.0} % full",
                     disk * 100.0
                 ),
-                "make room, add disk, or keep messages for a shorter time: fileReservedTime",
+                "free space, enlarge the disk, or lower fileReservedTime",
             ));
         }
         for (key, remedy) in REPORTED {
@@ -473,14 +496,14 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
         finding(
             format!("the members of {name} differ in {key}: {values}"),
             format!(
-                "mqadmin updateBrokerConfig -c CLUSTER -k {key} -v VALUE, or if it cannot change at run time, \
-                 set it in every member's conf and start them again one by one"
+                "mqadmin updateBrokerConfig -c CLUSTER -k {key} -v VALUE, or if it cannot change \
+                 at run time, set it in every member's config file and restart them one by one"
             ),
         )
     }));
     if versions.len() > 1 {
         findings.push(finding(
-            format!("the members of {name} are of different versions: {versions:?}"),
+            format!("the members of {name} run different versions: {versions:?}"),
             "finish the upgrade: features of the new version wait for the last member",
         ));
     }
@@ -502,13 +525,19 @@ fn of_members(
     let voters = voters.count();
     if !group.members.iter().any(|member| member.role == "leader") {
         findings.push(finding(
-            format!("broker group {name} has no leader, and takes no messages"),
-            format!("start its members until more than half of the {voters} that vote run, and see each other's ports"),
+            format!("broker group {name} has no leader, so it rejects sends"),
+            format!(
+                "start its members until a majority of the {voters} voters run and can reach each \
+                 other's Raft ports"
+            ),
         ));
     }
     if voters < 3 {
         findings.push(finding(
-            format!("broker group {name} has {voters} member(s) that vote: it does not outlive one of them"),
+            format!(
+                "broker group {name} has {voters} voter(s), so it cannot tolerate the failure of \
+                 one"
+            ),
             "start another with raftJoin=true, then mqadmin addMember and promoteMember",
         ));
     }
@@ -521,11 +550,13 @@ fn of_members(
         findings.extend(local.into_iter().map(|member| {
             finding(
                 format!(
-                    "member {} has a loopback address, and others have not: members on other machines do not find it there",
+                    "member {} has a loopback address, unlike others: members on other hosts \
+                     cannot reach it",
                     place(member)
                 ),
                 format!(
-                    "tell the group the address at which other machines reach it: mqadmin updateMember -g {name} -i n{} -a HOST:PORT",
+                    "set an address that other hosts can reach: mqadmin updateMember -g {name} -i \
+                     n{} -a HOST:PORT",
                     member.id
                 ),
             )
@@ -539,21 +570,24 @@ fn of_members(
             findings.push(trouble);
         } else if !member.answers {
             findings.push(finding(
-                format!("member {} does not answer", place(member)),
+                format!("member {} does not respond", place(member)),
                 match member.role.as_str() {
-                    "learner" => "start it; if its machine is gone for good: mqadmin removeMember",
-                    _ => "start it; if its machine is gone for good: mqadmin replaceMember",
+                    "learner" => "start it; if its host is permanently lost: mqadmin removeMember",
+                    _ => "start it; if its host is permanently lost: mqadmin replaceMember",
                 },
             ));
         } else if member.recovering {
             findings.push(finding(
-                format!("member {} catches up and does not vote yet", place(member)),
-                "wait; mqadmin memberStatus shows how far it is",
+                format!(
+                    "member {} is catching up and does not vote yet",
+                    place(member)
+                ),
+                "wait; mqadmin memberStatus shows its progress",
             ));
         } else if let Some(behind) = member.lag_entries.filter(|lag| *lag > ENTRIES_BEHIND_MAX) {
             findings.push(finding(
                 format!("member {} is {behind} entries behind", place(member)),
-                "see whether its disk or network is slower than those of the others",
+                "check whether its disk or network is slower than those of the others",
             ));
         }
     }
@@ -577,10 +611,10 @@ async fn consumers(admin: &Admin) -> Vec<Finding> {
         if is_offline {
             findings.push(finding(
                 format!(
-                    "{} messages of {} wait for consumer group {}, of which no member is connected",
+                    "{} messages of {} wait for consumer group {}, which has no connected consumer",
                     lag.waiting, lag.topic, lag.group
                 ),
-                "start its consumers, or if it is not needed any more: mqadmin deleteSubGroup",
+                "start its consumers, or if it is no longer needed: mqadmin deleteSubGroup",
             ));
         }
     }
@@ -635,12 +669,12 @@ mod tests {
         assert_eq!(
             of(dead),
             [
-                "member n1 of b (h1:1) does not answer",
+                "member n1 of b (h1:1) does not respond",
                 "member n2 of b (h2:1) is 1000000 entries behind"
             ]
         );
         let alone = of(vec![member(0, "voter")]);
-        assert!(alone[0].contains("no leader") && alone[1].contains("does not outlive"));
+        assert!(alone[0].contains("no leader") && alone[1].contains("cannot tolerate"));
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod absent_groups;
 pub(super) mod doctor;
 mod exposure;
 mod lag;
+mod production;
 mod start_monitoring;
 mod stats_all;
 mod top;
