@@ -17,7 +17,8 @@ pub fn check_addresses(name_servers: &str) -> anyhow::Result<()> {
     for address in address::of_list(name_servers) {
         if !is_address(address) {
             anyhow::bail!(
-                "name server address '{address}' is not host:port; several are separated by ';', in quotes"
+                "nameserver address '{address}' is not host:port; several are separated by ';', \
+                 in quotes"
             );
         }
     }
@@ -62,15 +63,15 @@ fn advice(error: &Error, name_servers: &str, security: &Security) -> Option<Stri
     };
     match error {
         Error::Connection { address, .. } if is_name_server(address) => Some(format!(
-            "name server {address} does not answer (given: {name_servers}): start it, or name others with -n or \
-             NAMESRV_ADDR{hint}"
+            "nameserver {address} does not respond (given: {name_servers}): start it, or specify \
+             others with -n or NAMESRV_ADDR{hint}"
         )),
         Error::Connection { address, .. } => Some(format!(
-            "no broker answers at {address}: 'mqadmin clusterList' shows those that do{hint}"
+            "no broker responds at {address}: 'mqadmin clusterList' shows those that do{hint}"
         )),
         Error::Refused { code, .. } => match *code {
             response::REQUEST_CODE_NOT_SUPPORTED => {
-                Some("this server's version does not have the command".to_owned())
+                Some("this server's version does not support the command".to_owned())
             }
             response::TOPIC_NOT_EXIST => Some("'mqadmin topicList' shows all topics".to_owned()),
             response::CONSUMER_NOT_ONLINE => {
@@ -113,7 +114,7 @@ mod tests {
         let text = explain(&error.into(), "h1:9876; h2:9876", &Security::new());
         assert!(text.ends_with("-Dtls.enable=true"), "{text}");
         assert!(
-            text.contains("; name server h2:9876 does not answer"),
+            text.contains("; nameserver h2:9876 does not respond"),
             "{text}"
         );
     }

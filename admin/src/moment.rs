@@ -47,7 +47,7 @@ pub fn of_option(key: &str, text: &str) -> anyhow::Result<i64> {
     match parse(text, now_ms()) {
         Some(ms) => Ok(ms),
         None => anyhow::bail!(
-            "option -{key} {text} is not a time: give now, milliseconds since 1970 (0, or 13 \
+            "option -{key} {text} is not a time: use now, milliseconds since 1970 (0, or 13 \
              digits) or yyyy-MM-dd#HH:mm:ss:SSS, e.g. 2026-01-31#08:00:00:000"
         ),
     }

@@ -273,11 +273,12 @@ pub fn parse(options: &[Opt], arguments: &[String]) -> Result<Given, Refused> {
 fn stray(word: &str, before: Option<&Opt>, given: &Given) -> Refused {
     Refused(match before {
         Some(option) if matches!(option.long, "password" | "secretKey") => format!(
-            "a word after the value of -{} belongs to no option: quote a value with blanks",
+            "a word after the value of -{} belongs to no option: quote a value that contains \
+             whitespace",
             option.key()
         ),
         Some(option) => format!(
-            "'{word}' after -{} {} belongs to no option: quote a value with blanks",
+            "'{word}' after -{} {} belongs to no option: quote a value that contains whitespace",
             option.key(),
             given.required(option.key())
         ),
@@ -478,7 +479,7 @@ mod tests {
         assert_eq!(given.value("c"), Some("C"));
         assert_eq!(
             parse_words("-t a b -c C").unwrap_err(),
-            "'b' after -t a belongs to no option: quote a value with blanks"
+            "'b' after -t a belongs to no option: quote a value that contains whitespace"
         );
         assert_eq!(parse_words("T").unwrap_err(), "'T' belongs to no option");
     }

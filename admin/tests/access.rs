@@ -293,7 +293,7 @@ async fn every_tool_says_what_to_set_after_a_rejection() {
         let line = format!("{line} -n {}", server.address);
         let anonymous = tool(program, &line, &[], "").unwrap_err();
         assert_has(&anonymous, "requires credentials, and none are set");
-        assert!(!anonymous.contains("not answer") && !anonymous.contains("no member"));
+        assert!(!anonymous.contains("not respond") && !anonymous.contains("no member"));
         let wrong = tool(program, &line, &SIGNED, "").unwrap_err();
         assert_has(&wrong, "check signature failed");
         assert_has(&wrong, "permissions of user 'admin'");

@@ -229,7 +229,7 @@ async fn key_values_are_set_and_removed_everywhere_or_nowhere() {
     let delete = "deleteKvConfig -s space -k key";
     let refused = one.run_with(&with_a_dead_one, delete).await.unwrap_err();
     assert!(
-        refused.contains("name server 127.0.0.1:1 does not answer"),
+        refused.contains("nameserver 127.0.0.1:1 does not respond"),
         "{refused}"
     );
     assert!(one.servers.kv.lock().unwrap().contains_key("space/key"));
@@ -268,7 +268,7 @@ async fn the_queues_of_other_brokers_outlive_a_nameserver_s_settings() {
     set(&empty, "a:1");
     for line in [get, &update] {
         let refused = empty.run_with(&both, line).await.unwrap_err();
-        assert!(refused.contains("the name servers differ"), "{refused}");
+        assert!(refused.contains("the nameservers differ"), "{refused}");
     }
     assert_eq!(list_of(&empty), "a:1");
 
@@ -320,7 +320,7 @@ async fn a_broker_stops_being_written_to_by_its_name() {
     let refused = tools.run("wipeWritePerm -b RaftNode").await.unwrap_err();
     assert_eq!(
         refused,
-        "the name server knows no broker \"RaftNode\", but RaftNode00"
+        "broker \"RaftNode\" is not registered at the nameserver; registered brokers: RaftNode00"
     );
     // This server does not support the request. The command says so and fails, so that a script
     // notices.

@@ -51,7 +51,8 @@ impl Leaders {
     pub(crate) fn of_all_groups(&self) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.without.is_empty(),
-            "broker group {} has no leader right now and was left out; repeat the command when it has one",
+            "broker group {} has no leader right now and was skipped; repeat the command when it \
+             has one",
             self.without.join(" and ")
         );
         Ok(())
@@ -137,7 +138,7 @@ pub(crate) const GROUP: Opt = Opt::value(
     "g",
     "brokerName",
     Need::OneOf,
-    "name of the broker group, which the name server knows",
+    "name of the broker group, as registered at the nameserver",
 );
 
 /// A member of the broker group that `-b` or `-g` names. Of a group the first one that answers, the leader before others.
@@ -158,7 +159,7 @@ pub(crate) async fn any_member(admin: &Admin, given: &Given) -> anyhow::Result<S
     }
     anyhow::ensure!(
         !requests.is_empty(),
-        "the name server knows no broker group {name}"
+        "broker group {name} is not registered at the nameserver"
     );
     Ok(select_ok(requests).await?.0)
 }

@@ -377,7 +377,7 @@ fn all_known(groups: &[Group]) -> anyhow::Result<()> {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        anyhow::bail!("it is not known how far group {name}{more} is: {failure}");
+        anyhow::bail!("the progress of consumer group {name}{more} is unknown: {failure}");
     }
     Ok(())
 }

@@ -19,13 +19,13 @@ pub(super) fn read<T: DeserializeOwned>(path: &str, table: &str) -> anyhow::Resu
     let list: serde_json::Result<Vec<T>> = match serde_json::from_slice(text) {
         Ok(Value::Object(mut export)) => match export.remove(table) {
             Some(Value::Object(table)) => table.into_values().map(serde_json::from_value).collect(),
-            _ => anyhow::bail!("{path} is no JSON list of settings, and has no {table}"),
+            _ => anyhow::bail!("{path} is not a JSON list of settings, and has no {table}"),
         },
         _ => serde_json::from_slice(text),
     };
     match list {
         Ok(list) if list.is_empty() => anyhow::bail!("{path} is an empty list"),
         Ok(list) => Ok(list),
-        Err(error) => anyhow::bail!("{path} is no JSON list of settings: {error}"),
+        Err(error) => anyhow::bail!("{path} is not a JSON list of settings: {error}"),
     }
 }

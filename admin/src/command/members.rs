@@ -15,12 +15,12 @@ const ADDRESS: Opt = Opt::value(
     "a",
     "address",
     Need::Required,
-    "where it listens for the other members, such as 192.168.0.4:40911",
+    "its Raft address, such as 192.168.0.4:40911",
 );
 const ACROSS: Opt = Opt::flag(
     "",
     "acrossRegions",
-    "give the vote to a member of a standby region",
+    "allow promoting a member of a standby region",
 );
 /// How often the status of a member that catches up is asked for.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -55,7 +55,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
     command(
         "addMember",
         "AddMemberCommand",
-        "Add a member, started with raftJoin=true, to a broker group, without a vote.",
+        "Add a member, started with raftJoin=true, to a broker group as a learner.",
         &[clusters::MEMBER, clusters::GROUP, ID, ADDRESS],
         |call| Box::pin(change(call, "add")),
     ),
@@ -84,7 +84,7 @@ pub(crate) const COMMANDS: [Command; 6] = [
                 "i",
                 "memberId",
                 Need::Required,
-                "the dead member, such as n1",
+                "the failed member, such as n1",
             ),
             Opt::value(
                 "r",
@@ -96,13 +96,13 @@ pub(crate) const COMMANDS: [Command; 6] = [
                 "a",
                 "address",
                 Need::Optional,
-                "where the new member listens for the others, unless it was added before",
+                "the new member's Raft address, unless it is already a learner",
             ),
             Opt::value(
                 "t",
                 "timeoutSeconds",
                 Need::Optional,
-                "how long it may take to catch up (default: 600)",
+                "time limit for catching up, in seconds (default: 600)",
             ),
             ACROSS,
         ],
@@ -151,7 +151,7 @@ async fn replace(call: Call<'_>) -> anyhow::Result<()> {
     };
     if find(&members).is_none() {
         let Some(place) = call.given.value("a") else {
-            anyhow::bail!("n{new} is not in the group yet: say with -a where it is");
+            anyhow::bail!("n{new} is not a member yet: specify its Raft address with -a");
         };
         let header = RaftChangeMembersRequestHeader {
             change: "add".to_owned(),
@@ -176,7 +176,8 @@ async fn replace(call: Call<'_>) -> anyhow::Result<()> {
             let lag = member.and_then(|member| member.lag_entries);
             let lag = lag.map_or_else(|| "?".to_owned(), |lag| lag.to_string());
             anyhow::bail!(
-                "n{new} has not caught up within {} s (it lacks {lag} entries); it stays a learner, try again later",
+                "n{new} has not caught up within {} s ({lag} entries behind); it remains a \
+                 learner, so repeat the command later",
                 patience.as_secs()
             );
         }

@@ -87,8 +87,9 @@ fn common<'a>(
     };
     if let Some((other, differing)) = full.find(|(_, other)| others(other) != others(list)) {
         anyhow::bail!(
-            "the name servers differ in the queues of {topic}: {address} has {list}, and {other} has {differing}; set the whole list at all \
-             of them: mqadmin updateOrderConf -m put -t {topic} -v '{list}'"
+            "the nameservers differ in the queues of {topic}: {address} has {list}, and {other} \
+             has {differing}; set the whole list at all of them: mqadmin updateOrderConf -m put \
+             -t {topic} -v '{list}'"
         );
     }
     Ok(Some(list))

@@ -116,8 +116,8 @@ pub(super) fn consumer(given: &Given) -> anyhow::Result<Option<(&str, &str)>> {
         (Some(group), Some(client_id)) => Ok(Some((group, client_id))),
         (None, None) => Ok(None),
         _ => anyhow::bail!(
-            "-g and -d go together: the consumer group and the client id of the member that shall consume the \
-             message, which consumerConnection shows"
+            "-g and -d must be used together: the consumer group, and the client ID of the \
+             consumer that is to receive the message, which consumerConnection shows"
         ),
     }
 }

@@ -96,7 +96,7 @@ async fn change(mut call: Call<'_>, deletes: bool) -> anyhow::Result<()> {
         .map_err(|why| anyhow!(why))?;
     ensure!(
         RATE_FIELDS.into_iter().any(|field| value(field).is_some()),
-        "give at least one of --{}",
+        "specify at least one of --{}",
         RATE_FIELDS.join(", --")
     );
     let mut change = naming(request::RAFT_UPDATE_QUOTA, SUBJECT_FIELD, &subject);
@@ -134,7 +134,7 @@ async fn change(mut call: Call<'_>, deletes: bool) -> anyhow::Result<()> {
 
 /// RocketMQ and earlier versions have no quotas.
 async fn ask(admin: &Admin, group: &BrokerData) -> anyhow::Result<Vec<QuotaStatus>> {
-    let failed = || format!("ask broker group {} for its quotas", group.broker_name);
+    let failed = || format!("query the quotas of broker group {}", group.broker_name);
     let address = group.broker_addrs.values().next().with_context(failed)?;
     let request = RemotingCommand::request(request::RAFT_LIST_QUOTAS);
     match admin.invoke(address, request, RESPOND_WITHIN).await {

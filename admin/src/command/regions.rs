@@ -60,14 +60,14 @@ pub(super) const COMMANDS: [Command; 2] = [
                 "w",
                 "waitSeconds",
                 Need::Optional,
-                "time for clients to find the new members, and again to leave the old ones \
+                "seconds for clients to find the new members, and again to leave the old ones \
                  (default: 65)",
             ),
             Opt::value(
                 "t",
                 "timeoutSeconds",
                 Need::Optional,
-                "how long to follow the switchover beyond these waits (default: 600)",
+                "further seconds to wait for the switchover (default: 600)",
             ),
         ],
         run: |call| -> Running<'_> { Box::pin(switch(call)) },
@@ -81,7 +81,7 @@ pub(super) fn chosen<'a>(
     match (given.value("g"), given.value("c")) {
         (Some(name), _) => {
             let group = info.broker_addr_table.get(name);
-            let unknown = || format!("the name server knows no broker group {name}");
+            let unknown = || format!("broker group {name} is not registered at the nameserver");
             Ok(vec![group.with_context(unknown)?])
         }
         (None, Some(cluster)) => clusters::groups(info, cluster),
@@ -113,7 +113,7 @@ async fn ask(admin: &Admin, group: &BrokerData) -> anyhow::Result<GroupRegions> 
     let (name, request) = (&group.broker_name, request::RAFT_REGION_STATUS);
     let request = RemotingCommand::request(request);
     let regions = invoke(admin, group.broker_addrs.values(), &request).await;
-    let regions = regions.with_context(|| format!("ask broker group {name} for its regions"))?;
+    let regions = regions.with_context(|| format!("query the regions of broker group {name}"))?;
     Ok(GroupRegions {
         broker_name: name.clone(),
         ..regions
@@ -164,8 +164,8 @@ pub(super) async fn require_primary(
     match members.iter().find(|it| i64::try_from(it.id) == Ok(id)) {
         Some(member) if member.is_standby => bail!(
             "n{id} is a standby in region '{}'. With a vote there, sends may wait for that \
-             region, and it is no standby any more. switchRegion moves all votes; \
-             --acrossRegions spreads them over regions",
+             region, and it is no longer a standby. switchRegion moves all votes; --acrossRegions \
+             spreads them over regions",
             visible(&member.region)
         ),
         _ => Ok(()),
@@ -341,7 +341,8 @@ pub(super) async fn findings(
                 "broker group {} replicates between regions without raftTlsMode=enforcing",
                 visible(&group.broker_name)
             ),
-            "whoever reaches its Raft port can read all messages and passwords, and take it over",
+            "anyone who reaches its Raft port can read all messages and passwords, and take it \
+             over",
         )
     }));
     let absent = groups.iter().flat_map(|group| {

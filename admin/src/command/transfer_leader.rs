@@ -8,7 +8,7 @@ use crate::options::{Need, Opt};
 pub(crate) const COMMAND: Command = Command {
     name: "transferLeader",
     class: "TransferLeaderCommand",
-    description: "Hand the leadership of a broker group to another member.",
+    description: "Transfer the leadership of a broker group to another member.",
     own_options: &[
         clusters::MEMBER,
         clusters::GROUP,
@@ -16,7 +16,7 @@ pub(crate) const COMMAND: Command = Command {
             "i",
             "memberId",
             Need::Optional,
-            "who shall lead, such as n1 (default: the member that is furthest)",
+            "the new leader, such as n1 (default: the member with the longest log)",
         ),
     ],
     run: |call| -> Running<'_> { Box::pin(run(call)) },

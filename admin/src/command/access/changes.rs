@@ -161,7 +161,7 @@ pub(super) fn acl_request(code: i32, acl: &AclInfo) -> RemotingCommand {
 fn user(code: i32, given: &Given) -> anyhow::Result<Change> {
     ensure!(
         ["p", "t", "s"].iter().any(|option| given.has(option)),
-        "nothing to change: give -p, -t or -s"
+        "nothing to change: specify -p, -t or -s"
     );
     let user = UserInfo {
         username: given.required("u").to_owned(),

@@ -156,7 +156,7 @@ fn read_passwords(path: &str) -> anyhow::Result<BTreeMap<String, String>> {
     };
     let (mut input, mut text) = (input.take(PASSWORDS_BYTES_MAX), String::new());
     input.read_to_string(&mut text)?;
-    ensure!(input.limit() > 0, "it has 16 MiB or more");
+    ensure!(input.limit() > 0, "the file has 16 MiB or more");
     // Not the properties syntax, which would change passwords with a backslash.
     let mut passwords = BTreeMap::new();
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);

@@ -48,7 +48,7 @@ pub(super) const COMMAND: Command = Command {
             "",
             "hosts",
             Optional,
-            "names or IP addresses of brokers and nameservers as clients dial them, eg: \
+            "names or IP addresses of brokers and nameservers that clients connect to, eg: \
              mq1,10.0.0.2; default: those already in the directory",
         ),
         Opt::value(
@@ -94,7 +94,10 @@ fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         true => list(given, "hosts")?,
         false => existing,
     };
-    ensure!(!hosts.is_empty(), "give --hosts, eg: --hosts mq1,mq2,mq3");
+    ensure!(
+        !hosts.is_empty(),
+        "--hosts is required, eg: --hosts mq1,mq2,mq3"
+    );
     let alt_names = match given.has("alt-names") {
         true => list(given, "alt-names")?,
         false => directory.alt_names()?,
@@ -103,7 +106,7 @@ fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         texts::check_host(host)?;
     }
     if let Some(host) = hosts.iter().find(|host| RESERVED.contains(&host.as_str())) {
-        bail!("{root}/{host} has another purpose: give the host's full name or its address");
+        bail!("{root}/{host} is a reserved path: use the host's full name or its address");
     }
 
     let client_ca = directory.authority("ca", "RaftMQ CA")?;

@@ -22,7 +22,7 @@ pub(super) fn check_host(host: &str) -> anyhow::Result<()> {
         && !host.rsplit('.').next().is_some_and(is_number);
     ensure!(
         is_name || host.parse::<IpAddr>().is_ok(),
-        "{host:?} is not a host name or an IP address; give it without port or brackets"
+        "{host:?} is not a host name or an IP address; omit the port and brackets"
     );
     Ok(())
 }

@@ -25,7 +25,7 @@ pub(super) const COMMAND: Command = Command {
         Opt::flag(
             "",
             "confirm",
-            "do it, which cannot be undone; otherwise only show what would be forgotten",
+            "detach the archive, which cannot be undone; without it, only show the effect",
         ),
     ],
     run: |call| -> Running<'_> { Box::pin(run(call)) },

@@ -68,7 +68,7 @@ fn problems(group: &Group, now_ms: i64) -> Vec<Finding> {
                 bad.len(),
                 visible(first)
             ),
-            "put the objects back from a copy or an earlier version; or skip their messages with \
+            "restore the objects from a copy or an earlier version; or skip their messages with \
              resetOffsetByTime or purgeTopic -e",
         )
     }));
@@ -122,15 +122,15 @@ fn unusable(name: &str, Member { address, status }: &Member) -> Option<Finding> 
     if status.url.is_empty() {
         return Some(finding(
             format!("{name} has an archive, but its member at {address} has no archiveUrl"),
-            "set archiveUrl there and restart it; to give up the history instead: mqadmin \
+            "set archiveUrl there and restart it; to discard the history instead: mqadmin \
              detachArchive",
         ));
     }
     let error = visible(status.bucket_error.as_ref()?);
     Some(finding(
         format!("the member of {name} at {address} cannot use the archive: {error}"),
-        "check the bucket, and the member's archive keys; if the archive is lost for good: mqadmin \
-         detachArchive",
+        "check the bucket, and the member's archive keys; if the archive is permanently lost: \
+         mqadmin detachArchive",
     ))
 }
 

@@ -145,7 +145,7 @@ async fn survey(
     let (mut found, mut outcome) = (Vec::new(), Ok(()));
     for (data, response) in groups.iter().zip(join_all(requests).await) {
         let name = &data.broker_name;
-        match response.with_context(|| format!("ask broker group {name} for its archive")) {
+        match response.with_context(|| format!("query the archive of broker group {name}")) {
             Ok(group) => found.extend(group),
             Err(error) => outcome = outcome.and(Err(error)),
         }

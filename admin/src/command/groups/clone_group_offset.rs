@@ -26,7 +26,7 @@ pub(super) const COMMAND: Command = Command {
             "o",
             "offline",
             Need::Optional,
-            "the group or the topic is offline; makes no difference here",
+            "the group or the topic is offline; has no effect in RaftMQ",
         ),
     ],
     run: |call| -> Running<'_> { Box::pin(run(call)) },

@@ -104,7 +104,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             writeln!(call.out, "{line}")?;
         }
     }
-    anyhow::ensure!(silent == 0, "{silent} members did not answer");
+    anyhow::ensure!(silent == 0, "{silent} consumer(s) did not respond");
     Ok(())
 }
 

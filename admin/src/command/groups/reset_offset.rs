@@ -21,10 +21,10 @@ const FORCE: Opt = Opt::value(
     "f",
     "force",
     Need::Optional,
-    "also forward, not only back [true|false], default true",
+    "allow offsets to move forward too [true|false], default true",
 );
 /// RocketMQ finds the brokers of its light topics by the cluster.
-const NO_DIFFERENCE: &str = "cluster name; makes no difference here";
+const NO_DIFFERENCE: &str = "cluster name; has no effect in RaftMQ";
 /// Stands for the end of the queue where a time is expected.
 const TO_THE_END_MS: i64 = -1;
 
@@ -45,7 +45,7 @@ pub(super) const BY_TIME: Command = Command {
         Opt::flag(
             "c",
             "cplus",
-            "for consumers in C++; makes no difference here",
+            "for consumers in C++; has no effect in RaftMQ",
         ),
         Opt::value("", "cluster", Need::Optional, NO_DIFFERENCE),
         Opt::value(
@@ -102,7 +102,9 @@ async fn by_time(mut call: Call<'_>) -> anyhow::Result<()> {
         (None, false) if !given.has("o") => {
             reset_all(call.admin, group, topic, timestamp, force).await?
         }
-        _ => anyhow::bail!("for one queue give both -b and -q, and -o for an offset in it"),
+        _ => {
+            anyhow::bail!("to reset one queue, specify both -b and -q, and -o for an offset in it")
+        }
     };
     if call.json(|| as_json(&offsets))? {
         return Ok(());

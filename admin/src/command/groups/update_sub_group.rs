@@ -148,7 +148,7 @@ fn wanted(given: &Given) -> anyhow::Result<SubscriptionGroupConfig> {
         Some(text) => match serde_json::from_str::<GroupRetryPolicy>(text) {
             Ok(policy) => policy,
             Err(error) => anyhow::bail!(
-                "option -p {text} is no retry policy ({error}): for example \
+                "option -p {text} is not a valid retry policy ({error}): for example \
                  {{\"type\":\"CUSTOMIZED\",\"customizedRetryPolicy\":{{\"next\":[1000,5000]}}}}"
             ),
         },
@@ -248,7 +248,7 @@ mod tests {
         for (line, part) in [
             ("-b h:1 -g g -s yes", "-s yes is not allowed: true or false"),
             ("-b h:1 -g g -r x", "-r x is not a valid number"),
-            ("-b h:1 -g g -p x", "-p x is no retry policy"),
+            ("-b h:1 -g g -p x", "-p x is not a valid retry policy"),
         ] {
             let refused = of(line).unwrap_err().to_string();
             assert!(refused.contains(part), "{refused}");

@@ -127,7 +127,7 @@ fn time_of(text: &str) -> anyhow::Result<i64> {
         "last" => Some(now_ms()),
         text => moment::parse(text, now_ms()).filter(|ms| *ms >= 0),
     };
-    time.with_context(|| format!("option -s {text} is none of {TIMES}, or next in resetLink"))
+    time.with_context(|| format!("option -s {text} is not allowed: {TIMES}, or next in resetLink"))
 }
 
 /// Lists have the separators of addresses. Whitespace around `=` is none.

@@ -61,7 +61,7 @@ impl Survey {
                     survey.links.extend(links);
                 }
                 Err(error) => {
-                    let error = error.context(format!("ask broker group {name} for its links"));
+                    let error = error.context(format!("query the links of broker group {name}"));
                     survey.failure.get_or_insert(error);
                 }
             }

@@ -80,8 +80,8 @@ pub(crate) async fn moves(
         is_redistributed(&route, leaders, new) && is_parent(&config(admin, topic, &route).await?);
     is_hit.then(|| {
         format!(
-            "other writable queues move lite topics of {topic} between broker groups: their \
-             offsets restart at 0, and new messages may overtake unconsumed ones"
+            "changing the writable queues moves lite topics of {topic} between broker groups: \
+             their offsets restart at 0, and new messages may overtake unconsumed ones"
         )
     })
 }

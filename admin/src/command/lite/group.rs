@@ -122,7 +122,7 @@ async fn trigger(mut call: Call<'_>) -> anyhow::Result<()> {
         targets.retain(|it| it.0 == wanted);
         anyhow::ensure!(
             !targets.is_empty(),
-            "option -b {wanted} is no broker group of topic {parent}: {names}"
+            "option -b {wanted} is not a broker group of topic {parent}: {names}"
         );
     }
     let request = RemotingCommand::request(request::TRIGGER_LITE_DISPATCH);

@@ -33,7 +33,7 @@ pub(super) fn assess(servers: &[Server], now_ms: i64) -> Exposure {
         exposure.advice = merged(servers, advice);
     } else if !servers.is_empty() {
         exposure.advice.push(finding(
-            "there is no access control: whoever reaches a port can read, change and delete \
+            "there is no access control: anyone who reaches a port can read, change and delete \
              everything",
             "keep the ports behind a firewall, or start with mqadmin initSecurity",
         ));
@@ -89,7 +89,7 @@ fn problems(server: &Server, now_ms: i64) -> Vec<Finding> {
     if is_broker && status.raft_tls_mode != "enforcing" {
         found.push(finding(
             format!(
-                "the Raft port does not require TLS (raftTlsMode={}), so whoever reaches it \
+                "the Raft port does not require TLS (raftTlsMode={}), so anyone who reaches it \
                  bypasses access control",
                 status.raft_tls_mode
             ),
@@ -145,7 +145,7 @@ fn advice(server: &Server) -> Vec<Finding> {
     }
     if status.access == "authenticate" {
         found.push(finding(
-            "every valid user may do everything",
+            "every authenticated user has all permissions",
             "create policies with mqadmin createAcl, then set authorizationEnabled=true",
         ));
     }

@@ -91,7 +91,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         topics.retain(|topic| topic == wanted);
         anyhow::ensure!(
             !topics.is_empty(),
-            "no nameserver knows topic {wanted}; 'mqadmin topicList' shows all topics"
+            "topic {wanted} has no route at any nameserver; 'mqadmin topicList' shows all topics"
         );
     }
     if !call.given.has("json") {
@@ -136,7 +136,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let unknown: Vec<String> = unknown.into_iter().collect();
     anyhow::ensure!(
         unknown.is_empty(),
-        "it is not known how many messages wait for group {}",
+        "the lag of consumer group {} is unknown",
         unknown.join(", ")
     );
     Ok(())

@@ -29,13 +29,13 @@ pub(super) const COMMAND: Command = Command {
             "i",
             "interval",
             Need::Optional,
-            "seconds between two looks, default 2",
+            "refresh interval, in seconds (default: 2)",
         ),
         Opt::value(
             "l",
             "looks",
             Need::Optional,
-            "how many looks, default until it is stopped",
+            "number of refreshes (default: unlimited)",
         ),
     ],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
@@ -189,7 +189,7 @@ fn page(members: &[Member], lags: &[Lag]) -> String {
     }
     if lags.len() > SHOWN_MAX {
         text.push_str(&format!(
-            "and {} that are less behind\n",
+            "and {} more with less lag\n",
             lags.len() - SHOWN_MAX
         ));
     }
@@ -238,7 +238,7 @@ mod tests {
             page.contains("leader    h:1                        no answer"),
             "{page}"
         );
-        assert!(page.ends_with("and 70 that are less behind\n"), "{page}");
+        assert!(page.ends_with("and 70 more with less lag\n"), "{page}");
         assert!(page.lines().count() < 40);
     }
 

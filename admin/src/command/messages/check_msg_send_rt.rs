@@ -50,7 +50,7 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
     let producer = Producer::within(admin.instance().clone(), options)?;
     let queues = producer.publish_queues(topic).await?;
     if queues.is_empty() {
-        anyhow::bail!("topic {topic} has no queue that can be written to");
+        anyhow::bail!("topic {topic} has no writable queue");
     }
     let message = Message::new(topic, vec![b'a'; size]);
     let is_table = !given.has("json");

@@ -83,7 +83,8 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
         }
         if tags.len() > TAGS_MAX {
             anyhow::bail!(
-                "the messages have more than {TAGS_MAX} different tags: count a shorter time with -b and -e"
+                "the messages have more than {TAGS_MAX} different tags: narrow the time range \
+                 with -b and -e"
             );
         }
         if matches!(

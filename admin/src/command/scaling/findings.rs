@@ -127,8 +127,13 @@ fn of_cluster(
                     let (count, first) =
                         (items.len(), items[..items.len().min(LISTED_MAX)].join(", "));
                     list.push(finding(
-                        visible(&format!("broker group {name} differs from {from} in {count} item(s): {first}")),
-                        visible(&format!("check mqadmin syncMetadata -f {from} --dry-run, and run it from the group that is right")),
+                        visible(&format!(
+                            "broker group {name} differs from {from} in {count} item(s): {first}"
+                        )),
+                        visible(&format!(
+                            "check mqadmin syncMetadata -f {from} --dry-run, and run it from the \
+                             group with the correct settings"
+                        )),
                     ));
                 }
                 found.extend(items);
@@ -171,6 +176,10 @@ pub(crate) async fn reordering(
             .attributes
             .get("message.type")
             .is_some_and(|it| it == "FIFO");
-    (is_ordered && !leaders.iter().all(stays))
-        .then(|| format!("other queues move the keys of topic {topic}, so messages may overtake; resizeTopic keeps their order"))
+    (is_ordered && !leaders.iter().all(stays)).then(|| {
+        format!(
+            "changing the queues remaps the keys of topic {topic}, so messages may be reordered; \
+             resizeTopic keeps their order"
+        )
+    })
 }

@@ -32,7 +32,7 @@ const TIMEOUT: Opt = Opt::value(
     "",
     "timeoutSeconds",
     Need::Optional,
-    "how long to wait; the same command resumes (default: 600)",
+    "timeout, in seconds; repeat the command to resume (default: 600)",
 );
 
 /// Reports on standard error what a command waits for, at most every few seconds.

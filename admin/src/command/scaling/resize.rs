@@ -50,18 +50,19 @@ pub(super) const COMMAND: Command = Command {
             "",
             "pauseSeconds",
             Need::Optional,
-            "how long remoting producers are rejected, until their routes are new (default: 35)",
+            "seconds for which remoting producers are rejected, until they have refreshed their \
+             routes (default: 35)",
         ),
         TIMEOUT,
         Opt::flag(
             "",
             "cancel",
-            "drop a resize that has not stopped any send yet",
+            "cancel a resize that has not paused sends yet",
         ),
         Opt::flag(
             "",
             "force",
-            "end a resize where it is, which may reorder keys",
+            "end a resize immediately, which may reorder keys",
         ),
     ],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
@@ -263,7 +264,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         let route = admin.topic_route(topic).await?;
         ensure!(
             route.order_topic_conf.is_none_or(|it| it.is_empty()),
-            "the name servers list the queues of topic {topic}: remove that first with updateOrderConf -m delete"
+            "the nameservers list the queues of topic {topic}: remove that first with \
+             updateOrderConf -m delete"
         );
         ensure!(
             route.broker_datas.iter().all(|it| it.cluster == cluster),

@@ -42,7 +42,7 @@ pub(super) const COMMAND: Command = Command {
             "w",
             "waitSeconds",
             Need::Optional,
-            "time for producers to learn the read-only route (default: 35)",
+            "seconds for producers to fetch the read-only route (default: 35)",
         ),
         TIMEOUT,
         Opt::flag("", "cancel", "make the broker group writable again"),
@@ -56,7 +56,10 @@ async fn find<'a>(admin: &'a Admin, name: &str, member: Option<&str>) -> anyhow:
     }
     let info = admin.cluster_info().await?;
     let data = info.broker_addr_table.get(name).with_context(|| {
-        format!("the name server knows no broker group {name}; to check whether it has retired, name a member with -b")
+        format!(
+            "broker group {name} is not registered at the nameserver; to check whether it has \
+             retired, specify a member with -b"
+        )
     })?;
     Ok(Group::new(admin, data))
 }

@@ -16,7 +16,7 @@ use crate::command::{Call, Command, Running};
 pub(super) const COMMAND: Command = Command {
     name: "scalingStatus",
     class: "ScalingStatusCommand",
-    description: "Show the broker groups that retire and the topics that are being resized.",
+    description: "Show the broker groups that are retiring and the topics that are being resized.",
     own_options: &[],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };

@@ -21,12 +21,7 @@ pub(super) const COMMAND: Command = Command {
     class: "SyncMetadataCommand",
     description: "Copy users, policies, quotas, consumer groups and topics between broker groups.",
     own_options: &[
-        Opt::value(
-            "f",
-            "from",
-            Need::Required,
-            "the broker group whose settings win",
-        ),
+        Opt::value("f", "from", Need::Required, "the source broker group"),
         Opt::value(
             "g",
             "brokerName",
@@ -37,7 +32,7 @@ pub(super) const COMMAND: Command = Command {
             "",
             "skip",
             Need::Optional,
-            "topics to leave alone, such as A,Orders*",
+            "topics to skip, such as A,Orders*",
         ),
         DRY_RUN,
     ],
@@ -50,7 +45,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let source = info
         .broker_addr_table
         .get(from)
-        .with_context(|| format!("the name server knows no broker group {from}"))?;
+        .with_context(|| format!("broker group {from} is not registered at the nameserver"))?;
     let mut groups = clusters::groups(&info, &source.cluster)?;
     groups.retain(|it| it.broker_name != from && only.is_none_or(|name| it.broker_name == name));
     ensure!(

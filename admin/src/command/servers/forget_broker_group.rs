@@ -12,12 +12,12 @@ use crate::options::{Need, Opt};
 pub(super) const COMMAND: Command = Command {
     name: "forgetBrokerGroup",
     class: "ForgetBrokerGroupCommand",
-    description: "Have all name servers forget a broker group that was retired.",
+    description: "Remove a retired broker group from all nameservers.",
     own_options: &[Opt::value(
         "g",
         "brokerName",
         Need::Required,
-        "the broker group, none of whose members may run",
+        "the broker group; all its members must be stopped",
     )],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
@@ -62,7 +62,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             )?;
         }
     }
-    let context = "not every name server has forgotten the group, so repeat the command";
+    let context = "not every nameserver has forgotten the group, so repeat the command";
     failure.map_or(Ok(()), |error| Err(error.context(context)))
 }
 
@@ -70,14 +70,14 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
 fn check(survey: &Survey<'_>, name: &str) -> anyhow::Result<()> {
     if let Some(address) = survey.registered_at(name) {
         anyhow::bail!(
-            "broker group {name:?} is registered at name server {address}, so nothing was \
-             changed: stop all its members first"
+            "broker group {name:?} is registered at nameserver {address}, so nothing was changed: \
+             stop all its members first"
         );
     }
     let absent = survey.absent();
     if !absent.contains_key(name) && survey.views().count() == survey.0.len() {
         let names: Vec<_> = absent.keys().collect();
-        anyhow::bail!("no name server remembers a broker group {name:?}; absent are {names:?}");
+        anyhow::bail!("no nameserver remembers a broker group {name:?}; absent groups: {names:?}");
     }
     Ok(())
 }

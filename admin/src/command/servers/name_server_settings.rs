@@ -34,9 +34,9 @@ pub(super) const UPDATE: Command = Command {
 /// The nameservers that the command is for.
 pub(crate) fn addresses(admin: &Admin) -> anyhow::Result<&[String]> {
     match admin.instance().name_servers().addresses() {
-        [] => anyhow::bail!(
-            "no name server address: give -n or set NAMESRV_ADDR, e.g. 127.0.0.1:9876"
-        ),
+        [] => {
+            anyhow::bail!("no nameserver address: use -n or set NAMESRV_ADDR, e.g. 127.0.0.1:9876")
+        }
         some => Ok(some),
     }
 }
@@ -68,7 +68,7 @@ pub(super) async fn of_all(admin: &Admin) -> anyhow::Result<Vec<(&String, Settin
                 return Err(denied(address, true, error).into());
             }
             Err(error) => anyhow::bail!(
-                "name server {address} does not answer, so nothing was changed anywhere: {}",
+                "nameserver {address} does not respond, so nothing was changed anywhere: {}",
                 one_line(&error.into())
             ),
         }
@@ -102,7 +102,7 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
         // A nameserver accepts keys that it does not know, so a misspelled one has to be found here.
         if !settings.contains_key(key) {
             anyhow::bail!(
-                "name server {address} has no setting {key:?}; getNamesrvConfig shows which it has"
+                "nameserver {address} has no setting {key:?}; getNamesrvConfig lists its settings"
             );
         }
     }

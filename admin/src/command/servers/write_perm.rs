@@ -73,7 +73,7 @@ async fn check_name(admin: &Admin, broker_name: &str) -> anyhow::Result<()> {
     }
     let names: Vec<&str> = known.keys().map(String::as_str).collect();
     anyhow::bail!(
-        "the name server knows no broker {broker_name:?}, but {}",
+        "broker {broker_name:?} is not registered at the nameserver; registered brokers: {}",
         names.join(", ")
     )
 }

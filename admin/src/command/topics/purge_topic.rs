@@ -50,7 +50,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         // Such as 20260131080000, which would be read as milliseconds and remove everything.
         ensure!(
             before_ms <= moment::of_option("e", "now")?,
-            "option -e {time} is in the future; leave it out to remove all messages"
+            "option -e {time} is in the future; omit it to remove all messages"
         );
         change = change.with_field(BEFORE_FIELD, before_ms.to_string());
     }
