@@ -9,6 +9,8 @@ use raftmq_tests::page_cache::Reads;
 use raftmq_tests::process::status_bytes;
 use raftmq_tests::wait::pause;
 
+use crate::samples::record;
+
 /// CPU time, memory and bytes written.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Cost {
@@ -76,6 +78,13 @@ impl Cost {
 pub(crate) struct Idle {
     cores: f64,
     memory: u64,
+}
+
+impl Idle {
+    pub(crate) fn record(&self, side: &str) -> Result<()> {
+        record(&format!("idle/{side}/cores"), self.cores)?;
+        record(&format!("idle/{side}/memory"), (self.memory >> 20) as f64)
+    }
 }
 
 impl fmt::Display for Idle {

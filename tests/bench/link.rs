@@ -11,6 +11,7 @@ use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::Connection;
 
 use crate::rocket::{PATIENCE, TOPIC};
+use crate::samples::record;
 use crate::side::SEGMENT_BYTES;
 use crate::work::BATCH;
 
@@ -47,7 +48,9 @@ pub(crate) fn table(round_trip: Duration, seconds: u64, rounds: u64) -> Result<S
     let mut rates = Vec::new();
     for round in 0..rounds {
         let time = copy(&from, &to, &format!("Copy{round}"), messages)?;
-        rates.push((messages as f64 / time.as_secs_f64()) as u64);
+        let rate = messages as f64 / time.as_secs_f64();
+        record("copy/link/rate", rate)?;
+        rates.push(rate as u64);
         say(format!(
             "  the link copied {messages} messages in {time:.2?}"
         ));

@@ -34,6 +34,7 @@ mod replay;
 mod report;
 mod rocket;
 mod rocket_shared;
+mod samples;
 mod secure;
 mod shared;
 mod side;
@@ -85,6 +86,7 @@ fn main() -> Result<()> {
         works.retain(|work| !matches!(work, Work::Send { .. }));
         works.splice(..0, sends);
     }
+    let warm_up = Duration::from_secs(number(&matches, "warm-up"));
     let earlier = matches.get_one::<PathBuf>("earlier").cloned();
     let runtime = tokio::runtime::Runtime::new().context("start a runtime")?;
     let mut running = Vec::new();
@@ -94,9 +96,12 @@ fn main() -> Result<()> {
             continue;
         }
         match Side::start(kind, earlier.as_deref()) {
-            Ok(side) => running.push(runtime.block_on(Running::new(side, seconds))?),
+            Ok(side) => running.push(runtime.block_on(Running::new(side, seconds, warm_up))?),
             Err(error) => say(format!("{} is left out: {error:#}", kind.name())),
         }
+    }
+    if running.is_empty() {
+        works.clear();
     }
     let mut idle = String::new();
     if matches.get_flag("idle") {
@@ -104,6 +109,7 @@ fn main() -> Result<()> {
         let sets: Vec<&[u32]> = running.iter().map(|one| &*one.side.processes).collect();
         for (one, cost) in running.iter().zip(cost::idle(&sets)?) {
             writeln!(idle, "| {} | {cost} |", one.side.kind.name())?;
+            cost.record(one.side.kind.name())?;
         }
     }
     let mut report = Report::default();
@@ -112,7 +118,7 @@ fn main() -> Result<()> {
         works.iter().partition(|work| work.has_many_topics());
     for works in [others, many_topics] {
         for _ in 0..number(&matches, "rounds") {
-            runtime.block_on(round(&works, &mut running, &mut report));
+            runtime.block_on(round(&works, &mut running, &mut report))?;
             // A side inherits background work from the one before it, so each gets every place.
             let first = running.len().min(1);
             running.rotate_left(first);
@@ -168,20 +174,18 @@ fn main() -> Result<()> {
     }
     if let Some(ms) = matches.get_one::<u64>("archive") {
         let (delay, rounds) = (Duration::from_millis(*ms), number(&matches, "rounds"));
-        match archive::tables(&runtime, delay, seconds, rounds) {
+        let is_brief = matches.get_flag("brief");
+        match archive::tables(&runtime, delay, seconds, rounds, is_brief) {
             Ok(tables) => text += &tables,
             Err(error) => say(format!("  archive failed: {error:#}")),
         }
     }
     println!("{text}");
-    if let Some(folder) = matches.get_one::<PathBuf>("out") {
-        report.write(folder, &text)?;
-    }
     Ok(())
 }
 
 /// A machine's speed changes from minute to minute, so the sides take turns at each workload.
-async fn round(works: &[Work], running: &mut [Running], report: &mut Report) {
+async fn round(works: &[Work], running: &mut [Running], report: &mut Report) -> Result<()> {
     for work in works {
         say(format!("{}:", work.name()));
         for one in &mut *running {
@@ -189,6 +193,7 @@ async fn round(works: &[Work], running: &mut [Running], report: &mut Report) {
             match one.measure(*work).await {
                 Ok(Some(figures)) => {
                     say(format!("  {name:10} {figures}"));
+                    figures.record(*work, one.side.kind)?;
                     report.add(*work, one.side.kind, figures);
                 }
                 Ok(None) => {}
@@ -196,6 +201,7 @@ async fn round(works: &[Work], running: &mut [Running], report: &mut Report) {
             }
         }
     }
+    Ok(())
 }
 
 fn command() -> Command {
@@ -217,7 +223,7 @@ fn command() -> Command {
         .arg(list(
             "sides",
             "Only these: ours, ours-async, dedup, beside-dedup, signed, policies, tls, grpc, \
-             earlier, original, controller, kafka, nats, nats-sync, echo, echo-sync",
+             earlier, original, controller, kafka, nats, nats-sync, echo, echo-sync; or none",
         ))
         .arg(list(
             "works",
@@ -273,6 +279,14 @@ fn command() -> Command {
                 .value_parser(value_parser!(u64).range(..=1000))
                 .help("Last measures the archive, with this time added to each request to its bucket"),
         )
+        .arg(
+            Arg::new("brief")
+                .long("brief")
+                .action(ArgAction::SetTrue)
+                .requires("archive")
+                .help("Measures only the archive's sends and its replay"),
+        )
+        .arg(count("warm-up", "600", "The longest warm-up of a Java system, in seconds"))
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(
             "rounds",
@@ -283,7 +297,6 @@ fn command() -> Command {
             "earlier",
             "mqbroker, mqnamesrv and mqadmin of another version",
         ))
-        .arg(folder("out", "Where a table and plots go"))
         .subcommand(echo::command())
 }
 
@@ -303,7 +316,7 @@ fn chosen<T>(
     };
     let wanted: Vec<&str> = wanted.map(|word| word.trim()).collect();
     for word in &wanted {
-        let known = all.iter().any(|one| name(one) == *word);
+        let known = *word == "none" || all.iter().any(|one| name(one) == *word);
         ensure!(known, "--{option}: there is no {word:?}, see --help");
     }
     all.retain(|one| wanted.contains(&name(one)));
@@ -318,10 +331,10 @@ struct Running {
 }
 
 impl Running {
-    async fn new(side: Side, seconds: u64) -> Result<Running> {
+    async fn new(side: Side, seconds: u64, warm_up: Duration) -> Result<Running> {
         let mut load = Load::new(&side, seconds).await?;
         // Opens connections, fetches routes, and has JVMs compile their code.
-        load.warm_up().await?;
+        load.warm_up(side.kind.name(), warm_up).await?;
         Ok(Running {
             side,
             load,

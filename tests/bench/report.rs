@@ -1,12 +1,12 @@
-//! Figures, and the table and plots that show them.
+//! Figures, and the table that shows them.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
-use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use crate::cost::Cost;
+use crate::samples::record;
 use crate::side::Kind;
 use crate::work::{Outcome, Work};
 
@@ -52,6 +52,16 @@ impl Figures {
             read: [cost.reads.requested, cost.reads.from_device]
                 .map(|bytes| bytes as f64 / 1024.0 / messages),
         }
+    }
+
+    pub(crate) fn record(&self, work: Work, kind: Kind) -> Result<()> {
+        let name = |what| format!("{}/{}/{what}", work.key(), kind.name());
+        if let Some([p50, p99, _]) = self.latency {
+            record(&name("p50"), p50)?;
+            record(&name("p99"), p99)?;
+        }
+        record(&name("rate"), self.rate)?;
+        record(&name("cpu"), self.servers)
     }
 }
 
@@ -144,56 +154,6 @@ impl Report {
             }
         }
         text
-    }
-
-    /// The table and a plot of it.
-    pub(crate) fn write(&self, folder: &Path, table: &str) -> Result<()> {
-        std::fs::create_dir_all(folder).context("create the folder for figures")?;
-        std::fs::write(folder.join("bench.md"), table).context("write the table")?;
-        std::fs::write(folder.join("bench.svg"), self.plot()).context("write the plot")
-    }
-
-    /// A bar for each side of each work, as long as its share of the best.
-    fn plot(&self) -> String {
-        const ROW: usize = 18;
-        const LEFT: usize = 330;
-        const LONGEST: f64 = 420.0;
-        let (mut bars, mut y) = (String::new(), 10);
-        for work in self.works() {
-            let sides = Kind::ALL.into_iter();
-            let sides: Vec<_> = sides
-                .filter_map(|kind| Some((kind, self.median(work, kind)?.0.value(work))))
-                .collect();
-            let most = sides.iter().map(|(_, value)| *value).fold(0.0, f64::max);
-            for (nth, (kind, value)) in sides.into_iter().enumerate() {
-                let length = (value / most.max(1e-9) * LONGEST).max(1.0);
-                let base = y + 13;
-                if nth == 0 {
-                    writeln!(bars, r#"<text x="4" y="{base}">{}</text>"#, work.name()).ok();
-                }
-                let (name, unit) = (kind.name(), work.unit());
-                let shade = if kind == Kind::Ours {
-                    "#1a6fb5"
-                } else {
-                    "#9db4c6"
-                };
-                let end = LEFT as f64 + length + 5.0;
-                writeln!(
-                    bars,
-                    r#"<text x="{}" y="{base}" text-anchor="end">{name}</text><rect x="{LEFT}" y="{}" width="{length:.0}" height="14" fill="{shade}"/><text x="{end:.0}" y="{base}">{value:.0}{unit}</text>"#,
-                    LEFT - 5,
-                    y + 2,
-                )
-                .ok();
-                y += ROW;
-            }
-            y += ROW / 2;
-        }
-        format!(
-            r#"<svg xmlns="http://www.w3.org/2000/svg" width="860" height="{y}" font-family="sans-serif" font-size="12"><rect width="100%" height="100%" fill="white"/>
-{bars}</svg>
-"#
-        )
     }
 }
 

@@ -11,6 +11,7 @@ use raftmq_tests::{calls, standby};
 
 use crate::cost::Cost;
 use crate::rocket::TOPIC;
+use crate::samples::record;
 use crate::side::SEGMENT_BYTES;
 use crate::work::BATCH;
 
@@ -35,6 +36,10 @@ pub(crate) fn table(round_trip: Duration, time: Duration) -> Result<String> {
     pause(time.min(Duration::from_secs(4)));
     let (rate, cost, lags) = run(&mut cluster, time, standby::lag)?;
     cluster.passed()?;
+    record("send/standby/rate", rate)?;
+    for lag in &lags {
+        record("send/standby/lag", lag.as_secs_f64() * 1e3)?;
+    }
     Ok(format!(
         "\n| standby of three, 1 KiB: round trip | messages/s | median lag | highest lag | \
          leader's CPU per message | the same without a standby |\n|---|---|---|---|---|---|\n\

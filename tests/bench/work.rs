@@ -13,6 +13,7 @@ use crate::grpc::GrpcClient;
 use crate::kafka::KafkaClient;
 use crate::nats::NatsClient;
 use crate::rocket::RocketClient;
+use crate::samples::record;
 use crate::shared::Backlogs;
 use crate::side::{Kind, Servers, Side};
 
@@ -140,6 +141,23 @@ impl Work {
         }
     }
 
+    /// Its name in [`crate::samples`].
+    pub(crate) fn key(&self) -> String {
+        let kind = self.kind();
+        match self {
+            Work::Send {
+                callers,
+                bytes: 1024,
+            } => format!("{kind}-{callers}"),
+            Work::Send { callers, bytes } => format!("{kind}-{callers}-of-{bytes}"),
+            Work::Topics { count } => format!("{kind}-{count}"),
+            Work::Pop(acks) => format!("{kind}-{acks:?}").to_lowercase(),
+            Work::Sparse { is_cold: true } => format!("{kind}-cold"),
+            Work::Shared { replays: true } => format!("{kind}-replay"),
+            _ => kind.to_owned(),
+        }
+    }
+
     pub(crate) fn name(&self) -> String {
         match self {
             Work::Send { callers: 1, bytes } => format!("send, 1 caller, {bytes} B"),
@@ -263,7 +281,8 @@ impl Load {
         })
     }
 
-    pub(crate) async fn warm_up(&mut self) -> Result<()> {
+    /// A JVM takes sends until its rate is steady, or for the `longest` time.
+    pub(crate) async fn warm_up(&mut self, side: &str, longest: Duration) -> Result<()> {
         let work = Work::Send {
             callers: 64,
             bytes: 1024,
@@ -271,12 +290,13 @@ impl Load {
         let time = self.time;
         self.time = time.min(Duration::from_secs(3));
         self.run(work).await?;
-        self.time = WARM_UP_STEP;
-        let (mut best, mut steady) = (0.0, 0);
-        while self.is_java && steady < STEADY_STEPS {
+        self.time = WARM_UP_STEP.min(longest);
+        let (mut best, mut steady, started) = (0.0, 0, Instant::now());
+        while self.is_java && steady < STEADY_STEPS && started.elapsed() < longest {
             let outcome = self.run(work).await?;
             let rate = outcome.messages as f64 / outcome.time.as_secs_f64();
             say(format!("  warming up: {rate:.0} a second"));
+            record(&format!("warm-up/{side}/rate"), rate)?;
             steady = if rate > best * 1.05 { 0 } else { steady + 1 };
             best = rate.max(best);
         }
@@ -308,18 +328,23 @@ impl Load {
             return Ok(false);
         }
         if matches!(work, Work::Pop(_)) {
-            if !self.pops || self.has_backlog {
-                return Ok(self.pops);
+            if !self.pops {
+                return Ok(false);
             }
             work = Work::Drain;
         }
-        self.has_backlog |= work == Work::Drain;
-        match &mut self.client {
+        // Each consumer is new, and reads the same backlog from its start.
+        if work == Work::Drain && self.has_backlog {
+            return Ok(true);
+        }
+        let is_known = match &mut self.client {
             Client::Rocket(client) => client.prepare(work).await.map(|()| true),
             Client::Echo(_) | Client::Grpc(_) => Ok(matches!(work, Work::Send { .. })),
             Client::Kafka(client) => client.prepare(work).await.map(|()| true),
             Client::Nats(client) => client.prepare(work).await,
-        }
+        }?;
+        self.has_backlog |= is_known && work == Work::Drain;
+        Ok(is_known)
     }
 
     async fn store_backlogs(&mut self) -> Result<bool> {

@@ -19,10 +19,11 @@ use raftmq_tests::wait::pause;
 use raftmq_tests::wire::Connection;
 use tokio::sync::mpsc;
 
-use super::{BODY_BYTES, MIB, Setup, median, order, processes};
+use super::{BODY_BYTES, MIB, SIDES, Setup, median, order, processes};
 use crate::cost::Cost;
 use crate::failover;
 use crate::rocket::{A_MOMENT, PATIENCE, QUEUES, RocketClient, TOPIC};
+use crate::samples::record;
 
 /// Has one message for 999 of the dense topic.
 const SPARSE: &str = "Sparse";
@@ -108,25 +109,29 @@ pub(super) fn tables(setup: &Setup<'_>) -> Result<String> {
     let history = with_trimmed(setup, &mut archived, segments)?;
     say(format!("  {segments} segments are archived"));
 
-    let mut plain = setup.group(None, true, &TOPICS)?;
-    // The same traffic, because the state database keeps trimmed units until it compacts them.
-    with_trimmed(setup, &mut plain, segments)?;
-    let mut text = members(setup, [&mut plain, &mut archived], segments)?;
-    plain.passed()?;
-    drop(plain);
+    let mut text = String::new();
+    if !setup.is_brief {
+        let mut plain = setup.group(None, true, &TOPICS)?;
+        // The same traffic, because the state database keeps trimmed units until it compacts them.
+        with_trimmed(setup, &mut plain, segments)?;
+        text += &members(setup, [&mut plain, &mut archived], segments)?;
+        plain.passed()?;
+    }
 
     let (mut local, mut backlog) = (setup.group(None, false, &TOPICS)?, Filled::default());
     backlog.until(&mut local, segments.min(20) * setup.segment_bytes())?;
     let filled = [backlog, history];
     let count = backlog.dense();
     text += &replay(setup, &s3, [&mut local, &mut archived], count, "SeaweedFS")?;
-    s3.proxy.set_remembering(true);
-    let warm_up = drain(&archived, TOPIC, "warmup".to_owned(), count);
-    setup.runtime.block_on(warm_up)?;
-    text += &replay(setup, &s3, [&mut local, &mut archived], count, "memory")?;
-    s3.proxy.set_remembering(false);
-    text += &sparse(setup, &s3, &mut archived, history.sparse)?;
-    text += &crowd(setup, &s3, [&mut local, &mut archived], filled)?;
+    if !setup.is_brief {
+        s3.proxy.set_remembering(true);
+        let warm_up = drain(&archived, TOPIC, "warmup".to_owned(), count);
+        setup.runtime.block_on(warm_up)?;
+        text += &replay(setup, &s3, [&mut local, &mut archived], count, "memory")?;
+        s3.proxy.set_remembering(false);
+        text += &sparse(setup, &s3, &mut archived, history.sparse)?;
+        text += &crowd(setup, &s3, [&mut local, &mut archived], filled)?;
+    }
     local.passed().and_then(|()| archived.passed())?;
     Ok(text)
 }
@@ -219,12 +224,14 @@ fn replay(
     for (turn, side) in (0..setup.rounds).flat_map(order).enumerate() {
         restart(sides[side])?;
         let group = format!("replay{server}{turn}");
+        let name = format!("replay-{}/{}/rate", server.to_lowercase(), SIDES[side]);
         let (brokers, server) = (processes(sides[side]), [s3.process.pid()]);
         let before = [Cost::now(&brokers, None)?, Cost::now(&server, None)?];
         let drain = drain(sides[side], TOPIC, group, count);
         let rate = count as f64 / setup.runtime.block_on(drain)?.as_secs_f64();
         let brokers = Cost::now(&brokers, None)?.since(&before[0]);
         let server = Cost::now(&server, None)?.since(&before[1]);
+        record(&name, rate)?;
         turns[side].push((rate, [brokers.servers, server.servers, brokers.client]));
     }
     let mut text = format!(

@@ -1,4 +1,4 @@
-//! What the archive costs, and how fast it is read: `docs/performance.md` has the method.
+//! What the archive costs, and how fast it is read.
 
 mod history;
 mod sends;
@@ -18,6 +18,8 @@ use crate::rocket::QUEUES;
 
 const MIB: u64 = 1 << 20;
 const BODY_BYTES: usize = 1024;
+/// The two sides in [`crate::samples`].
+const SIDES: [&str; 2] = ["local", "archive"];
 
 /// What all measurements share.
 struct Setup<'a> {
@@ -26,6 +28,8 @@ struct Setup<'a> {
     delay: Duration,
     seconds: u64,
     rounds: u64,
+    /// Only sends, and the replay from the S3 server.
+    is_brief: bool,
 }
 
 pub(crate) fn tables(
@@ -33,6 +37,7 @@ pub(crate) fn tables(
     delay: Duration,
     seconds: u64,
     rounds: u64,
+    is_brief: bool,
 ) -> Result<String> {
     if let Err(reason) = s3::find() {
         return leave_out(reason).map(|()| String::new());
@@ -42,6 +47,7 @@ pub(crate) fn tables(
         delay,
         seconds,
         rounds,
+        is_brief,
     };
     Ok(sends::table(&setup)? + &history::tables(&setup)?)
 }

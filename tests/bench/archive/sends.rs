@@ -10,9 +10,10 @@ use raftmq_client::{Message, Security};
 use raftmq_tests::archive::{log_range, noise, to_leader, wait_status};
 use raftmq_tests::figures::say;
 
-use super::{BODY_BYTES, Setup, median, order, processes};
+use super::{BODY_BYTES, SIDES, Setup, median, order, processes};
 use crate::cost::Cost;
 use crate::rocket::{RocketClient, TOPIC};
+use crate::samples::record;
 use crate::work::repeat;
 
 const CALLERS: usize = 64;
@@ -38,6 +39,7 @@ pub(super) fn table(setup: &Setup<'_>) -> Result<String> {
     for side in (0..setup.rounds).flat_map(order) {
         let turn = measure(setup, side == 1, &bodies)?;
         say(format!("  sends {}: {:.0} msg/s", NAMES[side], turn.rate));
+        record(&format!("send/{}/rate", SIDES[side]), turn.rate)?;
         turns[side].push(turn);
     }
     let mut text = format!(

@@ -7,6 +7,8 @@ import time
 from dataclasses import dataclass, field
 
 from .. import remoting
+from ..benchmark.grpc import COLUMNS, run_phase
+from ..benchmark.sides import HEAP, JVM, TOPIC, Side, create_topic, setting
 from ..clusters import UNHURRIED
 from ..java import SOURCES
 from ..lite_benchmark import calls
@@ -15,19 +17,12 @@ from ..process import Child, check, wait_until
 from ..proxy import PROXY, ProxiedBroker
 from ..registry import JAVA, Context, plain_case
 from ..sdk import SdkJars
-from .benchmark import COLUMNS, HEAP, JVM, TOPIC, Side, create_topic, run_phase
 
 BATCH = 1000
 PARENT = "+message.type=LITE"
 # Consumer groups: one with a backlog in each active lite topic, and one that has consumed all.
 BEHIND, CURRENT = "behind", "current"
 STOCK_STORE = "storeType=defaultRocksDB"
-
-
-def setting(name: str, default: int) -> int:
-    text = os.environ.get(f"RAFTMQ_BENCHMARK_{name}", str(default))
-    check(text.isdecimal() and int(text) > 0, f"RAFTMQ_BENCHMARK_{name}={text} is not 1 or more")
-    return int(text)
 
 
 def spread(values: list[float]) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from .. import remoting
-from ..cases.benchmark import QUEUES, TOPIC
+from ..benchmark.sides import QUEUES, TOPIC
 from ..clusters import GROUP, Cluster
 
 SEND_BATCH_MESSAGE = 320

@@ -11,6 +11,7 @@ from statistics import median
 
 from ..clusters import CLUSTER
 from ..process import Failure, check, wait_until
+from ..samples import record
 from ..v5.probe import probe
 from .application import MODES, QUEUES, Application
 from .rows import ROWS, Row
@@ -77,6 +78,9 @@ def measure(work: Path, row: Row, faults: int, clients: list[str]) -> None:
         columns = {"sends": seen.sends, **seen.consumers}
         times = [f"{name} {median(it):.2f}/{max(it):.2f} s" for name, it in columns.items()]
         failed, again = len(app.since("failed", begin)), app.redelivered(begin)
+        for name, values in (columns | {"failed": [failed]}).items():
+            for value in values:
+                record(f"fault/{app.client}/{name}", value)
         print(f"{app.client:7}{', '.join(times)}, {failed} failed, {again} redelivered")
         check(max(map(median, columns.values())) < MEDIAN_SECONDS, f"{app.client} stalls")
 

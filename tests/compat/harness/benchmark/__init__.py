@@ -1,0 +1,1 @@
+"""RaftMQ and RocketMQ under the load of unmodified clients, in turns."""

@@ -1,0 +1,1 @@
+"""Measures the packaged binary, and writes every measured figure of the manual."""
