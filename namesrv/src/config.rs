@@ -5,21 +5,18 @@
 mod keys;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 
 use raftmq_proto::properties_file::{self, Parsed};
 use raftmq_remoting::mentions_secret;
+pub use raftmq_server::config::Warning;
+use raftmq_server::config::{HIDDEN, RESTART, Use};
 
-use keys::{Kind, find};
+use keys::{Kind, TABLE, find};
 
 /// Default of `configBlackList`. `updateNamesrvConfig` refuses these keys even if a configured list
 /// leaves them out.
 const BLACK_LIST: &str = "configBlackList;configStorePath;kvConfigPath";
-
-const RESTART: &str = "set it in the conf file, and start the nameserver again";
-/// Shown in place of a secret.
-const HIDDEN: &str = "******";
 
 /// Checked values of the keys that have an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,79 +122,8 @@ pub struct Config {
     others: BTreeMap<String, String>,
     /// The TLS settings, in the order of the file.
     tls: Vec<(String, String)>,
-}
-
-/// Something in a configuration that has no effect, or not the one its author expects. Never fatal.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Warning {
-    /// The nameserver does not know the key.
-    UnknownKey {
-        /// The key.
-        key: String,
-    },
-    /// The key belongs to something RaftMQ does otherwise.
-    NotApplicable {
-        /// The key.
-        key: String,
-    },
-    /// The value is of the wrong kind or out of bounds; the key keeps its value.
-    BadValue {
-        /// The key.
-        key: String,
-        /// What was given.
-        value: String,
-        /// What is allowed.
-        allowed: String,
-        /// The value it keeps.
-        kept: String,
-    },
-    /// A flag was given something else than `true` or `false`, which counts as false.
-    TakenForFalse {
-        /// The key.
-        key: String,
-        /// What was given.
-        value: String,
-    },
-    /// `kvConfigPath` depends on the working directory.
-    RelativeKvPath(String),
-    /// The file's syntax.
-    Syntax(properties_file::Problem),
-}
-
-impl fmt::Display for Warning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownKey { key } => {
-                write!(f, "configuration key {key} is not known and has no effect")
-            }
-            Self::NotApplicable { key } => {
-                write!(f, "configuration key {key} has no effect in RaftMQ")
-            }
-            Self::BadValue {
-                key,
-                value,
-                allowed,
-                kept,
-            } => {
-                write!(
-                    f,
-                    "configuration key {key} = '{value}' is ignored: allowed is {allowed}; it stays {kept}"
-                )
-            }
-            Self::TakenForFalse { key, value } => {
-                write!(
-                    f,
-                    "configuration key {key} = '{value}' counts as false: only 'true' is true"
-                )
-            }
-            Self::RelativeKvPath(path) => write!(
-                f,
-                "kvConfigPath = '{path}' is relative to the working directory, so a start from \
-                 elsewhere will not find it; set an absolute path, or HOME for the default"
-            ),
-            Self::Syntax(problem) => write!(f, "configuration {problem}"),
-        }
-    }
+    /// Whether the file sets `logLevel`, which then overrides `$RUST_LOG`.
+    has_log_level: bool,
 }
 
 impl Config {
@@ -207,7 +133,10 @@ impl Config {
         let mut warnings = config.apply(&properties_file::parse(bytes));
         let path = &config.settings.kv_config_path;
         if Path::new(path).is_relative() {
-            warnings.push(Warning::RelativeKvPath(path.clone()));
+            warnings.push(Warning::new(format!(
+                "kvConfigPath = '{path}' is relative to the working directory; set an absolute \
+                 path, or HOME for the default"
+            )));
         }
         (config, warnings)
     }
@@ -215,14 +144,10 @@ impl Config {
     /// Takes over all valid entries. Returns warnings about those that are not valid or have no
     /// effect.
     pub fn apply(&mut self, parsed: &Parsed) -> Vec<Warning> {
-        let mut warnings: Vec<Warning> = parsed
-            .problems
-            .iter()
-            .cloned()
-            .map(Warning::Syntax)
-            .collect();
+        let mut warnings: Vec<Warning> = Warning::of_syntax(parsed).collect();
         for entry in parsed.effective() {
-            warnings.extend(self.set(&entry.key, &entry.value));
+            let overridden = TABLE.overridden(&entry.key, parsed);
+            warnings.extend(overridden.or_else(|| self.set(&entry.key, &entry.value)));
         }
         warnings
     }
@@ -235,6 +160,11 @@ impl Config {
     /// As [`Config::settings`], for programs that embed the nameserver and change its settings.
     pub fn settings_mut(&mut self) -> &mut Settings {
         &mut self.settings
+    }
+
+    /// `logLevel`, if the file sets it.
+    pub(crate) fn log_level(&self) -> Option<&str> {
+        self.has_log_level.then_some(&self.settings.log_level)
     }
 
     /// The TLS settings, for [`raftmq_tls::Settings::read`].
@@ -253,12 +183,9 @@ impl Config {
             return Err("Can not update config in black list.");
         }
         match find(key.trim()) {
-            Some(known) if !known.changeable => match known.kind {
-                Kind::NotApplicable(_) | Kind::Accepted(_) => Err("it has no effect in RaftMQ"),
-                _ => Err(RESTART),
-            },
+            Some(known) => known.may_change(),
             None if raftmq_tls::Settings::is_key(key.trim()) => Err(RESTART),
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
@@ -277,11 +204,13 @@ impl Config {
             match &key.kind {
                 Kind::Text(field) => line(key.name, field(&mut settings)),
                 Kind::Flag(field) => line(key.name, &field(&mut settings).to_string()),
-                Kind::Number { field, .. } => line(key.name, &field(&mut settings).to_string()),
-                Kind::NotApplicable(default) | Kind::Accepted(default) => {
+                Kind::Number(field, ..) => line(key.name, &field(&mut settings).to_string()),
+                Kind::Unused => {
                     line(
                         key.name,
-                        self.others.get(key.name).map_or(*default, String::as_str),
+                        self.others
+                            .get(key.name)
+                            .map_or(key.default, String::as_str),
                     );
                 }
             }
@@ -311,49 +240,38 @@ impl Config {
         }
         let Some(key) = find(name) else {
             self.others.insert(name.to_owned(), value.to_owned());
-            return Some(Warning::UnknownKey {
-                key: name.to_owned(),
-            });
+            return Some(Warning::unknown(name));
         };
         let value = properties_file::clean_value(value);
         match &key.kind {
             Kind::Text(field) => {
+                self.has_log_level |= key.name == "logLevel";
                 value.clone_into(field(&mut self.settings));
                 None
             }
             Kind::Flag(field) => {
                 *field(&mut self.settings) = properties_file::boolean(value);
-                let clean_value =
-                    properties_file::boolean(value) || value.eq_ignore_ascii_case("false");
-                (!clean_value).then(|| Warning::TakenForFalse {
-                    key: name.to_owned(),
-                    value: value.to_owned(),
-                })
+                Warning::of_flag(name, value)
             }
-            Kind::Number { field, min, max } => {
+            Kind::Number(field, min, max) => {
                 let field = field(&mut self.settings);
                 match properties_file::integer::<u64>(value).filter(|n| (min..=max).contains(&n)) {
                     Some(number) => {
                         *field = number;
                         None
                     }
-                    None => Some(Warning::BadValue {
-                        key: name.to_owned(),
-                        value: value.to_owned(),
-                        allowed: format!("a number from {min} to {max}"),
-                        kept: field.to_string(),
-                    }),
+                    None => Some(Warning::invalid(
+                        format!(
+                            "configuration key {name} = '{value}' is not a number from {min} to {max}"
+                        ),
+                        &format!("using {field}"),
+                    )),
                 }
             }
-            Kind::Accepted(_) => {
+            Kind::Unused => {
                 self.others.insert(name.to_owned(), value.to_owned());
-                None
-            }
-            Kind::NotApplicable(_) => {
-                self.others.insert(name.to_owned(), value.to_owned());
-                Some(Warning::NotApplicable {
-                    key: name.to_owned(),
-                })
+                let problem = || format!("configuration key {name} has no effect in RaftMQ");
+                (key.usage != Use::Silent).then(|| Warning::new(problem()))
             }
         }
     }

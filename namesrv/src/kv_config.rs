@@ -42,14 +42,14 @@ pub enum KvError {
         source: io::Error,
     },
     /// A change would make the table too large; it has not been made.
-    #[error("key-value configuration would have {bytes} bytes, {TEXT_MAX} are allowed")]
+    #[error("key-value configuration would have {bytes} bytes, but the limit is {TEXT_MAX}")]
     TooLarge {
         /// Length of all entries with the change.
         bytes: usize,
     },
     /// A change would add too many entries; it has not been made.
     #[error(
-        "key-value configuration would have {0} keys and namespaces, {ENTRIES_MAX} are allowed"
+        "key-value configuration would have {0} keys and namespaces, but the limit is {ENTRIES_MAX}"
     )]
     TooMany(usize),
 }

@@ -180,7 +180,7 @@ pub(crate) fn export(
         }
         Err(error) if port == Settings::default().metrics_port => {
             tracing::warn!(
-                "metrics are not exposed: cannot listen on {host}:{port} ({error}); metricsPromExporterPort names another port, 0 none"
+                "metrics are not exposed: cannot listen on {host}:{port} ({error}); set metricsPromExporterPort to a free port, or to 0 to disable metrics"
             );
             Ok(None)
         }

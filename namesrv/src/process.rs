@@ -7,12 +7,10 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use raftmq_server::WorkerGuard;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
-use tracing_subscriber::EnvFilter;
 
-use crate::config::{Settings, Warning};
+use crate::config::Warning;
 use crate::{Config, NameServer};
 
 /// Runs the nameserver with the arguments of a command line, without the program's name.
@@ -44,19 +42,27 @@ fn command() -> Command {
     Command::new("mqnamesrv")
         .version(env!("CARGO_PKG_VERSION"))
         .about("RaftMQ nameserver")
-        .arg(file.help("Name server config properties file"))
+        .arg(file.help("Nameserver config file (properties)"))
         .arg(address.help("Accepted for compatibility; has no effect"))
-        .arg(print.help("Print all config items and exit"))
+        .arg(print.help("Print every configuration key with its effective value, and exit"))
 }
 
 fn run(arguments: &ArgMatches) -> anyhow::Result<()> {
-    let (config, warnings) = read_config(arguments.get_one::<String>("configFile"))?;
+    let (config, mut warnings) = read_config(arguments.get_one::<String>("configFile"))?;
+    // `logLevel` is the whole filter, whereas `$RUST_LOG` may be meant for another program.
+    let base = config.log_level().map_or("info", |_| "");
+    let (filter, log_warnings) = raftmq_server::log_filter(base, config.log_level());
+    warnings.extend(log_warnings.into_iter().map(Warning::new));
     if arguments.get_flag("printConfigItem") {
         warnings.iter().for_each(|warning| eprintln!("{warning}"));
         print(&config.lines());
         return Ok(());
     }
-    let _flushed_at_exit = start_log(config.settings())?;
+    let settings = config.settings();
+    let dir = Some(Path::new(&settings.log_dir)).filter(|_| !settings.log_dir.is_empty());
+    let keep = usize::try_from(settings.log_files_max).unwrap_or(usize::MAX);
+    let ansi = io::stderr().is_terminal();
+    let _flushed_at_exit = raftmq_server::start_log("namesrv", dir, keep, filter, ansi)?;
     for warning in &warnings {
         warn!("{warning}");
     }
@@ -77,26 +83,6 @@ fn read_config(file: Option<&String>) -> anyhow::Result<(Config, Vec<Warning>)> 
     // `updateNamesrvConfig` writes its changes to the conf file that was given.
     config.settings_mut().config_store_path.clone_from(file);
     Ok((config, warnings))
-}
-
-fn start_log(settings: &Settings) -> io::Result<Option<WorkerGuard>> {
-    let dir = Some(&settings.log_dir).filter(|dir| !dir.is_empty());
-    let filter = EnvFilter::try_new(&settings.log_level);
-    let bad_filter = filter.as_ref().err().map(ToString::to_string);
-    let guard = raftmq_server::start_log(
-        "namesrv",
-        dir.map(Path::new),
-        usize::try_from(settings.log_files_max).unwrap_or(usize::MAX),
-        filter.unwrap_or_else(|_bad| EnvFilter::new("info")),
-        io::stderr().is_terminal(),
-    )?;
-    if let Some(error) = bad_filter {
-        warn!(
-            logLevel = settings.log_level,
-            error, "configuration key logLevel is ignored; it stays info"
-        );
-    }
-    Ok(guard)
 }
 
 async fn serve(config: Config) -> anyhow::Result<()> {

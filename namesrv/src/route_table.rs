@@ -114,7 +114,7 @@ pub enum Stale {
         held: i64,
     },
     /// The same address has been heard over a newer connection.
-    #[error("the broker has been heard over a newer connection")]
+    #[error("the broker is registered over a newer connection")]
     OlderConnection,
     /// The address is registered under another id by now.
     #[error("the broker is registered under id {held}")]

@@ -653,10 +653,10 @@ async fn settings_are_bounded_in_count_and_bytes() {
     for (text, rejection) in [
         (long("a", 70_000), Some("bytes in the request")),
         (long("a", 40_000), None),
-        (long("b", 40_000), Some("bytes, 65536")),
+        (long("b", 40_000), Some("bytes, but the limit is 65536")),
         (
             (0..1024).map(|n| format!("k{n}=\n")).collect(),
-            Some("keys, 1024"),
+            Some("keys, but the limit is 1024"),
         ),
         (long("b", 1), None),
     ] {

@@ -9,7 +9,8 @@ fn mqnamesrv() -> Command {
     command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .stdin(Stdio::null());
+        .stdin(Stdio::null())
+        .env_remove("RUST_LOG");
     command
 }
 
@@ -98,6 +99,32 @@ fn a_port_in_use_is_one_line_and_a_failure() {
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(error.lines().count(), 1, "{error}");
     assert!(error.contains(&format!("127.0.0.1:{port}")), "{error}");
+}
+
+#[test]
+fn rust_log_sets_the_level_unless_log_level_is_set() {
+    let folder = tempfile::tempdir().unwrap();
+    // The second nameserver logs its warnings, and then exits because the port is in use.
+    let (_child, port) = start(&conf(folder.path(), 0, ""));
+    for (line, variable, is_logged) in [
+        ("", "", true),
+        ("", "error", false),
+        ("logLevel=info", "error", true),
+        ("logLevel=error", "info", false),
+    ] {
+        let conf = conf(folder.path(), port, &format!("noSuchKey=1\n{line}\n"));
+        let output = mqnamesrv()
+            .arg("-c")
+            .arg(conf)
+            .env("RUST_LOG", variable)
+            .output();
+        let log = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert_eq!(
+            log.contains("noSuchKey"),
+            is_logged,
+            "{line}, RUST_LOG={variable}: {log}"
+        );
+    }
 }
 
 #[test]

@@ -109,7 +109,7 @@ async fn serve(listener: TcpListener, pages: Arc<Pages>) {
         let stream = match listener.accept().await {
             Ok((stream, _client)) => stream,
             Err(error) => {
-                tracing::debug!(%error, "no connection for metrics");
+                tracing::debug!(%error, "cannot accept a connection on the metrics port");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -138,7 +138,7 @@ async fn answer_one(stream: TcpStream, pages: Arc<Pages>) {
         .serve_connection(TokioIo::new(stream), service);
     // The client broke off, sent invalid HTTP or took too long: this is only worth a debug line.
     if let Ok(Err(error)) = timeout(SERVED_WITHIN, connection).await {
-        tracing::debug!(%error, "metrics not sent");
+        tracing::debug!(%error, "cannot send the metrics response");
     }
 }
 
@@ -159,7 +159,7 @@ impl Pages {
             "/leaderz" => verdict(self.source.check(Check::Leads, scope)),
             _ => text(
                 StatusCode::NOT_FOUND,
-                "there are /metrics, /healthz, /availz, /leaderz and /readyz\n",
+                "not found; use /metrics, /healthz, /availz, /leaderz or /readyz\n",
             ),
         }
     }
@@ -182,10 +182,10 @@ impl Pages {
                 answer
             }
             Err(error) => {
-                tracing::error!(%error, "metrics not collected");
+                tracing::error!(%error, "cannot collect metrics");
                 text(
                     StatusCode::INTERNAL_SERVER_ERROR,
-                    "metrics not collected, the log says why\n",
+                    "cannot collect metrics; see the log\n",
                 )
             }
         }

@@ -8,6 +8,38 @@ use std::{fs, io};
 pub use tracing_appender::non_blocking::WorkerGuard;
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
+
+/// The filter of a server's log: `base`, changed by the key `logLevel` or, if the config does not
+/// set it, by `$RUST_LOG`. Also returns warnings about the two.
+pub fn log_filter(base: &str, log_level: Option<&str>) -> (EnvFilter, Vec<String>) {
+    let variable = std::env::var("RUST_LOG").unwrap_or_default();
+    let (source, wanted) = match log_level {
+        Some(level) => ("configuration key logLevel", level),
+        None => ("RUST_LOG", variable.trim()),
+    };
+    let mut warnings = Vec::new();
+    if !["", wanted].contains(&variable.trim()) {
+        warnings.push(format!(
+            "RUST_LOG = '{variable}' is ignored, because logLevel = '{wanted}' is set too"
+        ));
+    }
+    let allowed = "use off, error, warn, info, debug, trace, or a filter such as info,MODULE=debug";
+    // A filter takes a misspelt level for the name of a module.
+    let is_word = !wanted.is_empty() && wanted.chars().all(char::is_alphabetic);
+    let mut base = base.to_owned();
+    if is_word && wanted.parse::<LevelFilter>().is_err() {
+        warnings.push(format!("{source} = '{wanted}' is not a level; {allowed}"));
+        base.insert_str(0, "info,");
+    }
+    let filter = EnvFilter::try_new(format!("{base},{wanted}")).unwrap_or_else(|error| {
+        warnings.push(format!(
+            "{source} = '{wanted}' is ignored: {error}; {allowed}"
+        ));
+        EnvFilter::new(format!("info,{base}"))
+    });
+    (filter, warnings)
+}
 
 /// Starts the log of the whole process: daily files `NAME.<date>.log` in the folder `logDir`, of which `keep` are kept. Without a
 /// folder it is standard error, in colours if `ansi`.

@@ -165,7 +165,7 @@ impl Page {
                 text.extend(lines.filter(|line| is_first || !line.starts_with('#')));
             }
             // This is a bug in this process: the page still has all other metrics.
-            Err(error) => tracing::error!(name, %error, "metric not written"),
+            Err(error) => tracing::error!(name, %error, "cannot encode a metric"),
         }
     }
 

@@ -165,7 +165,7 @@ fn a_conf_that_cannot_be_read_is_refused_with_the_cause() -> Result<()> {
         ),
         (
             "storePathCommitLog=/a/log,/b/log",
-            vec!["'/a/log,/b/log'", "one folder"],
+            vec!["'/a/log,/b/log'", "one directory"],
         ),
         (
             "dLegerSelfId=zero",
@@ -212,7 +212,7 @@ fn confs_and_commands_of_rocketmq_s_other_setups() -> Result<()> {
         String::from_utf8(master.stdout)?,
     );
     ensure!(
-        master.status.success() && said.contains("group of its own"),
+        master.status.success() && said.contains("single-member group"),
         "{said}"
     );
     for line in ["autoCreateTopicEnable=false", "namesrvAddr=127.0.0.1:9876"] {

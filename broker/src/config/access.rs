@@ -96,7 +96,7 @@ pub(super) fn access(
         && init.access_key == inner.access_key
         && init.secret != inner.secret
     {
-        let allowed = format!("another name than in {INIT_USER}, or the same password");
+        let allowed = format!("a name other than that in {INIT_USER}, or the same password");
         return Err(refused(INNER, HIDDEN, &allowed));
     }
     let (is_v1, authorize_v2) = (

@@ -39,7 +39,7 @@ pub(super) fn advertised(values: &mut Values) -> Result<Advertised, ConfigError>
         values.set(PORT, values.text("listenPort").to_owned());
     }
     let Ok(port @ 3..) = values.text(PORT).parse::<u16>() else {
-        let allowed = "3 to 65535 (the fast port is two below)";
+        let allowed = "3 to 65535 (the VIP channel uses the port two below)";
         return Err(refused(PORT, values.text(PORT), allowed));
     };
     let host = values.text(HOST).trim_matches(['[', ']']).to_owned();
@@ -47,8 +47,8 @@ pub(super) fn advertised(values: &mut Values) -> Result<Advertised, ConfigError>
     let host = &advertised.host;
     match advertised.address().parse::<SocketAddr>() {
         Ok(address) if address.ip().is_unspecified() => values.warnings.push(format!(
-            "configuration key {HOST} = '{host}' is no address that clients can connect to; \
-             bindAddress is the key that says where to listen"
+            "configuration key {HOST} = '{host}' is not an address that clients can connect to; \
+             to choose the listen address, set bindAddress"
         )),
         Ok(_) => {}
         Err(_) if is_name(host) || has_zone(host) => {}

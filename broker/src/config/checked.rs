@@ -24,7 +24,7 @@ use super::values::Values;
 use super::{
     ClientConfig, Config, ConfigError, EndpointConfig, FlushDisk, GroupConfig, ListenConfig,
     LogConfig, MetricsConfig, NameserverConfig, NodeConfig, PullSettings, QuerySettings,
-    RaftConfig, SendSettings, StoreConfig, TopicSettings, refused,
+    RaftConfig, Remedies, SendSettings, StoreConfig, TopicSettings, refused,
 };
 
 const MIB: i64 = 1024 * 1024;
@@ -142,6 +142,10 @@ fn check(
     let logging = LogConfig {
         dir: values.optional("logDir").map(PathBuf::from),
         keep: count(values, "logKeepFiles", 1, 1000),
+        level: values
+            .optional("logLevel")
+            .filter(|_| values.is_given("logLevel"))
+            .map(str::to_owned),
     };
     let metrics = metrics(values, listen.bind)?;
     let (location, bucket) = archive::connection(values)?;
@@ -240,7 +244,7 @@ fn fill_computed(values: &mut Values, environment: &Environment) {
         let address = address.or_else(|| listed_host(values));
         let address = address.unwrap_or_else(|| {
             values.warnings.push(
-                "brokerIP1 is absent, and this machine has no address that others reach: clients are told 127.0.0.1"
+                "brokerIP1 is not set, and this host has no external address: advertising 127.0.0.1"
                     .to_owned(),
             );
             Ipv4Addr::LOCALHOST.to_string()
@@ -284,7 +288,7 @@ fn endpoint(
         return Err(refused(
             "leaderEndpoint",
             text,
-            "host:port that clients can connect to, port 3 to 65535 (the fast port is two below)",
+            "host:port that clients can connect to, port 3 to 65535 (the VIP channel uses the port two below)",
         ));
     };
     let own = [listen.port, listen.port - 2, me.port];
@@ -293,7 +297,7 @@ fn endpoint(
             "leaderEndpoint",
             text,
             &format!(
-                "the leader listens on it beside its own ports, so neither {port} nor {} (two below) may be \
+                "the leader listens on it in addition to its own ports, so neither {port} nor {} (two below) may be \
                  listenPort = {}, listenPort - 2 = {} or the Raft port {}",
                 port - 2,
                 listen.port,
@@ -337,7 +341,7 @@ fn port_of(values: &Values) -> Result<u16, ConfigError> {
         _ => Err(refused(
             "listenPort",
             text,
-            "3 to 65534 (the fast port is two below, the HA port told to clients one above)",
+            "3 to 65534 (the VIP channel uses the port two below, and the advertised HA port is one above)",
         )),
     }
 }
@@ -431,7 +435,8 @@ fn segment_bytes(values: &mut Values, body_max: usize) -> Result<u64, ConfigErro
         .unsigned_abs();
     let needed = (body_max as u64 + MIB.unsigned_abs()) * 2;
     if bytes < needed {
-        let allowed = format!("at least {needed}, twice what maxMessageSize = {body_max} may need");
+        let allowed =
+            format!("at least {needed}, to hold two entries of maxMessageSize = {body_max}");
         return Err(refused("mappedFileSizeCommitLog", &given, &allowed));
     }
     Ok(bytes)
@@ -449,7 +454,7 @@ fn store(values: &mut Values) -> Result<StoreConfig, ConfigError> {
         return Err(refused(
             key,
             path,
-            "one folder: a member keeps its log on one file system. Join the disks below it (LVM, RAID), or run more groups",
+            "one directory, because the commit log is on one file system; combine the disks with LVM or RAID, or run more broker groups",
         ));
     }
     let interval = millis(values, "flushIntervalCommitLog", 1, 60_000);
@@ -457,7 +462,7 @@ fn store(values: &mut Values) -> Result<StoreConfig, ConfigError> {
         "SYNC_FLUSH" => FlushDisk::Sync,
         "ASYNC_FLUSH" => {
             values.warnings.push(format!(
-                "flushDiskType = ASYNC_FLUSH: a send is acknowledged before it is on the disk; a power cut of a \
+                "flushDiskType = ASYNC_FLUSH: a send is acknowledged before it is flushed; a power failure on a \
                  majority of the members loses up to {} ms of acknowledged messages",
                 interval.as_millis()
             ));
@@ -493,7 +498,7 @@ fn nameservers(values: &mut Values) -> Result<NameserverConfig, ConfigError> {
     }
     if addresses.is_empty() {
         values.warnings.push(
-            "namesrvAddr is absent: this member registers nowhere, clients cannot find it"
+            "namesrvAddr is not set: this member registers with no nameserver, so clients cannot find it"
                 .to_owned(),
         );
     }
@@ -552,7 +557,7 @@ fn region(values: &mut Values) -> String {
         let allowed = format!("up to {REGION_MAX} characters, none of them a control character");
         let shown = region.escape_debug().take(REGION_MAX).collect::<String>();
         let what = format!("configuration key regionId = '{shown}' is not allowed: {allowed}");
-        values.mistake(what, "the default stays: DefaultRegion");
+        values.mistake(what, "using the default: DefaultRegion");
         values.set("regionId", "DefaultRegion");
     }
     values.text("regionId").to_owned()
@@ -598,7 +603,20 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
         recent_percent: values
             .number("accessMessageInMemoryMaxRatio", 0, 100)
             .unsigned_abs(),
+        remedies: remedies(values)?,
     })
+}
+
+fn remedies(values: &Values) -> Result<Remedies, ConfigError> {
+    let (key, allowed) = ("lostPullRemedy", "both, witness, rebalance or none");
+    let (witness, rebalance) = match values.text(key).to_ascii_lowercase().as_str() {
+        "both" | "" => (true, true),
+        "witness" => (true, false),
+        "rebalance" => (false, true),
+        "none" => (false, false),
+        _ => return Err(refused(key, values.text(key), allowed)),
+    };
+    Ok(Remedies { witness, rebalance })
 }
 
 /// Where the process exposes its metrics.

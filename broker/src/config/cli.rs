@@ -127,7 +127,7 @@ fn command() -> Command {
             Arg::new("proxy")
                 .long(ENABLE_PROXY.trim_start_matches('-'))
                 .action(ArgAction::SetTrue)
-                .help("Makes conf/broker.conf the default of -c; gRPC is on without it"),
+                .help("Use conf/broker.conf if there is no -c; gRPC is enabled without this option"),
         )
         .arg(
             Arg::new("proxy-file")

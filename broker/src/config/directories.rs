@@ -26,7 +26,7 @@ pub(super) fn resolve(values: &mut Values, environment: &Environment) {
         {
             let warning = format!(
                 "configuration key {key} = '{path}' is relative to the working directory {}; \
-                 use an absolute path, or a start from elsewhere will not find the store",
+                 use an absolute path, so that the store is found from any directory",
                 current.display()
             );
             values.warnings.push(warning);
@@ -48,7 +48,7 @@ fn default_root(environment: &Environment, warnings: &mut Vec<String>) -> PathBu
         Some(home) if !local.is_dir() => (home.join("store"), "the account's home directory"),
         _ => (
             local,
-            "the working directory, where a start from elsewhere will not find it",
+            "the working directory; set storePathRootDir to an absolute path",
         ),
     };
     warnings.push(format!(

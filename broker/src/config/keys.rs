@@ -4,6 +4,8 @@
 
 use Kind::{Flag, Folder, Int, Text};
 use Use::{Applied, Changeable, Later, NotApplicable, Silent};
+pub use raftmq_server::config::Use;
+use raftmq_server::config::{Table, key};
 
 /// How a value is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,50 +20,13 @@ pub enum Kind {
     Text,
 }
 
-/// What the broker does with a key that is present in the file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Use {
-    /// Read at the start and obeyed.
-    Applied,
-    /// Read at the start and obeyed, and `updateBrokerConfig` may change it while the member runs ([`super::running`]). Keys that a
-    /// member's safety, its files or its bound ports depend on are not changeable.
-    Changeable,
-    /// Known; its feature does not exist yet, so a value other than the default is warned about.
-    Later,
-    /// Can never apply to a Raft group (it tunes a replication this broker does not have): warned about.
-    NotApplicable,
-    /// Tunes an inside of the Java broker that has no counterpart here: accepted without a word.
-    Silent,
-}
-
 /// One row of the table.
-#[derive(Debug, Clone, Copy)]
-pub struct Key {
-    /// The name as Java spells it.
-    pub name: &'static str,
-    /// How its value is written.
-    pub kind: Kind,
-    /// The value when the key is absent, as text; empty when it is computed or there is none.
-    pub default: &'static str,
-    /// What is done with it.
-    pub usage: Use,
-}
+pub type Key = raftmq_server::config::Key<Kind>;
 
-impl Key {
-    /// Whether the broker does what the key says.
-    pub fn is_obeyed(&self) -> bool {
-        matches!(self.usage, Applied | Changeable)
-    }
-}
-
-const fn key(name: &'static str, kind: Kind, default: &'static str, usage: Use) -> Key {
-    Key {
-        name,
-        kind,
-        default,
-        usage,
-    }
-}
+pub(super) const TABLE: Table<Kind> = Table {
+    keys: KEYS,
+    aliases: ALIASES,
+};
 
 /// Old or mistyped spellings, and the name they stand for.
 pub const ALIASES: &[(&str, &str)] = &[
@@ -75,6 +40,7 @@ pub const ALIASES: &[(&str, &str)] = &[
     ("isEnableBatchPush", "enableBatchPush"),
     ("haSlaveFallbehindMax", "haMaxGapNotInSync"),
     ("brokerIP", "brokerIP1"),
+    ("logFilesMax", "logKeepFiles"),
     ("tlsTestModeEnable", "tls.test.mode.enable"),
     ("tlsCertPath", "tls.server.certPath"),
     ("tlsKeyPath", "tls.server.keyPath"),
@@ -143,6 +109,7 @@ pub const OWN: &[&str] = &[
     "enableLagAndDlqMetrics",
     "logDir",
     "logKeepFiles",
+    "logLevel",
     "initAuthenticationUser",
     "grpcTlsCertPath",
     "grpcTlsKeyPath",
@@ -172,27 +139,12 @@ pub const REMOVED: &[&str] = &[
 
 /// The row of `name`, if it is a known key.
 pub fn find(name: &str) -> Option<&'static Key> {
-    KEYS.iter().find(|key| key.name == name)
+    TABLE.find(name)
 }
 
 /// The name of the key that is meant, and whether it was found only by ignoring letter case.
 pub fn resolve(written: &str) -> (&str, bool) {
-    let alias = |is: fn(&str, &str) -> bool| ALIASES.iter().find(|(old, _)| is(old, written));
-    let exact = |one: &str, other: &str| one == other;
-    if find(written).is_some() || REMOVED.contains(&written) {
-        return (written, false);
-    }
-    if let Some((_, name)) = alias(exact) {
-        return (name, false);
-    }
-    let other_case = KEYS
-        .iter()
-        .find(|key| key.name.eq_ignore_ascii_case(written));
-    let other_case = other_case.map(|key| key.name);
-    match other_case.or_else(|| alias(str::eq_ignore_ascii_case).map(|(_, name)| *name)) {
-        Some(name) => (name, true),
-        None => (written, false),
-    }
+    TABLE.resolve(written)
 }
 
 /// All known keys.
@@ -730,7 +682,9 @@ pub const KEYS: &[Key] = &[
     key("standbyLagMax", Int, "0", Applied),
     key("flushStallMax", Int, "5000", Applied),
     key("shutdownForwardMs", Int, "31000", Applied),
+    key("lostPullRemedy", Text, "both", Applied),
     key("logDir", Text, "", Applied),
     key("logKeepFiles", Int, "10", Applied),
+    key("logLevel", Text, "info", Applied),
     key("filterServerNums", Int, "0", NotApplicable),
 ];

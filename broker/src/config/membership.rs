@@ -17,7 +17,7 @@ pub(super) fn membership(
     check_role(values, listed.is_some())?;
     let Some(list) = listed else {
         let why = if switched_on {
-            "dLegerPeers is absent"
+            "dLegerPeers is not set"
         } else {
             "enableDLegerCommitLog is not true"
         };
@@ -28,7 +28,7 @@ pub(super) fn membership(
             port,
         };
         values.warnings.push(format!(
-            "{why}: this member runs as a group of its own, without replication"
+            "{why}: this member runs as a single-member group, without replication"
         ));
         values.set("dLegerPeers", peer.to_string());
         values.set("dLegerSelfId", "n0");
@@ -71,7 +71,7 @@ fn check_role(values: &Values, is_member: bool) -> Result<(), ConfigError> {
         "SLAVE" => {
             let id = values.text("brokerId").parse::<u32>().unwrap_or(1).max(1);
             let steps = migration(values, "brokerRole and brokerId", &format!("n{id}"));
-            let what = format!(": there are no slaves here. {steps}");
+            let what = format!(": RaftMQ has no slaves. {steps}");
             Err(ConfigError::about("brokerRole", role, &what))
         }
         _ => Err(refused(
@@ -102,7 +102,7 @@ fn check_controller(values: &Values, is_member: bool) -> Result<(), ConfigError>
 fn migration(values: &Values, replaced: &str, self_id: &str) -> String {
     format!(
         "A group has three members that elect their leader; docs/configuration.md has the migration \
-         steps. Replace {replaced} with these lines, each HOST being a member's:\n\
+         steps. Replace {replaced} with these lines, with each member's host:\n\
          enableDLegerCommitLog=true\n\
          dLegerGroup={}\n\
          dLegerPeers=n0-HOST0:40911;n1-HOST1:40911;n2-HOST2:40911\n\
@@ -137,7 +137,7 @@ pub(super) fn preferred_leaders(
         preferred.push(id);
         if !peers.iter().any(|peer| peer.id == id) {
             values.warnings.push(format!(
-                "configuration key preferredLeaderId: n{id} is not in dLegerPeers; it counts once it is a member"
+                "configuration key preferredLeaderId: n{id} is not in dLegerPeers; it takes effect when that member is added"
             ));
         }
     }

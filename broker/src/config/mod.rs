@@ -341,6 +341,17 @@ pub struct PullSettings {
     /// `accessMessageInMemoryMaxRatio`: messages are recent if no more than this percentage of the
     /// host's or container's memory was written to the log after them.
     pub recent_percent: u64,
+    /// `lostPullRemedy`.
+    pub remedies: Remedies,
+}
+
+/// How the members restart the pulls that a dead member held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Remedies {
+    /// Members report their pulls to each other, and fail those of a silent member.
+    pub witness: bool,
+    /// The leader forces stalled consumers to rebalance.
+    pub rebalance: bool,
 }
 
 /// How pops read priority topics.
@@ -379,6 +390,8 @@ pub struct LogConfig {
     pub dir: Option<PathBuf>,
     /// `logKeepFiles`: how many daily files are kept.
     pub keep: usize,
+    /// `logLevel`, if it is set: a level or a filter, instead of `$RUST_LOG`.
+    pub level: Option<String>,
 }
 
 /// Where the process exposes its metrics over HTTP.

@@ -37,9 +37,7 @@ pub fn parse_id(text: &str) -> Result<u64, String> {
     });
     digits
         .and_then(|digits| digits.parse().ok())
-        .ok_or_else(|| {
-            format!("id '{text}' is not allowed: write a letter and a number, such as n0")
-        })
+        .ok_or_else(|| format!("id '{text}' is not allowed: use a letter and a number, such as n0"))
 }
 
 /// Reads the whole list.
@@ -72,14 +70,13 @@ pub fn parse(text: &str) -> Result<Vec<PeerAddress>, String> {
         peers.push(peer);
     }
     if peers.is_empty() {
-        return Err("names no member: write n0-host:port;n1-host:port;…".to_owned());
+        return Err("contains no member: use n0-host:port;n1-host:port;…".to_owned());
     }
     Ok(peers)
 }
 
 fn parse_one(item: &str) -> Result<PeerAddress, String> {
-    let shape =
-        || format!("'{item}' is not allowed: write id-host:port, such as n0-127.0.0.1:40911");
+    let shape = || format!("'{item}' is not allowed: use id-host:port, such as n0-127.0.0.1:40911");
     let (id, address) = item.split_once('-').ok_or_else(shape)?;
     let id = parse_id(id.trim())?;
     let (host, port) = address.rsplit_once(':').ok_or_else(shape)?;

@@ -57,13 +57,13 @@ fn delete_when(values: &mut Values) -> Vec<u8> {
                 format!(
                     "configuration key deleteWhen = '{text}': '{part}' is not an hour from 00 to 23"
                 ),
-                "it never comes",
+                "ignoring it",
             ),
         }
     }
     if hours.is_empty() {
-        let what = format!("configuration key deleteWhen = '{text}' names no hour");
-        values.mistake(what, "04 is used");
+        let what = format!("configuration key deleteWhen = '{text}' contains no valid hour");
+        values.mistake(what, "using 04");
         hours.push(4);
     }
     let hour = |hour: &u8| format!("{hour:02}");
@@ -116,8 +116,8 @@ mod tests {
     fn hours_that_are_none_are_named() {
         for (text, hours, part) in [
             ("25;04", vec![4], "'25' is not an hour"),
-            ("noon", vec![4], "names no hour"),
-            (";", vec![4], "names no hour"),
+            ("noon", vec![4], "contains no valid hour"),
+            (";", vec![4], "contains no valid hour"),
             ("00;23;", vec![0, 23], ""),
         ] {
             let (config, warnings) = read(&format!("deleteWhen={text}\n"));

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::properties_file;
+use raftmq_server::config::check_request;
 
 use super::advertised::{self, Advertised};
 use super::conf_file::{self, WriteError};
@@ -275,12 +276,7 @@ impl LiveSettings {
 /// Takes the settings of a request that may change, and returns their names.
 fn take(values: &mut Values, request: &[u8]) -> Result<Vec<&'static str>, ChangeError> {
     let parsed = properties_file::parse(request);
-    if let Some(problem) = parsed.problems.first() {
-        return Err(ChangeError::Invalid(format!(
-            "line {} of the request is not UTF-8, or has a \\u without four hex digits behind it",
-            problem.line
-        )));
-    }
+    check_request(&parsed).map_err(ChangeError::Invalid)?;
     let mut names = Vec::new();
     for entry in parsed.effective() {
         let written = properties_file::trim_blanks(&entry.key);
@@ -290,7 +286,7 @@ fn take(values: &mut Values, request: &[u8]) -> Result<Vec<&'static str>, Change
             why,
         })?;
         if names.contains(&name) {
-            let text = format!("configuration key {name} is there twice, in two spellings");
+            let text = format!("configuration key {name} occurs twice, in two spellings");
             return Err(ChangeError::Invalid(text));
         }
         let taken = values.take(name, &entry.value);
@@ -310,11 +306,7 @@ fn changeable(written: &str, black_list: &str) -> Result<&'static str, &'static 
     if listed.any(|listed| at_run_time(listed) == name) {
         return Err("it is on the configBlackList");
     }
-    match key.usage {
-        Use::Changeable => Ok(key.name),
-        Use::Applied => Err("set it in the member's conf file, and start the member again"),
-        Use::Later | Use::NotApplicable | Use::Silent => Err("it has no effect in this broker"),
-    }
+    key.may_change().map(|()| key.name)
 }
 
 /// The key that a request means. RocketMQ advertises a changed `listenPort` without binding it,
@@ -339,7 +331,7 @@ fn keep(
 ) -> Result<Option<String>, ChangeError> {
     let Some(file) = file else {
         return Ok(Some(
-            "the broker was started without a conf file".to_owned(),
+            "the broker was started without a config file".to_owned(),
         ));
     };
     match conf_file::set(file, settings) {
@@ -351,9 +343,8 @@ fn keep(
         }
     }
     let overruled = settings.keys().find(|name| values.is_on_command_line(name));
-    Ok(overruled.map(|name| {
-        format!("the command line names {name} as well, and counts before the conf file")
-    }))
+    Ok(overruled
+        .map(|name| format!("the command line sets {name} too, and overrides the config file")))
 }
 
 #[cfg(test)]
@@ -411,11 +402,11 @@ mod tests {
             error
         };
         for (key, why) in [
-            ("rocketmqHome", "conf file"),
-            ("brokerConfigPath", "conf file"),
+            ("rocketmqHome", "config file"),
+            ("brokerConfigPath", "config file"),
             ("filterServerNums", "no effect"),
-            ("storePathRootDir", "conf file"),
-            ("flushDiskType", "conf file"),
+            ("storePathRootDir", "config file"),
+            ("flushDiskType", "config file"),
             ("traceon", "configBlackList"),
             ("no\\nSuch", "not known"),
         ] {
@@ -482,7 +473,7 @@ mod tests {
             let request = format!("maxMessageSize={size}");
             let changed = send.owner().change(request.as_bytes(), None, 0).unwrap();
             let lost = changed.lost_at_restart.unwrap();
-            assert!(lost.contains("without a conf file"));
+            assert!(lost.contains("without a config file"));
             assert_eq!(send.get().body_max, size);
         }
         assert!(first.upgrade().is_none());

@@ -16,7 +16,7 @@ pub fn check<'a>(
         for what in claims(config) {
             if let Some(other) = owners.insert(what.clone(), file) {
                 let text = format!(
-                    "{file} and {other} both have {what}: members of one process must differ in it"
+                    "{file} and {other} both have {what}: each member of a process needs its own"
                 );
                 return Err(ConfigError { key: None, text });
             }

@@ -5,12 +5,10 @@ use std::path::Path;
 
 use raftmq_proto::properties_file::{self, Parsed};
 use raftmq_remoting::mentions_secret;
+use raftmq_server::config::{HIDDEN, Warning};
 
 use super::keys::{self, Kind, Use};
 use super::{ConfigError, refused};
-
-/// Replaces a secret wherever settings are shown.
-const HIDDEN: &str = "******";
 
 /// Key → value text. Holds every known key and the unknown ones of the file, as the Java broker shows them.
 #[derive(Clone, Default)]
@@ -45,21 +43,16 @@ impl Values {
     /// A flag of [`keys::DECISIVE`] that is neither true nor false.
     pub fn from_file(parsed: &Parsed) -> Result<Values, ConfigError> {
         let mut values = Values::default();
-        for problem in &parsed.problems {
-            // A problem may quote the value.
-            values.warnings.push(match mentions_secret(&problem.what) {
-                true => format!(
-                    "configuration line {} is not UTF-8 and is taken for ISO-8859-1",
-                    problem.line
-                ),
-                false => format!("configuration {problem}"),
-            });
-        }
+        Warning::of_syntax(parsed).for_each(|warning| values.warn(warning));
         for entry in parsed.effective() {
             // A spreadsheet puts a line into quotes when it has a comma.
             let quoted = entry.key.strip_prefix('"');
             let quoted = quoted.zip(properties_file::trim_blanks(&entry.value).strip_suffix('"'));
             let (key, value) = quoted.unwrap_or((&entry.key, &entry.value));
+            if let Some(warning) = keys::TABLE.overridden(key, parsed) {
+                values.warn(warning);
+                continue;
+            }
             let taken = values.take(key, value);
             let (name, _) = keys::resolve(key);
             values.set_origin(name, format!("line {}", entry.line));
@@ -89,8 +82,13 @@ impl Values {
 
     /// Warns of a value that cannot be taken as it is, and says what is done instead.
     pub(super) fn mistake(&mut self, what: String, instead: &str) {
-        self.warnings.push(format!("{what}; {instead}"));
-        self.mistakes.push(what);
+        self.warn(Warning::invalid(what, instead));
+    }
+
+    fn warn(&mut self, warning: Warning) {
+        self.warnings.push(warning.to_string());
+        self.mistakes
+            .extend(warning.fallback.and(Some(warning.problem)));
     }
 
     /// The first mistake since the last call; forgets all of them.
@@ -107,20 +105,18 @@ impl Values {
         let (name, is_guessed) = keys::resolve(written);
         if is_guessed {
             self.warnings.push(format!(
-                "configuration key {written} is taken for {name}: keys are written in upper and lower case"
+                "configuration key {written} is read as {name}; correct its letter case"
             ));
         }
         if name != written && self.given.contains_key(name) {
             let text = format!(
-                "configuration key {written} is another spelling of {name}, which is also present"
+                "configuration key {written} is another spelling of {name}, which is set too; using {written}"
             );
             self.warnings.push(text);
         }
         let Some(key) = keys::find(name) else {
             if !keys::REMOVED.contains(&name) {
-                self.warnings.push(format!(
-                    "configuration key {name} is not known; it has no effect"
-                ));
+                self.warn(Warning::unknown(name));
             }
             self.given.insert(name.to_owned(), value.to_owned());
             return Ok(());
@@ -135,19 +131,16 @@ impl Values {
                 };
                 self.mistake(
                     format!("configuration key {name} = '{text}' is not a whole number"),
-                    &format!("the default stays: {default}"),
+                    &format!("using the default: {default}"),
                 );
                 return Ok(());
             }
             Kind::Flag => {
-                if !matches!(text.to_ascii_lowercase().as_str(), "true" | "false") {
+                if let Some(warning) = Warning::of_flag(name, text) {
                     if keys::DECISIVE.contains(&key.name) {
                         return Err(refused(key.name, text, "true or false"));
                     }
-                    self.mistake(
-                        format!("configuration key {name} = '{text}' is not true or false"),
-                        "taken as false",
-                    );
+                    self.warn(warning);
                 }
                 properties_file::boolean(text).to_string()
             }
@@ -161,7 +154,7 @@ impl Values {
         };
         match key.usage {
             Use::Later if value != key.default => self.warnings.push(format!(
-                "configuration key {name} = '{shown}': this release does not have the feature yet; it has no effect"
+                "configuration key {name} = '{shown}': this version does not support the feature; it has no effect"
             )),
             Use::NotApplicable if !value.eq_ignore_ascii_case(key.default) => {
                 self.warnings.push(format!(
@@ -183,7 +176,7 @@ impl Values {
         let path = found.unwrap_or(meant);
         if path != meant {
             self.warnings.push(format!(
-                "configuration key {name}: the folder '{path}' is there and is used, not '{meant}'"
+                "configuration key {name}: using the existing directory '{path}' instead of '{meant}'"
             ));
         }
         path.to_owned()
@@ -240,7 +233,7 @@ impl Values {
         if value != given {
             self.mistake(
                 format!("configuration key {name} = '{given}' is outside {min} to {max}"),
-                &format!("{value} is used"),
+                &format!("using {value}"),
             );
             self.set(name, value.to_string());
         }
@@ -299,8 +292,8 @@ mod tests {
         let text = values.warnings.join("\n");
         for part in [
             "listenprt is not known",
-            "maxMessageSize = '4M' is not a whole number; the default stays: 4194304",
-            "maxTopicLength = '200': this release does not have the feature yet",
+            "maxMessageSize = '4M' is not a whole number; using the default: 4194304",
+            "maxTopicLength = '200': this version does not support the feature",
             "brokerRole = 'SLAVE' does not apply",
             "slaveReadEnable = 'yes' is not true or false",
         ] {
@@ -379,6 +372,7 @@ mod tests {
         let mut names: Vec<String> = keys::KEYS
             .iter()
             .map(|key| key.name.to_lowercase())
+            .chain(keys::ALIASES.iter().map(|(alias, _)| alias.to_lowercase()))
             .collect();
         let count = names.len();
         names.sort_unstable();

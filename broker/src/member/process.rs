@@ -16,10 +16,9 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span};
-use tracing_subscriber::EnvFilter;
 
 use crate::config::cli::{self, Options, Print};
-use crate::config::{Config, LogConfig, checked, proxy, together};
+use crate::config::{Config, checked, proxy, together};
 use crate::listeners::grpc;
 use crate::member::broker::Broker;
 use crate::member::metrics::{ProcessFigures, export};
@@ -66,10 +65,17 @@ fn about(file: Option<&str>, count: usize, error: anyhow::Error) -> anyhow::Erro
 
 fn run(options: &Options) -> anyhow::Result<()> {
     let members = read_members(options)?;
+    // All members of the process write to one log, which the first member's config defines.
+    let logging = members.first().map(|member| &member.config.node.logging);
+    let (filter, log_warnings) = raftmq_server::log_filter(
+        &format!("info,{}", raftmq_raft::LOG_FILTER),
+        logging.and_then(|it| it.level.as_deref()),
+    );
     if let Some(print) = options.print {
         for warning in members
             .iter()
             .flat_map(|member| &member.config.values.warnings)
+            .chain(&log_warnings)
         {
             eprintln!("mqbroker: {warning}");
         }
@@ -86,22 +92,18 @@ fn run(options: &Options) -> anyhow::Result<()> {
             print_config(&member.config, print)
         });
     }
-    // All members of the process write to one log. The first member's conf says where it is.
-    let logging = members.first().map(|member| &member.config.node.logging);
-    let start_log = |LogConfig { dir, keep }: &LogConfig| {
-        let usual = format!("info,{}", raftmq_raft::LOG_FILTER);
-        // What the user asks for comes last and counts.
-        let asked = std::env::var("RUST_LOG").unwrap_or_default();
-        let filter = EnvFilter::try_new(format!("{usual},{asked}"))
-            .unwrap_or_else(|_| EnvFilter::new(usual));
-        raftmq_server::start_log("broker", dir.as_deref(), *keep, filter, false)
-    };
-    let _flushed_at_exit = logging.map(start_log).transpose()?;
+    let start_log = |dir, keep| raftmq_server::start_log("broker", dir, keep, filter, false);
+    let _flushed_at_exit = logging
+        .map(|it| start_log(it.dir.as_deref(), it.keep))
+        .transpose()?;
+    for warning in &log_warnings {
+        tracing::warn!("{warning}");
+    }
     for member in &members {
         if let Some(path) = member.config.values.optional(proxy::PATH_KEY) {
             tracing::info!("read the proxy configuration {path}");
         } else if options.has_proxy {
-            tracing::info!("found no rmq-proxy.json; -pc names one");
+            tracing::info!("no rmq-proxy.json found; use -pc to specify one");
         }
         for warning in &member.config.values.warnings {
             match &member.file {
@@ -138,7 +140,7 @@ fn read_members(options: &Options) -> anyhow::Result<Vec<Member>> {
         for word in &options.ignored {
             let word = if has_secret { "******" } else { word };
             config.values.warnings.push(format!(
-                "'{word}' on the command line means nothing; settings are key=value"
+                "ignoring the argument '{word}'; settings have the form key=value"
             ));
         }
         anyhow::Ok(config)
@@ -181,9 +183,7 @@ fn print_config(config: &Config, print: Print) -> anyhow::Result<()> {
 }
 
 fn unresolved(host: &str) -> String {
-    format!(
-        "configuration key brokerIP1 = '{host}' has not resolved; the start waits until it does"
-    )
+    format!("configuration key brokerIP1 = '{host}' has not resolved; startup waits until it does")
 }
 
 /// Prints a line. If the output is closed, the broker serves all the same.
@@ -238,7 +238,7 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
                 Some(ended) => {
                     let ended = ended.map_err(anyhow::Error::from).and_then(|ended| ended);
                     if let Err(error) = &ended && outcome.is_ok() && count > 1 {
-                        tracing::error!("{error:#}: the other members of this process stop");
+                        tracing::error!("{error:#}: stopping the other members of this process");
                     }
                     outcome = outcome.and(ended);
                     stop.send_modify(|asked| *asked = (*asked).max(1));
@@ -269,7 +269,7 @@ async fn keep_running(
     while let Ended::Restart =
         run_member(config.clone(), alone, &mut stop, patience, figures, front).await?
     {
-        tracing::info!("starting again");
+        tracing::info!("starting the member again");
         patience = LET_GO_WITHIN;
     }
     Ok(())
@@ -339,7 +339,7 @@ async fn run_member(
         reason = broker.failed() => Err(anyhow::anyhow!("{reason}")),
         () = stop() => Ok(Ended::Stop),
         reason = broker.restart_wanted() => {
-            tracing::warn!("this member is taken down and started again: {reason}");
+            tracing::warn!("restarting this member: {reason}");
             Ok(Ended::Restart)
         }
     };
@@ -349,7 +349,7 @@ async fn run_member(
             let enough = async {
                 tokio::select! {
                     () = tokio::time::sleep(forward) => {}
-                    () = stop() => tracing::info!("second signal: forwarding ends"),
+                    () = stop() => tracing::info!("second signal received: no longer forwarding requests"),
                 }
             };
             broker.shutdown(Box::pin(enough)).await;

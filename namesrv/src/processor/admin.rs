@@ -15,11 +15,12 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::properties_file;
 use raftmq_remoting::log_limited;
+use raftmq_server::config::check_request;
 use raftmq_server::replace_file;
 use tracing::info;
 
 use super::{Answer, Failure};
-use crate::config::{Config, Settings, Warning};
+use crate::config::{Config, Settings};
 use crate::kv_config::{KvConfig, KvError, ORDER_TOPIC_CONFIG};
 
 /// Field of `PUT_KV_CONFIG` (100), sent by RaftMQ's brokers only: keep an existing value.
@@ -139,27 +140,15 @@ impl Admin {
         let mut config = self.config.read().clone();
         for entry in parsed.effective() {
             config.may_change(&entry.key).map_err(|why| {
-                log_limited!(warn, key = entry.key, why, "configuration not changed");
+                log_limited!(warn, key = entry.key, why, "configuration change rejected");
                 Failure::new(response::NO_PERMISSION, why)
             })?;
         }
+        check_request(&parsed).map_err(Failure::system_error)?;
         for warning in config.apply(&parsed) {
             // RocketMQ answers success to a number that it cannot read, and the sender believes that the number is in force.
-            let refused = match &warning {
-                Warning::BadValue { .. } => Some(warning.to_string()),
-                Warning::TakenForFalse { key, value } => Some(format!(
-                    "configuration key {key} = '{value}' is not allowed: true or false"
-                )),
-                Warning::Syntax(problem) => Some(format!(
-                    "line {} of the request is not UTF-8, or has a \\u without four hex digits behind it",
-                    problem.line
-                )),
-                Warning::UnknownKey { .. }
-                | Warning::NotApplicable { .. }
-                | Warning::RelativeKvPath(_) => None,
-            };
-            if let Some(refused) = refused {
-                return Err(Failure::system_error(refused));
+            if warning.fallback.is_some() {
+                return Err(Failure::system_error(warning.problem));
             }
             log_limited!(warn, "{warning}");
         }
@@ -187,7 +176,7 @@ impl Admin {
         let path = Path::new(&config.settings().config_store_path);
         write_config(path, &changes).map_err(|error| {
             Failure::system_error(format!(
-                "configuration file {} cannot be written: {error}",
+                "cannot write config file {}: {error}",
                 path.display()
             ))
         })?;
@@ -200,7 +189,7 @@ impl Admin {
 
 fn check_limit(what: &str, value: usize, limit: usize) -> Result<(), Failure> {
     if value > limit {
-        let text = format!("configuration not changed: {value} {what}, {limit} are allowed");
+        let text = format!("configuration not changed: {value} {what}, but the limit is {limit}");
         return Err(Failure::system_error(text));
     }
     Ok(())

@@ -108,7 +108,7 @@ impl Processor {
                 }
             }
             RegisterOutcome::Refused(refused) => {
-                log_limited!(warn, name = format!("{name:.128}"), id, address = format!("{:.128}", key.address), %peer, "registration refused: {refused}");
+                log_limited!(warn, name = format!("{name:.128}"), id, address = format!("{:.128}", key.address), %peer, "registration rejected: {refused}");
                 return Err(Failure::system_error(refused));
             }
         };

@@ -41,8 +41,8 @@ fn plain_file_makes_a_group_of_one_and_says_so() {
     assert_eq!(config.node.store.root, PathBuf::from("/home/x/store"));
     let text = config.values.warnings.join("\n");
     for part in [
-        "group of its own",
-        "namesrvAddr is absent",
+        "single-member group",
+        "namesrvAddr is not set",
         "acknowledged before it is on the disk",
     ] {
         assert!(text.contains(part), "{part} in {text}");
@@ -85,7 +85,7 @@ fn a_slave_is_refused_with_the_lines_of_a_member_and_a_master_is_a_group_of_one(
             .values
             .warnings
             .join("\n")
-            .contains("group of its own")
+            .contains("single-member group")
     );
     // Confs of RocketMQ's DLedger members have a `brokerRole` too. It has no effect.
     assert!(config(&format!("{STOCK}brokerRole=slave\n")).is_ok());
@@ -122,7 +122,7 @@ fn refuses_what_would_make_a_member_unsafe() {
         ),
         (
             "storePathCommitLog=/a/log,/b/log\n",
-            ["storePathCommitLog = '/a/log,/b/log'", "one folder"],
+            ["storePathCommitLog = '/a/log,/b/log'", "one directory"],
         ),
         ("aclEnable=TRUE\n", ["aclEnable = 'true'", "ROCKETMQ_HOME"]),
         (
@@ -298,7 +298,7 @@ fn a_member_that_does_not_know_its_address_has_that_of_its_group() {
 fn an_address_that_clients_cannot_use_is_named() {
     for (text, part) in [
         ("brokerIP1=0.0.0.0\n", "brokerIP1 = '0.0.0.0'"),
-        ("", "brokerIP1 is absent"),
+        ("", "brokerIP1 is not set"),
     ] {
         let warnings = config(text).unwrap().values.warnings.join("\n");
         assert!(warnings.contains(part), "{part} in {warnings}");

@@ -128,7 +128,7 @@ impl ProxyFile {
             if class == Class::Security {
                 return Err(self.error(&twice));
             }
-            (self.warnings).push(format!("{}: {twice}; the last one counts", self.path));
+            (self.warnings).push(format!("{}: {twice}; using the last one", self.path));
         }
         match text.is_empty() {
             true => self.entries.remove(key),
