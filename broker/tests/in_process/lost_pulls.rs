@@ -91,3 +91,24 @@ async fn lost_pull_fails_only_at_its_sender() {
         assert_eq!(bystander.call(probe, 2).await.opaque, 2);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disabled_witness_fails_no_pull() {
+    let members = Member::start_three_with("lostPullRemedy=rebalance\n").await;
+    let (survivor, mut others) = parts(members).await;
+    succeeds(&survivor, create_topics(["T"], 1)).await;
+    let dying = others.pop().unwrap();
+    let mut sender = Consumer::connect(&survivor, "unique", 100).await;
+    let mut pulling = Consumer::connect(&dying, "unique", 100).await;
+    let pull = RemotingCommand::request(request::PULL_MESSAGE);
+    pulling
+        .call(pull.with_header(&pull_header("T", 0)), PULL)
+        .await;
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    dying.stop().await;
+
+    // A witness would fail the pull after 1.4 s.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let probe = RemotingCommand::request(request::GET_BROKER_CONFIG);
+    assert_eq!(sender.call(probe, 2).await.opaque, 2);
+}

@@ -1,7 +1,7 @@
 //! Restarts the pulls of consumers that still wait for a member that has died.
 //!
 //! Most clients wait 30 s for the response to a pull, even if its connection has closed. There are
-//! two remedies; [`Remedy`] says which one helps which client.
+//! two remedies; [`Remedy`] says which one helps which client, and `lostPullRemedy` turns them off.
 //!
 //! - A [`witness`] fails the pulls that the dead member had reported.
 //! - A rebalance starts new pulls. The leader hides the consumers from their group's client list,
@@ -72,6 +72,7 @@ struct Remedy {
 impl Remedy {
     fn of(language: LanguageCode, version: i32) -> Remedy {
         match language {
+            // A rebalance suffices after a kill, but not while a member is silent.
             // Newer versions lose a pull only in a race between their threads.
             LanguageCode::JAVA => Remedy {
                 witness: version < V5_1_3,
@@ -106,9 +107,10 @@ pub(crate) struct StalledConsumers {
 
 impl StalledConsumers {
     pub(crate) fn new(pulls: Arc<PullProcessor>) -> Self {
+        let remedies = pulls.config.get().remedies;
         Self {
             clients: Arc::clone(&pulls.clients),
-            witness: Arc::new(Witness::new(Arc::clone(&pulls.clients))),
+            witness: Arc::new(Witness::new(Arc::clone(&pulls.clients), remedies.witness)),
             pulls,
             lost: Mutex::default(),
             has_lost: Notify::new(),
@@ -119,7 +121,7 @@ impl StalledConsumers {
     pub(crate) fn respond(&self, request: &RemotingCommand) -> Outcome {
         candidates::respond(&self.clients, request)
             .or_else(|| self.witness.respond(request))
-            .ok_or_else(|| Refusal::invalid("raftmqStalled or the body is unknown"))
+            .ok_or_else(|| Refusal::invalid("invalid raftmqStalled field or request body"))
     }
 
     /// Notes a pull that a follower forwarded and no longer waits for. Behind a load balancer, the
@@ -136,6 +138,9 @@ impl StalledConsumers {
 
     /// A suspect is a consumer group, and the time since which it should have pulled every queue.
     async fn watch(&self) {
+        if !self.pulls.config.get().remedies.rebalance {
+            return std::future::pending().await;
+        }
         self.lost.lock().clear();
         let mut suspects = BTreeMap::new();
         if !self.clients.group.was_handed_leadership() {

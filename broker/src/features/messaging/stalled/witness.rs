@@ -64,6 +64,7 @@ struct Reported {
 /// Reports this member's pulls, and keeps those of the others.
 pub(crate) struct Witness {
     clients: Arc<Clients>,
+    is_enabled: bool,
     hasher: RandomState,
     unreported: Mutex<HashMap<u64, Pull>>,
     has_unreported: Notify,
@@ -71,9 +72,10 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    pub(crate) fn new(clients: Arc<Clients>) -> Self {
+    pub(crate) fn new(clients: Arc<Clients>, is_enabled: bool) -> Self {
         Self {
             clients,
+            is_enabled,
             hasher: RandomState::new(),
             unreported: Mutex::default(),
             has_unreported: Notify::new(),
@@ -87,7 +89,7 @@ impl Witness {
             request.code,
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE
         );
-        if !is_pull || !Remedy::of(request.language, request.version).witness {
+        if !is_pull || !self.is_enabled || !Remedy::of(request.language, request.version).witness {
             return;
         }
         let fields = ["consumerGroup", "topic", "queueId"].map(|it| request.ext_fields.get(it));
@@ -112,6 +114,9 @@ impl Witness {
     pub(crate) fn respond(&self, request: &RemotingCommand) -> Option<RemotingCommand> {
         if !matches!(Stalled::of(request)?, Stalled::Report) {
             return None;
+        }
+        if !self.is_enabled {
+            return Some(RemotingCommand::success());
         }
         let report: Report = serde_json::from_slice(&request.body.to_bytes()).ok()?;
         let (mut others, now) = (self.others.lock(), Instant::now());
@@ -150,7 +155,9 @@ impl Witness {
 
     /// Runs as long as the member does.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.report(), self.watch());
+        if self.is_enabled {
+            tokio::join!(self.report(), self.watch());
+        }
     }
 
     async fn report(&self) {
