@@ -447,7 +447,8 @@ fn auto_creation(member: &Server) -> Verdict {
 /// Brokers report RocketMQ's version, not their own. An older member shows in the feature level.
 fn feature_level(group: &Group) -> Verdict {
     for member in &group.members {
-        let limit = number(member, "raftFeatureLevelMax")?;
+        let limit = number(member, "raftFeatureLevelMax")
+            .map_err(|it| Unknown::new(format!("{}: {}", member.name, it.cause), it.fix))?;
         if limit != 0 {
             return Ok(Some(advice(
                 format!("raftFeatureLevelMax is {limit} at {}", member.name),

@@ -10,7 +10,6 @@ use raftmq_proto::body::{BrokerData, ClusterInfo, GroupMembers, SecurityStatus};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 
-use crate::command::one_line;
 use crate::security;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -158,7 +157,7 @@ fn known<T>(admin: &Admin, result: raftmq_client::Result<T>) -> Known<T> {
     result.map_err(|error| {
         let fix = security::remedy(&error, admin.instance().security());
         let fix = fix.unwrap_or_else(|| "check that the server runs and is up to date".to_owned());
-        Unknown::new(one_line(&error.into()), fix)
+        Unknown::new(error.to_string(), fix)
     })
 }
 
