@@ -44,11 +44,11 @@ impl Drop for Try {
     }
 }
 
-/// A port with free ones above it.
-fn port_base() -> Option<u16> {
+/// A port with free ones above it. Each test has its own range, as they run in parallel.
+fn port_base(range: std::ops::Range<u16>) -> Option<u16> {
     let free =
         |base: &u16| (0..=53).all(|above| TcpListener::bind(("127.0.0.1", base + above)).is_ok());
-    (21_000..22_900).step_by(60).find(free)
+    range.step_by(60).find(free)
 }
 
 /// Waits until a server responds to the preface of HTTP/2 with its SETTINGS frame.
@@ -89,7 +89,7 @@ fn kill_leader(console: &str) -> char {
 #[test]
 fn one_program_from_nothing_to_a_failover() {
     let folder = tempfile::tempdir().unwrap();
-    let port = port_base().unwrap();
+    let port = port_base(21_000..21_900).unwrap();
     let base = port.to_string();
     let mut process = Command::new(PROGRAM)
         .args(["try", "--port-base", &base, "--dir"])
@@ -147,6 +147,89 @@ fn one_program_from_nothing_to_a_failover() {
     assert!(group.process.wait().unwrap().success());
     let left = Command::new("pgrep").arg("-f").arg(folder.path()).output();
     assert!(left.unwrap().stdout.is_empty(), "a member runs on");
+}
+
+/// A cluster in the background, of a binary without other files. It is stopped when a test fails.
+struct Background(tempfile::TempDir);
+
+impl Background {
+    /// Returns whether the action succeeded, and its output.
+    fn run(&self, line: &str) -> (bool, String) {
+        let mut command = Command::new(PROGRAM);
+        command.args(["try", "--dir"]).arg(self.0.path());
+        let output = command
+            .args(line.split(' '))
+            .env_remove("RAFTMQ_BIN_DIR")
+            .output();
+        let output = output.unwrap_or_else(|error| panic!("{line}: {error}"));
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        (output.status.success(), text)
+    }
+
+    fn expect(&self, line: &str, words: &str) -> String {
+        let (is_success, text) = self.run(line);
+        assert!(is_success && text.contains(words), "{line}: {text}");
+        text
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.run("stop");
+    }
+}
+
+#[test]
+fn a_lone_binary_manages_a_cluster_in_the_background() {
+    let cluster = Background(tempfile::tempdir().unwrap());
+    let port = port_base(22_000..22_900).unwrap();
+    let start = format!("start --port-base {port} --set shutdownForwardMs=0");
+    cluster.expect(&start, "serving after");
+    // mqshutdown finds servers by this name.
+    let pid = std::fs::read_to_string(cluster.0.path().join("run/n0.pid")).unwrap();
+    let name = std::fs::read_to_string(format!("/proc/{}/comm", pid.trim())).unwrap();
+    assert_eq!(name, "mqbroker\n");
+
+    let killed = kill_leader(&format!("127.0.0.1:{}", port + 8));
+    let deadline = Instant::now() + PATIENCE;
+    // The console restarts the member.
+    while !cluster
+        .run("status")
+        .1
+        .contains(&format!("n{killed}: port"))
+    {
+        assert!(Instant::now() < deadline, "n{killed} was not restarted");
+        std::thread::park_timeout(Duration::from_millis(50));
+    }
+    let stopped = cluster.expect("stop", "stopping namesrv");
+    assert!(!stopped.contains("kill -9"), "{stopped}");
+    let (is_success, status) = cluster.run("status");
+    assert!(!is_success && !status.contains("pid"), "{status}");
+}
+
+#[test]
+fn bash_completes_actions_and_options() {
+    for (line, expected) in [
+        ("raftmq tr", "try"),
+        ("raftmq try kill-l", "kill-leader"),
+        ("raftmq try start --sec", "--secure"),
+        ("raftmq try restart na", "namesrv"),
+        ("raftmq admin topicStatus --to", "--topic"),
+        ("raftmq benchmark producer --dur", "--duration"),
+    ] {
+        let script = r#"source <("$0" completion bash); COMP_WORDS=($1)
+            COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
+            _raftmq raftmq "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[@]}""#;
+        let output = Command::new("bash")
+            .args(["-c", script, PROGRAM, line])
+            .output();
+        let output = output.unwrap();
+        assert_eq!(
+            output.stdout.trim_ascii(),
+            expected.as_bytes(),
+            "{output:?}"
+        );
+    }
 }
 
 /// Starts a server. Returns it, and the last word of its first line, which is its address.
@@ -208,6 +291,7 @@ fn every_program_prints_its_version() {
         "mqadmin",
         "storetool",
         "quickstart",
+        "benchmark",
         "console",
     ] {
         let words = name.split_whitespace().chain(["--version"]);

@@ -12,11 +12,7 @@ use crate::{completion, explain, options, security};
 
 /// Runs `mqadmin` with the arguments of a command line, without the program's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments: Vec<String> = arguments
-        .into_iter()
-        .map(|argument| argument.to_string_lossy().into_owned())
-        .collect();
-    let code = run(&arguments);
+    let code = run(&super::strings(arguments));
     // A reader that has gone (`| head`) is no failure of ours.
     drop(io::stdout().flush());
     code
@@ -95,7 +91,7 @@ fn how_to_complete() -> String {
     let lines = completion::SHELLS.map(|(shell, line)| format!("  {shell:<5} {line}\n"));
     format!(
         "usage: mqadmin completion bash|zsh|fish\n\
-         Prints what lets the shell complete commands and options. For this shell, or for all in its start file:\n{}",
+         Prints a completion script. To load it, add a line to the shell's startup file:\n{}",
         lines.concat()
     )
 }

@@ -44,20 +44,20 @@ const DEADLINE: Opt = Opt::value(
     "d",
     "deadline",
     Need::Optional,
-    "Consumer: give up with exit code 1 after this many seconds (default 120 with -c)",
+    "Timeout in seconds, after which the exit code is 1 (default 120 with -c)",
 );
+
+/// The options of `quickstart producer` or `quickstart consumer`.
+#[must_use]
+pub fn options(role: &str) -> Vec<Opt> {
+    let deadline = (role == "consumer").then_some(DEADLINE);
+    OPTIONS.into_iter().chain(deadline).collect()
+}
 
 /// Runs `quickstart` with the arguments of a command line, without the program's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments = arguments.into_iter();
-    let arguments = arguments.map(|argument| argument.to_string_lossy().into_owned());
-    let arguments: Vec<String> = arguments.collect();
-    let usage = "usage: quickstart producer|consumer [options], -h for the options";
-    let Some(role) = arguments.first().map(String::as_str) else {
-        eprintln!("{usage}");
-        return ExitCode::FAILURE;
-    };
-    let mut known = OPTIONS.to_vec();
+    let arguments = super::strings(arguments);
+    let role = arguments.first().map_or("", String::as_str);
     match role {
         "--version" => {
             drop(writeln!(
@@ -67,13 +67,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             ));
             return ExitCode::SUCCESS;
         }
-        "producer" => {}
-        "consumer" => known.push(DEADLINE),
-        _ => {
-            eprintln!("{usage}");
-            return ExitCode::FAILURE;
-        }
+        "producer" | "consumer" => {}
+        _ => return super::usage("quickstart producer|consumer", Some(role)),
     }
+    let known = options(role);
     let given = match options::parse(&known, &arguments[1..]) {
         Ok(given) => given,
         Err(refused) => {

@@ -8,10 +8,10 @@ import sys
 import time
 from pathlib import Path
 
-from .. import python, remoting
+from .. import python, remoting, tutorial
 from ..clusters import GROUP, MEMBERS, OurCluster
 from ..java import all_versions
-from ..paths import CACHE, COMPAT, PROJECT, binaries, missing_tools
+from ..paths import CACHE, COMPAT, PROJECT, binaries, cached, missing_tools
 from ..process import Child, Failure, Skip, check, free_port_base, run, wait_until
 from ..registry import JAVA, Context, plain_case
 from ..v5.clients import fetch_python_sdk
@@ -50,14 +50,14 @@ def fast_try(ctx: Context) -> None:
         killed = call(cluster, "kill-leader")
         check(re.search(rf"killed {leader} \(port \d+, pid \d+\) at \d{{13}} ms", killed), f"kill-leader printed: {killed}")
         wait_until(lambda: cluster.leader() not in (None, leader), 10, "another member to lead")
-        check("does not run" in call(cluster, "kill", leader, expect=1), "a dead member was killed again")
+        check("is not running" in call(cluster, "kill", leader, expect=1), "a dead member was killed again")
         call(cluster, "restart", leader)
         cluster.wait_ready(10)
         call(cluster, "quickstart")
         follower = next(member for member in MEMBERS if member != cluster.leader())
         check(f"killed {follower} " in call(cluster, "kill", str(cluster.ports.broker[follower])), "kill by port")
         call(cluster, "restart", str(cluster.ports.broker[follower]))
-        check("is no member" in call(cluster, "kill", "n7", expect=1), "n7 was taken for a member")
+        check("is not a member" in call(cluster, "kill", "n7", expect=1), "n7 was taken for a member")
         call(cluster, "explode", expect=1)
     finally:
         call(cluster, "stop")
@@ -322,12 +322,42 @@ TUTORIAL = """
 """
 
 
-@plain_case("deploy/package", ("objcopy", "strip", "dpkg-deb"), shared=False, only="ours")
+PACKAGING = ("objcopy", "strip", "dpkg-deb")
+
+
+def packages(ctx: Context) -> tuple[Path, Path]:
+    """The archive and the Debian package, built once for all cases of a run."""
+
+    def build(folder: Path) -> None:
+        built = run(["sh", BIN / "package.sh", folder], seconds=120, env={"GZIP": "-1"})
+        check(built.returncode == 0, f"package.sh exited with {built.returncode}:\n{built.stdout}")
+
+    (debian,) = cached(ctx.work.parent / "packages", build).glob("*.deb")
+    return debian.with_suffix(".tar.gz"), debian
+
+
+def without_toolchain(home: Path) -> dict[str, str]:
+    """An environment with neither a toolchain nor an existing build."""
+    return {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": str(home), "RAFTMQ_BIN_DIR": "", "CARGO_TARGET_DIR": ""}
+
+
+@plain_case("deploy/tutorial", PACKAGING, shared=False, only="ours")
+def follow_tutorial(ctx: Context) -> None:
+    """The commands of docs/tutorial.md print what the page shows."""
+    archive, _ = packages(ctx)
+    cluster = OurCluster(ctx.work / "cluster")
+    try:
+        tutorial.follow(archive, cluster, ctx.work, without_toolchain(ctx.work))
+    finally:
+        cluster.stop()
+
+
+@plain_case("deploy/package", PACKAGING, shared=False, only="ours")
 def package(ctx: Context) -> None:
     """Both packages, unpacked somewhere, run a cluster without a toolchain; the tutorials' own commands work in a checkout and there."""
-    built = run(["sh", BIN / "package.sh", ctx.work / "packages"], seconds=120, env={"GZIP": "-1"})
-    check(built.returncode == 0, f"package.sh exited with {built.returncode}:\n{built.stdout}")
-    archive, debian = built.stdout.splitlines()[-2:]
+    archive, debian = packages(ctx)
+    sums = run(["sha256sum", "--check", "SHA256SUMS"], cwd=archive.parent)
+    check(sums.returncode == 0 and f"{debian.name}: OK" in sums.stdout, f"sha256sum printed:\n{sums.stdout}")
     unpacked, root = ctx.work / "some where", ctx.work / "root"
     unpacked.mkdir()
     for command in (["tar", "-xzf", archive, "-C", unpacked, "--strip-components=1"], ["dpkg-deb", "-x", debian, root]):
@@ -338,8 +368,7 @@ def package(ctx: Context) -> None:
     for page in unpacked.rglob("*.md"):
         for target in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", page.read_text()):
             check((page.parent / target).exists(), f"{page.relative_to(unpacked)} links to {target}, which is not in the package")
-    # An environment with neither a toolchain nor an existing build.
-    alone = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": str(ctx.work), "RAFTMQ_BIN_DIR": "", "CARGO_TARGET_DIR": ""}
+    alone = without_toolchain(ctx.work)
     for number, folder in enumerate((unpacked, root / "opt" / "raftmq")):
         cluster = OurCluster(ctx.work / f"cluster-{number}")
         try:
@@ -368,19 +397,19 @@ def package(ctx: Context) -> None:
 def cargo_install(ctx: Context) -> None:
     """cargo installs programs from a repository's address: what is committed here. A long run installs them all, others the smallest.
     A short run does not optimize."""
-    packages = {"raftmq-namesrv": ["mqnamesrv"]}
+    crates = {"raftmq-namesrv": ["mqnamesrv"]}
     if ctx.scale > 1:
-        packages |= {"raftmq-broker": ["mqbroker"], "raftmq-admin": ["mqadmin", "quickstart"], "raftmq-storetool": ["storetool"]}
+        crates |= {"raftmq": ["raftmq"], "raftmq-broker": ["mqbroker"], "raftmq-admin": ["mqadmin", "quickstart"], "raftmq-storetool": ["storetool"]}
     root = ctx.work / "root"
     # This build is kept between runs. It has a folder of its own, as cargo moves what it installs, and the programs under
     # test have to stay.
     env = {"CARGO_TARGET_DIR": str(binaries().parent / "install")}
-    command = ["cargo", "install", "--locked", "--git", f"file://{PROJECT}", "--root", root, *packages]
+    command = ["cargo", "install", "--locked", "--git", f"file://{PROJECT}", "--root", root, *crates]
     if ctx.short:
         command += ["--profile", "quick"]
     done = run(command, cwd=PROJECT, seconds=3600, env=env)
     check(done.returncode == 0, f"cargo install exited with {done.returncode}:\n{done.stdout[-3000:]}")
-    for program in (program for programs in packages.values() for program in programs):
+    for program in (program for programs in crates.values() for program in programs):
         told = run([root / "bin" / program, "-h"])
         check(re.search(r"(?i)\busage\b|mqadmin commands", told.stdout), f"{program} -h:\n{told.stdout}")
 
