@@ -28,7 +28,7 @@ def given_file(text: str) -> Path:
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="figures.sh", description=__doc__)
     add, flag = parser.add_argument, "store_true"
-    add("--package", type=given_file, metavar="ARCHIVE", help="measure this package of the checkout")
+    add("--package", type=given_file, metavar="ARCHIVE", help="use this package of the checkout")
     add("--bench", type=given_file, metavar="BINARY", help="use this bench instead of building it")
     add("--resume", action=flag, help="keep the complete stages of the same binary")
     add("--stages", nargs="+", choices=NAMES, help="repeat these stages, and keep the others")

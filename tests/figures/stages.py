@@ -39,7 +39,7 @@ def stages(bench_binary: Path, is_short: bool) -> list[Stage]:
     modes = "--sides ours,ours-async,tls,grpc,dedup --works send --callers 1,64"
     works = "--works send,drain,latency --callers 1,16,256 --idle"
     return [
-        Stage("clients", 500, case("benchmark/clients"), clients),
+        Stage("clients", 560, case("benchmark/clients"), clients),
         # With its `failover/`, a name would also select the cases that begin with it.
         Stage("kill", 130, case("haproxy-kill"), faults),
         Stage("host", 130, case("haproxy-vanish"), faults),
@@ -48,5 +48,5 @@ def stages(bench_binary: Path, is_short: bool) -> list[Stage]:
         Stage("modes", 80, bench(modes)),
         Stage("link", 15, bench("--sides none --link 100", 3)),
         Stage("standby", 25, bench("--sides none --standby 100", 6)),
-        Stage("archive", 70, bench("--sides none --archive 30 --brief", 3)),
+        Stage("archive", 60, bench("--sides none --archive 30 --brief", 3)),
     ]

@@ -25,7 +25,7 @@ def both(work: Path, flush: str) -> Iterator[tuple[Side, Side]]:
     stock.broker_memory = stock.proxy_memory = HEAP
     try:
         StockCluster.start(stock)
-        with OurCluster(work / "ours", settings=settings) as ours:
+        with OurCluster(work / "ours", settings=(*settings, "shutdownForwardMs=0")) as ours:
             yield (
                 Side("RaftMQ", ours, [pid_of(ours, name) for name in SERVERS]),
                 Side("RocketMQ", stock, [pid_of(stock, name) for name in SERVERS]),
