@@ -6,8 +6,9 @@
 
 # BIN_DIR may hold an earlier release. A build of this checkout then starts that release's servers.
 for dir in "$BIN_DIR" "$CARGO_TARGET_DIR"/{release,quick,debug}; do
-    "$dir/raftmq" try help >/dev/null 2>&1 || continue
-    RAFTMQ_BIN_DIR="$BIN_DIR" exec "$dir/raftmq" try --from-script "$CONF" "$@"
+    if "$dir/raftmq" try help >/dev/null 2>&1; then
+        RAFTMQ_BIN_DIR="$BIN_DIR" exec "$dir/raftmq" try --from-script "$CONF" "$@"
+    fi
 done
 [ -z "${RAFTMQ_BIN_DIR:-}" ] || die "$BIN_DIR has no raftmq 0.9.0 or later; run $HERE/build.sh"
 "$HERE/build.sh" >&2 || die "the build failed"
