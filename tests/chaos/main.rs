@@ -43,6 +43,7 @@ fn cases() -> [(&'static str, RunOptions); 5] {
         dedup: false,
         lite: false,
         regions: false,
+        link_and_quota: false,
         wishes: ScheduleOptions {
             seed,
             kinds: kinds.to_vec(),

@@ -20,8 +20,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::binaries::Binaries;
-use crate::cluster::{Cluster, SERVING_WITHIN};
-use crate::wait::wait_ok;
+use crate::cluster::Cluster;
 use crate::wire::Request;
 
 /// A normal user and its password. It may use every consumer group, and every topic but
@@ -190,15 +189,13 @@ impl Drop for Secured {
 /// Creates [`APPLICATION`] and its policy in a running cluster.
 pub(crate) fn create_application(cluster: &Cluster) -> Result<()> {
     let (user, password) = APPLICATION;
-    let policy = format!("createAcl -c RaftCluster -s User:{user} -a Pub,Sub");
+    let policy = format!("createAcl -s User:{user} -a Pub,Sub");
     for line in [
-        format!("createUser -c RaftCluster -u {user} -p {password}"),
+        format!("createUser -u {user} -p {password}"),
         format!("{policy} -d Allow -r Topic:*,Group:*"),
         format!("{policy} -d Deny -r Topic:{FORBIDDEN}"),
     ] {
-        let words: Vec<&str> = line.split(' ').collect();
-        let step = Duration::from_millis(100);
-        wait_ok(&line, SERVING_WITHIN, step, || cluster.admin(&words))?;
+        cluster.configure(&line)?;
     }
     Ok(())
 }

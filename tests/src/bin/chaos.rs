@@ -10,6 +10,7 @@
 //! chaos --minutes 10 --dedup             with a topic that stores each message exactly once
 //! chaos --minutes 10 --lite              with consumers of lite topics
 //! chaos --minutes 10 --regions           with a standby region, and a switchover in every round
+//! chaos --minutes 60 --all               all features at once, also a link and a quota
 //! chaos --seed 7 --faults kill,pause     the faults that follow from seed 7
 //! ```
 
@@ -43,15 +44,18 @@ fn main() -> Result<ExitCode> {
         }
     };
     let original = matches.get_flag("original");
+    let all = matches.get_flag("all");
+    let has = |feature| all || matches.get_flag(feature);
     let wanted = RunOptions {
         original,
-        small_disks: matches.get_flag("small-disks") || matches.get_flag("archive"),
-        archive: matches.get_flag("archive"),
-        secure: matches.get_flag("secure"),
-        backups: matches.get_flag("backups"),
-        dedup: matches.get_flag("dedup"),
-        lite: matches.get_flag("lite"),
-        regions: matches.get_flag("regions"),
+        small_disks: has("small-disks") || has("archive"),
+        archive: has("archive"),
+        secure: has("secure"),
+        backups: has("backups"),
+        dedup: has("dedup"),
+        lite: has("lite"),
+        regions: has("regions"),
+        link_and_quota: all,
         wishes: ScheduleOptions {
             seed: seed.unwrap_or_else(|| Nanos::now().0 % 1_000_000),
             kinds,
@@ -141,7 +145,7 @@ fn command() -> Command {
                 "archive",
                 "As --small-disks, and topics move to a bucket that has faults",
             )
-            .conflicts_with_all(["original", "dedup", "regions"]),
+            .conflicts_with("original"),
         )
         .arg(flag("secure", "TLS on all ports, and access control").conflicts_with("original"))
         .arg(
@@ -153,21 +157,21 @@ fn command() -> Command {
                 "dedup",
                 "Checks that a topic with dedup.window stores each message once",
             )
-            .conflicts_with_all(["original", "small-disks"]),
+            .conflicts_with("original"),
         )
         .arg(
             flag(
                 "regions",
                 "A standby region, and a switchover in every round",
             )
-            .conflicts_with_all(["original", "small-disks"]),
+            .conflicts_with("original"),
         )
         .arg(
-            flag("lite", "Checks lite topics for gaps, order and one owner").conflicts_with_all([
-                "original",
-                "small-disks",
-                "archive",
-            ]),
+            flag("lite", "Checks lite topics for gaps, order and one owner")
+                .conflicts_with("original"),
+        )
+        .arg(
+            flag("all", "All features at once, also a link and a quota").conflicts_with("original"),
         )
         .arg(flag("mixed", "Two or three at a time (default)"))
 }

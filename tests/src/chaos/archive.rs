@@ -1,5 +1,5 @@
 //! The topics of the run are archived to a bucket that fails, stalls and loses responses. So they
-//! are judged from offset 0, although the log turns over, and each round replays them.
+//! are judged from offset 0, although the log turns over, and the rounds replay them.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -23,13 +23,15 @@ use crate::wait::{wait_for, wait_ok};
 use crate::wire::Connection;
 
 /// Beyond every clock jump.
-const RETENTION: &str = "3650d";
+pub(super) const RETENTION: &str = "3650d";
 const MODES: [Mode; 4] = [
     Mode::Healthy,
     Mode::Stalled,
     Mode::Failing,
     Mode::LosingResponses,
 ];
+/// Up to so many messages, every round has a replay. Later, they would take most of the run.
+const REPLAYED_ALWAYS: usize = 20_000;
 const STEP: Duration = Duration::from_millis(50);
 
 /// The bucket of a run.
@@ -100,12 +102,21 @@ impl Archive {
         outcome
     }
 
+    /// Whether a round replays a history of `count` messages.
+    pub fn replays(round: usize, count: usize) -> bool {
+        round.is_multiple_of(count / REPLAYED_ALWAYS + 1)
+    }
+
     /// Requires that consumers which began at offset 0 get past `count` messages, unmoved.
     pub fn finish_replay(&mut self, replay: Tail, count: usize) -> Result<()> {
-        let is_done = || (replay.seen() >= count).then_some(());
-        let waited = wait_for("a replay", 2 * RECOVERED_WITHIN, STEP, is_done);
+        let mut waited = Ok(0);
+        // The history grows with the run, so only the progress has a time limit.
+        while let Some(seen) = waited.as_ref().ok().copied().filter(|seen| *seen < count) {
+            let more = || Some(replay.seen()).filter(|now| *now > seen);
+            waited = wait_for("a replay", 2 * RECOVERED_WITHIN, STEP, more);
+        }
         self.replayed.extend(replay.stop()?);
-        waited
+        waited.map(drop)
     }
 
     /// Requires that the bucket has as many packs as the rows name, and that all were readable.

@@ -15,6 +15,7 @@
 pub mod archive;
 pub mod backups;
 pub mod clocks;
+pub mod copies;
 pub mod corruption;
 pub mod faults;
 pub mod group;

@@ -2,6 +2,7 @@
 //! all members until it is acknowledged, and then repeat a much earlier one.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{JoinHandle, spawn};
@@ -34,24 +35,37 @@ type Acks = BTreeMap<u32, Vec<Place>>;
 pub struct Once {
     stop: Arc<AtomicBool>,
     producers: Vec<(&'static str, JoinHandle<Acks>)>,
+    /// The log's positions after each round, if it is trimmed.
+    pub logs: Vec<Range<u64>>,
 }
 
 impl Once {
-    /// Creates the topics and starts the producers.
-    pub fn start(subject: &mut dyn Subject) -> Result<Once> {
+    /// Creates the topics and starts the producers. `attributes` are further ones of the topics,
+    /// each after a comma.
+    pub fn start(subject: &mut dyn Subject, attributes: &str) -> Result<Once> {
         let addresses = subject.addresses();
-        subject.create_topic(PLAIN, QUEUES)?;
-        let create = calls::topic_request(DEDUPLICATED, QUEUES);
-        let create = create.field("attributes", "+dedup.window=86400");
         let mut leader = Connection::open(&addresses[subject.leader()?])?;
-        calls::call(&mut leader, &create)?;
+        for (topic, own) in [
+            (PLAIN, "+message.type=NORMAL"),
+            (DEDUPLICATED, "+dedup.window=86400"),
+        ] {
+            let create = calls::topic_request(topic, QUEUES);
+            calls::call(
+                &mut leader,
+                &create.field("attributes", own.to_owned() + attributes),
+            )?;
+        }
         let stop = Arc::<AtomicBool>::default();
         let producers = [DEDUPLICATED, PLAIN].map(|topic| {
             let (addresses, stop) = (addresses.clone(), Arc::clone(&stop));
             (topic, spawn(move || produce(topic, &addresses, &stop)))
         });
         let producers = producers.into();
-        Ok(Once { stop, producers })
+        Ok(Once {
+            stop,
+            producers,
+            logs: Vec::new(),
+        })
     }
 
     /// Stops the producers, and compares their acknowledgements with what is stored.
@@ -66,7 +80,7 @@ impl Once {
             say(format!(
                 "  {topic}: {keys} keys, {responses} acknowledgements, {copies} stored copies"
             ));
-            let outcome = match (topic, check(&acks, &stored)) {
+            let outcome = match (topic, check(&acks, &stored, &self.logs)) {
                 (DEDUPLICATED, outcome) => outcome,
                 (_, Ok(())) => Err(anyhow!("no duplicates, so the run shows nothing")),
                 (_, Err(_expected)) => Ok(()),
@@ -114,24 +128,68 @@ fn produce(topic: &str, addresses: &[String], stop: &AtomicBool) -> Acks {
     acks
 }
 
-/// Each key is stored at most once, and each of its acknowledgements names that copy.
-fn check(acks: &Acks, stored: &Contents) -> Result<()> {
-    let mut copies = BTreeMap::new();
+/// Each key is stored once, and each of its acknowledgements names that copy. A window ends when
+/// the first copy leaves the local log, so the key may then be stored again.
+fn check(acks: &Acks, stored: &Contents, logs: &[Range<u64>]) -> Result<()> {
+    let mut copies = Acks::new();
     for (queue, contents) in &stored.queues {
         for message in &contents.messages {
             let key = message.key.as_ref().map_err(|it| anyhow!("{it:?}"))?;
             let place = (*queue, message.offset, message.physical_offset);
-            let first = copies.insert(key.seq, place);
-            ensure!(first.is_none(), "{key} is at {first:?} and at {place:?}");
+            copies.entry(key.seq).or_default().push(place);
+        }
+    }
+    for (seq, places) in &mut copies {
+        places.sort_unstable_by_key(|place| place.2);
+        for pair in places.windows(2) {
+            let (first, second) = (pair[0].2.unsigned_abs(), pair[1].2.unsigned_abs());
+            let log = logs.iter().find(|log| second < log.end);
+            let was_trimmed = log.is_some_and(|log| first < log.start);
+            ensure!(was_trimmed, "{seq} is at {places:?}");
         }
     }
     for (seq, places) in acks {
-        let copy = copies.get(seq);
-        let are_right = places.iter().all(|place| Some(place) == copy);
+        let copies = copies.get(seq).map_or(&[][..], Vec::as_slice);
         ensure!(
-            are_right,
-            "{seq} was acknowledged at {places:?}, and is at {copy:?}"
+            places.iter().all(|place| copies.contains(place)),
+            "{seq} was acknowledged at {places:?}, and is at {copies:?}"
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::readback::{Message, QueueContents};
+
+    #[test]
+    fn a_second_copy_is_allowed_only_after_a_trim_of_the_first() {
+        let copy = |offset, physical_offset| Message {
+            offset,
+            physical_offset,
+            key: Ok(Key {
+                producer: 0,
+                seq: 7,
+            }),
+            intact: true,
+        };
+        let queue = QueueContents {
+            min: 0,
+            max: 2,
+            messages: vec![copy(0, 100), copy(1, 900)],
+        };
+        let stored = Contents {
+            queues: [(0, queue)].into(),
+        };
+        let passes =
+            |acked, logs: &[Range<u64>]| check(&[(7, vec![acked])].into(), &stored, logs).is_ok();
+        assert!(!passes((0, 0, 100), &[]));
+        assert!(
+            !passes((0, 0, 100), &[0..1_000, 500..2_000]),
+            "a later trim"
+        );
+        assert!(passes((0, 0, 100), &[0..800, 500..1_000]));
+        assert!(!passes((0, 2, 950), &[0..800, 500..1_000]), "a lost copy");
+    }
 }

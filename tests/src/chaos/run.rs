@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::archive::Archive;
+use super::archive::{Archive, RETENTION};
 use super::backups::Backups;
 use super::clocks::{self, ClockHistory, GroupTime};
+use super::copies::Copies;
 use super::faults::{FaultInjector, Lasting};
 use super::group::{GROUP, GroupProgress};
 use super::health::{self, Health};
@@ -53,6 +54,8 @@ const ORDERED: &str = "ChaosOrdered";
 const ORDERED_QUEUES: i32 = 2;
 /// Time between a producer's acknowledgement and its next send.
 const PACE: Duration = Duration::from_millis(15);
+/// Messages per second. It is below the producers' rate, so that their sends wait.
+const QUOTA: u32 = 50;
 
 /// How long members and producers may take to go on after the faults have ended.
 pub const RECOVERED_WITHIN: Duration = Duration::from_secs(30);
@@ -125,6 +128,8 @@ pub struct RunOptions {
     pub lite: bool,
     /// Adds a standby, and switches between the [`regions`] in every round.
     pub regions: bool,
+    /// Adds a [link](super::copies) and a send quota. Needs `archive` and `secure`.
+    pub link_and_quota: bool,
     /// What the schedule is made from.
     pub wishes: ScheduleOptions,
     /// For how long.
@@ -142,6 +147,7 @@ impl fmt::Display for RunOptions {
         };
         let (seed, names) = (self.wishes.seed, names.join(","));
         for (is_set, flag) in [
+            (self.link_and_quota, "--all "),
             (self.original, "--original "),
             (self.small_disks, "--small-disks "),
             (self.archive, "--archive "),
@@ -172,6 +178,10 @@ pub fn run(wanted: &RunOptions) -> Result<Report> {
     if wanted.regions {
         regions::adapt(&mut wishes);
     }
+    ensure!(
+        wanted.archive || !wanted.small_disks || !(wanted.dedup || wanted.lite),
+        "on small disks, --dedup and --lite need --archive: their checks read all messages"
+    );
     ensure!(!wishes.kinds.is_empty(), "no fault is wanted");
     let mut run = Run::begin(wanted)?;
     let (schedule, begin) = (Schedule::new(wishes), Nanos::now());
@@ -221,6 +231,7 @@ struct Run {
     backups: Option<Backups>,
     archive: Option<Archive>,
     once: Option<Once>,
+    copies: Option<Copies>,
     /// `None` without access control.
     intruder: Option<Intruder>,
     clocks: ClockHistory,
@@ -283,8 +294,18 @@ impl Run {
             Archive::retain(subject.as_mut(), TOPIC, QUEUES)?;
             Archive::retain(subject.as_mut(), ORDERED, ORDERED_QUEUES)?;
         }
+        let retention = match wanted.archive {
+            true => format!(",+reserve.time={RETENTION}"),
+            false => String::new(),
+        };
+        let mut copies = None;
+        if wanted.link_and_quota {
+            copies = Some(Copies::start(subject.as_mut(), ORDERED, ORDERED_QUEUES)?);
+            let quota = format!("updateQuota -s Topic:{TOPIC} --sendMessages {QUOTA}");
+            subject.cluster()?.configure(&quota)?;
+        }
         let liveness = trims
-            .then(|| Liveness::start(subject.as_mut()))
+            .then(|| Liveness::start(subject.as_mut(), wanted.regions))
             .transpose()?;
         let mut ground = FaultInjector::new(subject, network, links, disk_bytes)?;
 
@@ -326,14 +347,22 @@ impl Run {
             .then(|| Pop::start(ground.subject.as_mut(), wanted.length.pop_pace()))
             .transpose()?;
         let lite = (wanted.lite)
-            .then(|| Lite::start(ground.subject.as_mut(), wanted.length.pop_pace()))
+            .then(|| {
+                Lite::start(
+                    ground.subject.as_mut(),
+                    wanted.length.pop_pace(),
+                    &retention,
+                )
+            })
             .transpose()?;
         let health =
             (!wanted.original && !wanted.regions).then(|| Health::start(ground.subject.as_mut()));
         let intruder = wanted
             .secure
             .then(|| Intruder::start(ground.subject.as_mut()));
-        let once = wanted.dedup.then(|| Once::start(ground.subject.as_mut()));
+        let once = wanted
+            .dedup
+            .then(|| Once::start(ground.subject.as_mut(), &retention));
         let tails = [
             Tail::start_through(&members, TOPIC, &[0; QUEUES as usize]),
             Tail::start_through(&members, ORDERED, &[0; ORDERED_QUEUES as usize]),
@@ -354,6 +383,7 @@ impl Run {
             backups: wanted.backups.then(|| Backups::new(&history, trims)),
             archive,
             once: once.transpose()?,
+            copies,
             intruder: intruder.transpose()?,
             clocks: ClockHistory::default(),
             ordered: Ordered::start(&addresses, ORDERED, ORDERED_QUEUES, PACE),
@@ -377,9 +407,10 @@ impl Run {
         }
         let (started, sends) = (Nanos::now(), self.history.len());
         let (mut archive, addresses) = (self.archive.take(), self.ground.subject.addresses());
-        let replay = archive.as_ref().map(|_| {
+        let count = self.tails[0].seen();
+        let replay = (archive.is_some() && Archive::replays(number, count)).then(|| {
             let through = [&addresses[number % MEMBERS..], &addresses].concat();
-            (Tail::start(&through, TOPIC, QUEUES), self.tails[0].seen())
+            Tail::start(&through, TOPIC, QUEUES)
         });
         let tell = |planned: &Planned| {
             say(format!(
@@ -460,8 +491,11 @@ impl Run {
             liveness
                 .check(subject, round)
                 .with_context(|| format!("liveness after round {number}"))?;
+            if let Some(once) = &mut self.once {
+                once.logs.push(liveness.log_range()?);
+            }
         }
-        if let (Some(archive), Some((replay, count))) = (&mut self.archive, replay) {
+        if let (Some(archive), Some(replay)) = (&mut self.archive, replay) {
             let replayed = archive.finish_replay(replay, count);
             self.findings
                 .note(&format!("round {number}, history"), replayed);
@@ -570,6 +604,10 @@ impl Run {
         }
         if let Some(once) = self.once.take() {
             once.finish(self.ground.subject.as_mut(), &mut self.findings)?;
+        }
+        if let Some(copies) = &self.copies {
+            let copied = copies.finish(self.ground.subject.as_mut());
+            self.findings.note("link", copied);
         }
         let trims = self.liveness.is_some() && self.archive.is_none();
         if let Some(liveness) = &mut self.liveness {

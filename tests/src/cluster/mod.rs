@@ -373,6 +373,14 @@ impl Cluster {
         self.members.iter().position(|member| member.port == port)
     }
 
+    /// Runs an `mqadmin` command line on the whole cluster. It is repeated, because a new group
+    /// takes a moment to reach its feature level.
+    pub fn configure(&self, line: &str) -> Result<()> {
+        let words: Vec<&str> = line.split(' ').chain(["-c", "RaftCluster"]).collect();
+        let step = Duration::from_millis(100);
+        wait_ok(line, SERVING_WITHIN, step, || self.admin(&words).map(drop))
+    }
+
     /// Starts a nameserver.
     pub fn start_nameserver(&mut self, index: usize) -> Result<()> {
         let nameserver = &mut self.nameservers[index];

@@ -76,10 +76,11 @@ pub struct Lite {
 
 impl Lite {
     /// Creates the parent and the groups, and starts the clients. `pace` is the pause per send.
-    pub fn start(subject: &mut dyn Subject, pace: Duration) -> Result<Lite> {
+    /// `attributes` are further ones of the parent, each after a comma.
+    pub fn start(subject: &mut dyn Subject, pace: Duration, attributes: &str) -> Result<Lite> {
         let addresses = subject.addresses();
         let leader = &mut Connection::open(&addresses[subject.leader()?])?;
-        lite::create_parent(leader, TOPIC, "")?;
+        lite::create_parent(leader, TOPIC, attributes)?;
         for (group, (_, model)) in GROUPS.into_iter().enumerate() {
             consumer(group, "").create_group(leader, model)?;
         }

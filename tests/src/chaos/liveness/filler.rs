@@ -12,7 +12,9 @@ use crate::wire::Connection;
 pub(super) const TOPIC: &str = "ChaosFiller";
 pub(super) const BODY_BYTES: usize = 256 << 10;
 /// Up to 10 MiB/s: the log turns over during the longest pause, and the paused member is seeded.
-const PACE: Duration = Duration::from_millis(25);
+pub(super) const FAST: Duration = Duration::from_millis(25);
+/// What a standby region can follow on the same machine.
+pub(super) const SLOW: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct Flags {
@@ -28,9 +30,9 @@ pub(super) struct Filler {
 
 impl Filler {
     /// Starts a thread per member, so that a paused member does not stop the traffic.
-    pub(super) fn start(addresses: Vec<String>) -> Filler {
+    pub(super) fn start(addresses: Vec<String>, pace: Duration) -> Filler {
         let flags = Arc::<Flags>::default();
-        let pace = addresses.iter().map(|_| PACE).sum();
+        let pace = addresses.iter().map(|_| pace).sum();
         let spawn = |address: String| {
             let flags = Arc::clone(&flags);
             std::thread::spawn(move || fill(&address, pace, &flags))

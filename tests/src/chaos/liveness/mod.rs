@@ -3,6 +3,7 @@
 
 mod filler;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -90,7 +91,12 @@ impl Open {
 
 impl Liveness {
     /// Sends the pending messages, and fills the disks until the log is trimmed.
-    pub fn start(subject: &mut dyn Subject) -> Result<Liveness> {
+    pub fn start(subject: &mut dyn Subject, has_standby: bool) -> Result<Liveness> {
+        let pace = if has_standby {
+            filler::SLOW
+        } else {
+            filler::FAST
+        };
         for topic in [PROBES, FAR, NEAR, filler::TOPIC] {
             subject.create_topic(topic, 1)?;
         }
@@ -98,7 +104,7 @@ impl Liveness {
         let mut liveness = Liveness {
             far: vec![far_timer(&address)?, far_timer(&address)?],
             open: Open::send(&address)?,
-            filler: Some(Filler::start(subject.addresses())),
+            filler: Some(Filler::start(subject.addresses(), pace)),
             address,
             resolved: 0,
             fired: 0,
@@ -210,6 +216,11 @@ impl Liveness {
         wait_ok("the end of a queue", WITHIN, STEP, || {
             calls::max_offset(&mut Connection::open(&self.address)?, topic, 0)
         })
+    }
+
+    /// The positions at which the log starts and ends.
+    pub fn log_range(&self) -> Result<Range<u64>> {
+        Ok(self.log_position("storeLogStart")?..self.log_end()?)
     }
 
     fn log_bytes(&self) -> Result<u64> {
