@@ -64,7 +64,7 @@ const FINDINGS = [
   ],
   ["{} cannot read {} archived object(s): {}", "{0} 有 {1} 个归档对象无法读取：{2}"],
   [
-    "put the objects back from a copy or an earlier version; or skip their messages with " +
+    "restore the objects from a copy or an earlier version; or skip their messages with " +
       "resetOffsetByTime or purgeTopic -e",
     "从副本或历史版本恢复这些对象；或用 resetOffsetByTime、purgeTopic -e 跳过其中的消息",
   ],
@@ -103,7 +103,8 @@ const FINDINGS = [
     "{0} 已有归档，但成员 {1} 未配置 archiveUrl",
   ],
   [
-    "set archiveUrl there and restart it; to give up the history instead: mqadmin detachArchive",
+    "set archiveUrl there and restart it; to discard the history instead: mqadmin " +
+      "detachArchive",
     "为其配置 archiveUrl 并重启；如要放弃历史消息：mqadmin detachArchive",
   ],
   [
@@ -111,8 +112,8 @@ const FINDINGS = [
     "{0} 的成员 {1} 无法使用归档：{2}",
   ],
   [
-    "check the bucket, and the member's archive keys; if the archive is lost for good: mqadmin " +
-      "detachArchive",
+    "check the bucket, and the member's archive keys; if the archive is permanently lost: " +
+      "mqadmin detachArchive",
     "检查存储桶和该成员的归档配置；如归档已永久丢失：mqadmin detachArchive",
   ],
   [
@@ -212,49 +213,50 @@ const FINDINGS = [
       "the disks",
     "新消息会被拒绝：等待投递、撤回定时消息、结束事务，或扩容磁盘",
   ],
-  ["the nameserver knows no broker", "NameServer 上没有任何 Broker"],
+  ["no broker is registered at the nameserver", "NameServer 上没有任何 Broker"],
   [
-    "start the brokers with this nameserver in namesrvAddr; if they run, their logs say whom " +
-      "they register with",
+    "start the brokers with this nameserver in namesrvAddr; if they run, their logs show " +
+      "where they register",
     "在 namesrvAddr 中配置此 NameServer 并启动 Broker；如已运行，请查看其日志",
   ],
   ["unreadable security status: {}", "无法解析安全状态：{0}"],
   ["use the mqadmin of the server's version", "请使用与服务端版本一致的 mqadmin"],
   ["cannot check {}: {}", "无法检查 {0}：{1}"],
-  ["nameserver {} does not answer: {}", "NameServer {0} 无响应：{1}"],
+  ["nameserver {} does not respond: {}", "NameServer {0} 无响应：{1}"],
   [
-    "start it, or take it out of namesrvAddr and NAMESRV_ADDR: clients ask it in their turn, " +
-      "and wait",
+    "start it, or remove it from namesrvAddr and NAMESRV_ADDR: clients that try it wait for a " +
+      "timeout",
     "启动它，或将其从 namesrvAddr 和 NAMESRV_ADDR 中移除，否则客户端会等待它",
   ],
-  ["no member of broker group {} answers", "Broker 组 {0} 的所有成员均无响应"],
-  ["start its members; their logs say why they ended", "启动其成员；退出原因见日志"],
+  ["no member of broker group {} responds", "Broker 组 {0} 的所有成员均无响应"],
+  ["start its members; their logs show why they exited", "启动其成员；退出原因见日志"],
   ["the disk of {} at {} is {} % full", "{0}（{1}）的磁盘已使用 {2}%"],
   [
-    "make room, add disk, or keep messages for a shorter time: fileReservedTime",
+    "free space, enlarge the disk, or lower fileReservedTime",
     "释放空间、扩容磁盘，或缩短 fileReservedTime",
   ],
   ["the members of {} differ in {}: {}", "{0} 各成员的 {1} 不一致：{2}"],
   [
-    "{}, or if it cannot change at run time, set it in every member's conf and start them again" +
-      " one by one",
+    "{}, or if it cannot change at run time, set it in every member's config file and restart " +
+      "them one by one",
     "{0}；如不能在运行时修改，请修改各成员的配置文件并逐个重启",
   ],
-  ["the members of {} are of different versions: {}", "{0} 各成员的版本不一致：{1}"],
+  ["the members of {} run different versions: {}", "{0} 各成员的版本不一致：{1}"],
   [
     "finish the upgrade: features of the new version wait for the last member",
     "请完成升级：所有成员升级后新功能才会启用",
   ],
   [
-    "broker group {} has no leader, and takes no messages",
+    "broker group {} has no leader, so it rejects sends",
     "Broker 组 {0} 没有 Leader，无法接收消息",
   ],
   [
-    "start its members until more than half of the {} that vote run, and see each other's ports",
+    "start its members until a majority of the {} voters run and can reach each other's Raft " +
+      "ports",
     "启动成员，使 {0} 个投票成员中过半数运行且端口互通",
   ],
   [
-    "broker group {} has {} member(s) that vote: it does not outlive one of them",
+    "broker group {} has {} voter(s), so it cannot tolerate the failure of one",
     "Broker 组 {0} 只有 {1} 个投票成员，无法容忍任何成员故障",
   ],
   [
@@ -262,42 +264,42 @@ const FINDINGS = [
     "以 raftJoin=true 启动新成员，再执行 mqadmin addMember 和 promoteMember",
   ],
   [
-    "member {} of {} has a loopback address, and others have not: members on other machines do " +
-      "not find it there",
+    "member {} of {} has a loopback address, unlike others: members on other hosts cannot " +
+      "reach it",
     "{1} 的成员 {0} 使用回环地址，其他机器上的成员无法访问它",
   ],
   [
-    "tell the group the address at which other machines reach it: {}",
+    "set an address that other hosts can reach: {}",
     "设置其他机器可访问的地址：{0}",
   ],
-  ["member {} of {} does not answer", "{1} 的成员 {0} 无响应"],
+  ["member {} of {} does not respond", "{1} 的成员 {0} 无响应"],
   [
-    "start it; if its machine is gone for good: mqadmin removeMember",
+    "start it; if its host is permanently lost: mqadmin removeMember",
     "启动它；如机器已永久丢失：mqadmin removeMember",
   ],
   [
-    "start it; if its machine is gone for good: mqadmin replaceMember",
+    "start it; if its host is permanently lost: mqadmin replaceMember",
     "启动它；如机器已永久丢失：mqadmin replaceMember",
   ],
   [
-    "member {} of {} catches up and does not vote yet",
+    "member {} of {} is catching up and does not vote yet",
     "{1} 的成员 {0} 正在追赶日志，暂不参与投票",
   ],
   [
-    "wait; mqadmin memberStatus shows how far it is",
+    "wait; mqadmin memberStatus shows its progress",
     "请等待；mqadmin memberStatus 可查看进度",
   ],
   ["member {} of {} is {} entries behind", "{1} 的成员 {0} 落后 {2} 条日志"],
   [
-    "see whether its disk or network is slower than those of the others",
+    "check whether its disk or network is slower than those of the others",
     "检查其磁盘或网络是否比其他成员慢",
   ],
   [
-    "{} messages of {} wait for consumer group {}, of which no member is connected",
+    "{} messages of {} wait for consumer group {}, which has no connected consumer",
     "{1} 有 {0} 条消息等待消费组 {2}，但该组没有在线的消费者",
   ],
   [
-    "start its consumers, or if it is not needed any more: mqadmin deleteSubGroup",
+    "start its consumers, or if it is no longer needed: mqadmin deleteSubGroup",
     "启动其消费者；如已不再需要：mqadmin deleteSubGroup",
   ],
   [
@@ -325,8 +327,8 @@ const FINDINGS = [
     "修正日志中列出的客户端，然后移除 accessAuditOnly 并重启",
   ],
   [
-    "{}: the Raft port does not require TLS (raftTlsMode={}), so whoever reaches it bypasses " +
-      "access control",
+    "{}: the Raft port does not require TLS (raftTlsMode={}), so anyone who reaches it " +
+      "bypasses access control",
     "{0}：Raft 端口未强制 TLS（raftTlsMode={1}），可借此绕过访问控制",
   ],
   [
@@ -349,7 +351,7 @@ const FINDINGS = [
     "move these clients to TLS, then set tls.server.mode=enforcing",
     "让这些客户端改用 TLS，然后设置 tls.server.mode=enforcing",
   ],
-  ["{}: every valid user may do everything", "{0}：任何有效用户都拥有全部权限"],
+  ["{}: every authenticated user has all permissions", "{0}：任何有效用户都拥有全部权限"],
   [
     "create policies with mqadmin createAcl, then set authorizationEnabled=true",
     "用 mqadmin createAcl 创建策略，然后设置 authorizationEnabled=true",
@@ -445,7 +447,7 @@ const FINDINGS = [
     "Broker 组 {0} 与 {1} 有 {2} 项不同：{3}",
   ],
   [
-    "check {} --dry-run, and run it from the group that is right",
+    "check {} --dry-run, and run it from the group with the correct settings",
     "先查看 {0} --dry-run，再以正确的组为源执行",
   ],
 ];

@@ -308,7 +308,10 @@ fn refusals(cluster: &Cluster) -> Result<()> {
             "its members are n0, n1, n2",
         ),
         (["addMember", "-i", "n0", "-a", free], "the id n0 is in use"),
-        (["addMember", "-i", "n7", "-a", "nowhere"], "not a valid address"),
+        (
+            ["addMember", "-i", "n7", "-a", "nowhere"],
+            "not a valid address",
+        ),
         (["addMember", "-i", "n7", "-a", free], "n7 does not respond"),
         (["transferLeader", "-i", "n7", "", ""], "n7 is not a voter"),
     ] {

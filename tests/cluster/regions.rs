@@ -178,7 +178,7 @@ fn a_takeover_keeps_timers_and_transactions_and_an_unforked_site_rejoins() -> Re
             said.matches("absent after a takeover").count() == 3,
             "{said}"
         );
-        ensure!(!said.contains("gone for good"), "{said}");
+        ensure!(!said.contains("permanently lost"), "{said}");
         Ok(())
     })?;
     ensure!((3..6).all(|member| cluster.said(member, "takeover separates") == 0));

@@ -57,7 +57,7 @@ def checks(quick: bool) -> list[Job]:
     """Jobs that do not depend on timing."""
     python = [sys.executable, "-B", "-m"]
     targets = ["--lib", "--bins", "--tests", "--examples"]
-    runner = [*python, "unittest", "-v", "tests.runner.test_runner"]
+    runner = [*python, "unittest", "-v", "tests.runner.test_runner", "tests.figures.test_figures"]
     manual = [*python, "unittest", "-v", "tests.runner.test_manual"]
     doc = _cargo("doc", "--no-deps", "--lib", "--keep-going", quick=True)
     api = shlex.join([*python, "tests.runner.api"])
