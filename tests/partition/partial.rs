@@ -166,7 +166,12 @@ fn hung_disks() -> Result<()> {
     for member in 0..3 {
         page(member, "/availz", 200)?;
     }
-    wait_named(&cluster, 0, "commit", "is the leader and has committed nothing")?;
+    wait_named(
+        &cluster,
+        0,
+        "commit",
+        "is the leader and has committed nothing",
+    )?;
     wait_named(&cluster, 1, "disk", "its disk has not finished a flush")?;
     for member in [1, 2] {
         cluster.set_flush(member, Flush::Well)?;
