@@ -181,6 +181,10 @@ fn main() -> Result<()> {
         }
     }
     println!("{text}");
+    if let Some(directory) = matches.get_one::<PathBuf>("out") {
+        std::fs::create_dir_all(directory).context("create the directory of --out")?;
+        std::fs::write(directory.join("bench.md"), text).context("write the table")?;
+    }
     Ok(())
 }
 
@@ -297,6 +301,7 @@ fn command() -> Command {
             "earlier",
             "mqbroker, mqnamesrv and mqadmin of another version",
         ))
+        .arg(folder("out", "A directory for the table"))
         .subcommand(echo::command())
 }
 
