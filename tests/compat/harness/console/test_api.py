@@ -114,7 +114,8 @@ def dead_letters(scene):
         results = scene.api.post("dead-letters/resend", group="g", messages=messages)["results"]
         return json.dumps([result["error"] for result in results])
 
-    expected = f'[null, "the message is not a dead letter of g", "{GROUP} has no message at position 1"]'
+    missing = f"{GROUP} has no message at position 1"
+    expected = json.dumps([None, "the message is not a dead letter of g", missing])
     check((got := errors()) == expected, got)
     scene.add_group("g", retryQueueNums=0)
     check((got := errors()).count("retryQueueNums is 0") == 3, got)
