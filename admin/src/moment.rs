@@ -60,7 +60,7 @@ fn civil(text: &str) -> Option<DateTime> {
     if date.split('-').count() != 3 || parts.len() > 7 {
         return None;
     }
-    let (mut civil, count) = ([0_u16; 7], parts.len());
+    let (mut civil, count) = ([0_u32; 7], parts.len());
     for (place, part) in civil.iter_mut().zip(parts) {
         // `parse` alone would take a sign.
         *place = part.parse().ok().filter(|_| !part.starts_with('+'))?;
@@ -73,7 +73,7 @@ fn civil(text: &str) -> Option<DateTime> {
         civil[6] = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
     }
     let [year, month, day, hour, minute, second, milli] = civil;
-    let small = |part: u16| i8::try_from(part).ok();
+    let small = |part: u32| i8::try_from(part).ok();
     DateTime::new(
         year.try_into().ok()?,
         small(month)?,
@@ -81,7 +81,7 @@ fn civil(text: &str) -> Option<DateTime> {
         small(hour)?,
         small(minute)?,
         small(second)?,
-        i32::from(milli).checked_mul(1_000_000)?,
+        i32::try_from(milli).ok()?.checked_mul(1_000_000)?,
     )
     .ok()
 }

@@ -227,7 +227,7 @@ async fn a_broker_is_asked_by_its_address_without_nameservers() {
     let status = format!("brokerStatus -b {}", tools.address);
     assert!(tools.run(&status).await.is_ok());
     let refused = tools.run("topicList").await.unwrap_err();
-    assert!(refused.contains("no nameserver address"), "{refused}");
+    assert!(refused.contains("no name server address"), "{refused}");
 }
 
 #[tokio::test]

@@ -346,7 +346,7 @@ fn a_link_keeps_its_groups_and_what_a_change_does_not_name() {
     let error = |old, change, own| updated(old, change, own).unwrap_err();
     assert!(error(named("east"), pause, "a").contains("source nameservers, not 0"));
     assert!(error(named("a b"), change.clone(), "a").contains("\"a b\""));
-    assert!(error(named("east"), change.clone(), "c").contains("is for a, b"));
+    assert!(error(named("east"), change.clone(), "c").contains("groups a, b"));
     let source = Some(list("http://ns:9876"));
     assert!(error(link.clone(), LinkChange { source, ..change }, "a").contains("HOST:PORT"));
 

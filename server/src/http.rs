@@ -288,7 +288,7 @@ mod tests {
                 "405",
                 "GET and HEAD\n",
             ),
-            (&ready, "GET / HTTP/1.1\r\n\r\n", "404", "and /readyz\n"),
+            (&ready, "GET / HTTP/1.1\r\n\r\n", "404", "or /readyz\n"),
             (
                 &ready,
                 "GET /availz?x=1&group=a HTTP/1.1\r\n\r\n",

@@ -170,7 +170,7 @@ fn hung_disks() -> Result<()> {
         &cluster,
         0,
         "commit",
-        "is the leader and has committed nothing",
+        "it is the leader and has committed nothing",
     )?;
     wait_named(&cluster, 1, "disk", "its disk has not finished a flush")?;
     for member in [1, 2] {

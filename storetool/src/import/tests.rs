@@ -741,7 +741,7 @@ fn a_target_in_use_is_refused_first() {
     std::fs::write(java.target().join("anything"), "x").unwrap();
     for options in ["", "--dry-run"] {
         let text = error(&java, options);
-        assert!(text.contains("it has anything in it"), "{text}");
+        assert!(text.contains("it contains anything"), "{text}");
     }
     let left = std::fs::read_dir(java.target()).unwrap();
     assert_eq!(left.count(), 1);

@@ -43,7 +43,7 @@ fn plain_file_makes_a_group_of_one_and_says_so() {
     for part in [
         "single-member group",
         "namesrvAddr is not set",
-        "acknowledged before it is on the disk",
+        "acknowledged before it is flushed",
     ] {
         assert!(text.contains(part), "{part} in {text}");
     }
