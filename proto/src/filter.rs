@@ -10,7 +10,8 @@ use crate::message::tags_code;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum FilterError {
     /// Separators without any tag.
-    #[error("the subscription has no tag")]
+    // The gRPC listener matches "names no tag", also in a response of an earlier version.
+    #[error("the subscription names no tag")]
     NoTags,
 }
 
