@@ -108,7 +108,7 @@ def own_commands(ours: Tool) -> None:
     wait_until(lambda: re.search(r"(?m)^agents .* 9$", ours("consumerProgress")), 30, "its lag")
     for queues, warns in (("8", False), ("4", True)):
         printed = ours("updateTopic", "-c", CLUSTER, "-t", "chats", "-w", queues)
-        check(("move lite topics" in printed) == warns, f"with {queues} queues:\n{printed}")
+        check(("moves lite topics" in printed) == warns, f"with {queues} queues:\n{printed}")
 
 
 def scrape(cluster: OurCluster) -> str:

@@ -185,7 +185,7 @@ def consumers(browser, scene, consumer):
     browser.press("Reset offsets")
     browser.fill({"Reset to": "The end: skip the backlog"})
     browser.press("Preview")
-    browser.page.locator("dialog .stats div", has_text="skipped").get_by_text("65").wait_for()
+    browser.page.locator("dialog .stats div", has_text="to skip").get_by_text("65").wait_for()
     browser.shot("reset")
     check(lag("audit") == 65, "the preview has moved an offset")
     # It arrives after the preview, so the reset must not skip it.
