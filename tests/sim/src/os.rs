@@ -37,6 +37,7 @@ thread_local! {
     static SKEW: Cell<i64> = const { Cell::new(0) };
     static NODE: Cell<usize> = const { Cell::new(usize::MAX) };
     static ENTROPY: Cell<u64> = const { Cell::new(0) };
+    static IDS: Cell<u64> = const { Cell::new(0) };
     static IDLE: Cell<Option<Option<Nanos>>> = const { Cell::new(None) };
     static ROUNDS: Cell<u64> = const { Cell::new(0) };
     static DRIVER: RefCell<Option<Waker>> = const { RefCell::new(None) };
@@ -45,6 +46,7 @@ thread_local! {
 /// Makes this thread the simulation's.
 pub fn simulate(entropy: u64) {
     ENTROPY.set(entropy);
+    IDS.set(!entropy);
     SIMULATED.set(true);
 }
 
@@ -156,12 +158,19 @@ pub unsafe extern "C" fn getrandom(out: *mut c_void, size: size_t, flags: c_uint
         // SAFETY: the caller's arguments, unchanged.
         return unsafe { libc::syscall(libc::SYS_getrandom, out, size, flags) } as ssize_t;
     }
-    let mut random = Random::new(ENTROPY.get());
+    // IDs have their own stream. Otherwise each new use of one would change the seed of the
+    // election timeouts, and with it what the tests' seeds reproduce.
+    let stream = if size == size_of::<u64>() {
+        &IDS
+    } else {
+        &ENTROPY
+    };
+    let mut random = Random::new(stream.get());
     for at in 0..size {
         // SAFETY: the caller gives `size` bytes.
         unsafe { out.cast::<u8>().add(at).write(random.next() as u8) };
     }
-    ENTROPY.set(random.next());
+    stream.set(random.next());
     size as ssize_t
 }
 

@@ -3,9 +3,15 @@
 use std::process::Command;
 
 /// Runs seeds until one names a broken invariant, not just a member that does not come up. Most
-/// seeds show a flaw.
+/// seeds show a flaw. Two flaws show in about one seed of 100, so their search begins at a known
+/// one; any change of the members' messages can move it.
 fn breaks(flaw: &str, invariants: &[&str]) {
-    let noticed = (0..40).any(|seed| {
+    let mut seeds = match flaw {
+        "dedup-any-term" => 116..500,
+        "no-generations" => 65..500,
+        _ => 0..40,
+    };
+    let noticed = seeds.any(|seed| {
         // A range, so that the driver of many seeds has to report the failure too.
         let output = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"))
             .args([&format!("{seed}..{}", seed + 1), "--flaw", flaw])
