@@ -7,7 +7,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 set -euo pipefail
 
-[ $# = 3 ] || die "usage: rocksdb.sh VERSION FOLDER -O2|-O0"
+[ $# = 3 ] || die "usage: rocksdb.sh VERSION DIRECTORY -O2|-O0"
 VERSION="$1" FOLDER="$2" LEVEL="$3"
 # With more files in a unit a compiler needs more than 1.5 GB of memory.
 FILES_PER_UNIT=14
