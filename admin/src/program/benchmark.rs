@@ -1,5 +1,5 @@
-//! `benchmark producer`: sends as fast as it can and prints what it measured, with the main options and
-//! the output lines of RocketMQ's benchmark.
+//! `benchmark producer`: sends as fast as it can and prints what it measured, with the main options
+//! and the output lines of RocketMQ's benchmark.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -159,8 +159,8 @@ struct Totals {
     last_failure: Mutex<Option<Error>>,
 }
 
-/// How long sends took, in microseconds: 16 steps per power of two, so that a percentile is at most 7 %
-/// too high, up to a bit over a minute.
+/// How long sends took, in microseconds: 16 steps per power of two, so that a percentile is at most
+/// 7 % too high, up to a bit over a minute.
 struct Histogram {
     buckets: Vec<AtomicU64>,
 }
