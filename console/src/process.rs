@@ -30,7 +30,9 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-fn command() -> Command {
+/// The command line, also for shell completion.
+#[must_use]
+pub fn command() -> Command {
     let option = |long: &'static str, value: &'static str, help: &'static str| {
         Arg::new(long).long(long).value_name(value).help(help)
     };

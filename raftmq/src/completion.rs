@@ -42,6 +42,10 @@ fn with_options(raftmq: Command) -> Command {
             .num_args(0..)
             .value_hint(ValueHint::AnyPath)
     };
+    let (console, storetool) = (
+        raftmq_console::process::command(),
+        raftmq_storetool::command(),
+    );
     raftmq
         .disable_help_subcommand(true)
         .mut_subcommand("try", local::describe)
@@ -50,7 +54,10 @@ fn with_options(raftmq: Command) -> Command {
         .mut_subcommand("benchmark", |it| it.subcommand(producer))
         .mut_subcommand("broker", |it| it.arg(files()))
         .mut_subcommand("nameserver", |it| it.arg(files()))
-        .mut_subcommand("storetool", |it| it.arg(files()))
+        .mut_subcommand("console", |it| it.args(console.get_arguments()))
+        .mut_subcommand("storetool", |it| {
+            it.subcommands(storetool.get_subcommands())
+        })
 }
 
 fn subcommand(name: &'static str, options: &[Opt]) -> Command {

@@ -216,6 +216,8 @@ fn bash_completes_actions_and_options() {
         ("raftmq try restart na", "namesrv"),
         ("raftmq admin topicStatus --to", "--topic"),
         ("raftmq benchmark producer --dur", "--duration"),
+        ("raftmq storetool du", "dump"),
+        ("raftmq console --po", "--port"),
     ] {
         let script = r#"source <("$0" completion bash); COMP_WORDS=($1)
             COMP_CWORD=$((${#COMP_WORDS[@]} - 1))

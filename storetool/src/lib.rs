@@ -208,7 +208,9 @@ fn file_and_byte(path: &Path, offset: Option<u64>) -> String {
     }
 }
 
-fn command() -> Command {
+/// The command line, also for shell completion.
+#[must_use]
+pub fn command() -> Command {
     let json = Arg::new("json")
         .long("json")
         .action(ArgAction::SetTrue)
