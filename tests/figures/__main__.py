@@ -32,7 +32,7 @@ def parse() -> argparse.Namespace:
     add("--bench", type=given_file, metavar="BINARY", help="use this bench instead of building it")
     add("--resume", action=flag, help="keep the complete stages of the same binary")
     add("--stages", nargs="+", choices=NAMES, help="repeat these stages, and keep the others")
-    add("--minutes", type=float, default=22, help="the most time to measure for (default: 22)")
+    add("--minutes", type=float, default=30, help="the most time to measure for (default: 30)")
     add("--render", action=flag, help="only write the pages from the saved results")
     add("--short", action=flag, help="a smoke test, which writes to copies of the pages")
     return parser.parse_args()
