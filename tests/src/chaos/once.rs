@@ -68,9 +68,14 @@ impl Once {
         })
     }
 
+    /// Has the producers stop after their current send.
+    pub fn stop(&self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+
     /// Stops the producers, and compares their acknowledgements with what is stored.
     pub fn finish(mut self, subject: &mut dyn Subject, findings: &mut Findings) -> Result<()> {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop();
         for (topic, producer) in std::mem::take(&mut self.producers) {
             let acks = producer.join().ok().context("the producer panicked")?;
             let leader = &subject.addresses()[subject.leader()?];
@@ -93,7 +98,7 @@ impl Once {
 
 impl Drop for Once {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop();
     }
 }
 

@@ -58,6 +58,11 @@ fn target(round: usize) -> &'static str {
     ["east", "west"][round % 2]
 }
 
+/// A member of the region that has the voters after a round's switchover.
+pub fn voter(round: usize) -> usize {
+    round % 2 * MEMBERS / 2
+}
+
 fn call(subject: &dyn Subject, request: &Request) -> Result<Value> {
     let response = calls::call(&mut Connection::open(&subject.addresses()[0])?, request)?;
     Ok(serde_json::from_slice(&response.body)?)

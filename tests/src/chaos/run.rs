@@ -452,6 +452,11 @@ impl Run {
         self.wait_members(number)?;
         if self.has_regions {
             regions::wait_switched(self.ground.subject.as_ref(), number)?;
+            if let Some(liveness) = &mut self.liveness {
+                liveness
+                    .address
+                    .clone_from(&addresses[regions::voter(number)]);
+            }
         }
         self.ground.recovered();
         let waited = self
@@ -602,7 +607,12 @@ impl Run {
         if let Some(lite) = self.lite.take() {
             lite.finish(&self.clocks, &mut self.findings);
         }
-        if let Some(once) = self.once.take() {
+        if let Some(mut once) = self.once.take() {
+            once.stop();
+            if let Some(liveness) = &self.liveness {
+                // For the sends since the last round.
+                once.logs.push(liveness.log_range()?.start..u64::MAX);
+            }
             once.finish(self.ground.subject.as_mut(), &mut self.findings)?;
         }
         if let Some(copies) = &self.copies {

@@ -56,7 +56,8 @@ pub fn options(options: Options) -> Options {
 
 /// The pending messages of a run, and the traffic that pushes them out of the log.
 pub struct Liveness {
-    address: String,
+    /// The member that the probes use. It must not be a standby, which gets no transaction checks.
+    pub address: String,
     filler: Option<Filler>,
     /// Timers that stay pending until the end of the run.
     far: Vec<Pending>,
