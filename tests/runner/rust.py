@@ -13,6 +13,8 @@ from .paths import PROJECT
 ALONE = 1_000
 # Tests that saturate the CPU or the disk, and would make others miss their deadlines.
 SLOTS = {
+    # A switchover waits while round trips are slow, as they are on a busy machine.
+    r"tests/chaos regions": ALONE,
     r"tests/cluster calm::": ALONE,
     r"tests/cluster preloaded::": ALONE,
 }
