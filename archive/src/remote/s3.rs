@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::list::{PaginatedListOptions as Cursor, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
     Certificate, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
@@ -144,6 +145,38 @@ impl S3 {
         }
     }
 
+    /// One page of a listing, and where the next begins.
+    ///
+    /// That is after the last key, because the continuation tokens of SeaweedFS 4.09 end a listing
+    /// after its first page without an error. A restore would then miss the newest messages.
+    async fn page(&self, directory: &str, at: Cursor) -> Result<(Vec<Listed>, Option<Cursor>)> {
+        let prefix = format!("{}/", self.path(directory));
+        let request = self.client.list_paginated(Some(&prefix), at.clone());
+        let failed = |failure: Failure| failure.about(directory, &self.server);
+        let page = within(SERVER_WORK_MAX, request).await.map_err(failed)?;
+        let objects = page.result.objects;
+        let last = objects.last().map(|it| it.location.to_string());
+        let next = page.page_token.map(|token| Cursor {
+            // A page may be empty, for example if it has only deleted versions.
+            page_token: last.is_none().then_some(token),
+            offset: last.or_else(|| at.offset.clone()),
+            ..Cursor::default()
+        });
+        if let Some(next) = &next
+            && (&next.offset, &next.page_token) == (&at.offset, &at.page_token)
+        {
+            let why = "the server repeats a page of the listing; it must support start-after";
+            return Err(failed(Failure::Other(why.to_owned())));
+        }
+        let listed = objects.iter().filter_map(|it| {
+            Some(Listed {
+                name: self.name(&it.location)?.to_owned(),
+                bytes: it.size,
+            })
+        });
+        Ok((listed.collect(), next))
+    }
+
     /// Returns one part more than there are `cuts`, which are ascending offsets in the object.
     async fn download(
         &self,
@@ -234,21 +267,15 @@ impl Objects for S3 {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxStream<'a, Result<Listed>> {
-        let objects = self.client.list(Some(&self.path(directory)));
-        let next = move |mut objects: BoxStream<'static, _>| async move {
-            loop {
-                let next = within(SERVER_WORK_MAX, async { objects.next().await.transpose() });
-                let next = next.await.map_err(|it| it.about(directory, &self.server))?;
-                let Some(object_store::ObjectMeta { location, size, .. }) = next else {
-                    return Ok(None);
-                };
-                if let Some(name) = self.name(&location) {
-                    let name = name.to_owned();
-                    return Ok(Some((Listed { name, bytes: size }, objects)));
-                }
+        let next = move |cursor| async move {
+            match cursor {
+                Some(cursor) => self.page(directory, cursor).await.map(Some),
+                None => Ok(None),
             }
         };
-        stream::try_unfold(objects, next).boxed()
+        let pages = stream::try_unfold(Some(Cursor::default()), next);
+        let objects = pages.map_ok(|page| stream::iter(page).map(Ok));
+        objects.try_flatten().boxed()
     }
 
     fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>> {

@@ -164,3 +164,28 @@ async fn adjacent_parts_take_one_request() {
     let short = bucket.get_parts("id/x", &[2, 3, 6, 8]).await;
     assert!(matches!(short, Err(Error::Corrupt { .. })), "{short:?}");
 }
+
+fn page(keys: &[&str], has_more: bool) -> String {
+    let object = |key| {
+        format!(
+            "<Contents><Key>p/id/{key}</Key><Size>1</Size>\
+             <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        )
+    };
+    let mut content: String = keys.iter().map(object).collect();
+    if has_more {
+        content += "<NextContinuationToken>token</NextContinuationToken>";
+    }
+    let body = format!("<ListBucketResult>{content}</ListBucketResult>");
+    response(200, body.len(), &body)
+}
+
+#[tokio::test]
+async fn a_listing_passes_an_empty_page_and_rejects_a_repeated_one() {
+    let first = page(&["a", "b"], true);
+    let bucket = scripted(vec![first.clone(), page(&[], true), page(&["c"], false)]).await;
+    assert_eq!(names(&bucket, "id").await, ["id/a", "id/b", "id/c"]);
+    let bucket = scripted(vec![first; 2]).await;
+    let repeated = bucket.list("id").try_collect::<Vec<_>>().await;
+    assert!(repeated.unwrap_err().to_string().contains("start-after"));
+}

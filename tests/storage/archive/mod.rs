@@ -2,6 +2,7 @@
 
 mod leaders;
 mod ledger;
+mod listings;
 mod outage;
 mod reads;
 mod retention;
@@ -23,6 +24,7 @@ const ALL: &[(&str, Case, bool)] = &[
     ("archive::retention", retention::by_topic, false),
     ("archive::downloads", reads::downloads, false),
     ("archive::bad_objects", reads::bad_objects, false),
+    ("archive::long_listings", listings::beyond_a_page, false),
     ("archive::killed_leaders", leaders::killed, false),
     ("archive::misconfigured", leaders::misconfigured, false),
     ("archive::handover", leaders::handover, false),
