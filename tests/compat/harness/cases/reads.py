@@ -73,10 +73,20 @@ def consume_without_leader(cluster: OurCluster, jars, folder, name: str, poll: i
         consumer.wait_for(*all_of([record["body"] for record in sent], 60))
         check(consumer.finish() == 0, f"the consumer did not end cleanly (log: {consumer.log})")
         got = consumer.of("got")
-        # A client that gives up its queues in a rebalance repeats what it had not committed.
-        if name == "leader" and any(not record["ids"] for record in consumer.of("queues")):
+        if forced_rebalance(cluster):
+            # The client releases its queues, and then repeats what it had not committed.
+            print("      reads/no-leader: the new leader forced a rebalance", flush=True)
             got = list({record["offsetId"]: record for record in got}.values())
+        else:
+            is_kept = all(record["ids"] for record in consumer.of("queues"))
+            check(is_kept, f"the consumer released its queues by itself (log: {consumer.log})")
         exactly_once(sent, got)
+
+
+def forced_rebalance(cluster: OurCluster) -> bool:
+    """Whether a leader made the consumer rebalance, because it saw no pulls after its election."""
+    logs = [file for file in (cluster.folder / "logs").rglob("*") if file.is_file()]
+    return any(b"rebalanced consumers whose pulls were lost" in log.read_bytes() for log in logs)
 
 
 @plain_case("reads/remembered", JAVA, shared=False, only="ours", is_long=True, alone=True)
