@@ -182,7 +182,7 @@ impl Drop for Background {
 #[test]
 fn a_lone_binary_manages_a_cluster_in_the_background() {
     let cluster = Background(tempfile::tempdir().unwrap());
-    let port = port_base(22_000..22_900).unwrap();
+    let port = port_base(22_000..22_420).unwrap();
     let start = format!("start --port-base {port} --set shutdownForwardMs=0");
     cluster.expect(&start, "serving after");
     // mqshutdown finds servers by this name.
@@ -205,6 +205,22 @@ fn a_lone_binary_manages_a_cluster_in_the_background() {
     assert!(!stopped.contains("kill -9"), "{stopped}");
     let (is_success, status) = cluster.run("status");
     assert!(!is_success && !status.contains("pid"), "{status}");
+}
+
+#[test]
+fn a_start_names_the_member_whose_port_is_in_use() {
+    let cluster = Background(tempfile::tempdir().unwrap());
+    let port = port_base(22_480..22_900).unwrap();
+    let start = format!("start --port-base {port} --set shutdownForwardMs=0");
+    // n1's Raft port. A new group needs every member, so n0 does not boot either.
+    let taken = TcpListener::bind(("127.0.0.1", port + 42)).unwrap();
+    let (is_success, text) = cluster.run(&start);
+    assert!(!is_success && text.contains("n1 did not start"), "{text}");
+    let cause = format!("cannot listen on 0.0.0.0:{}", port + 42);
+    assert!(text.contains(&cause), "{text}");
+
+    drop(taken);
+    cluster.expect(&start, "serving after");
 }
 
 #[test]

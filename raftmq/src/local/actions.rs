@@ -37,7 +37,7 @@ pub(super) fn run(cluster: &Cluster, action: Action, target: Option<&str>) -> Re
         Action::Restart => {
             let server = resolve(cluster, "restart", target)?;
             servers::stop(cluster, &[server], STOP_LIMIT);
-            servers::wait_booted(cluster, server, servers::start(cluster, server)?)
+            servers::wait_booted(cluster, &[(server, servers::start(cluster, server)?)])
         }
         Action::CutRegions | Action::RestoreRegions => {
             ensure!(

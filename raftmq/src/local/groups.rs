@@ -85,19 +85,14 @@ pub(super) fn start(cluster: &Cluster) -> Result<Vec<(Server, Process)>> {
     for server in layout.servers() {
         let process = servers::start(cluster, server)?;
         if server == Server::Namesrv {
-            servers::wait_booted(cluster, server, process)?;
+            servers::wait_booted(cluster, &[(server, process)])?;
         }
         started.push((server, process));
     }
     let wait_for_region = |region| {
-        started
-            .iter()
-            .try_for_each(|&(server, process)| match server {
-                Server::Broker(member) if member / MEMBERS == region => {
-                    servers::wait_booted(cluster, server, process)
-                }
-                _ => Ok(()),
-            })
+        let mut members = started.clone();
+        members.retain(|(it, _)| matches!(it, Server::Broker(id) if id / MEMBERS == region));
+        servers::wait_booted(cluster, &members)
     };
     wait_for_region(0)?;
     for group in layout.groups() {

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use raftmq_client::local_time::{LocalTime, now_ms};
 use rustix::process::Signal;
 
@@ -83,33 +83,49 @@ pub(super) fn start(cluster: &Cluster, server: Server) -> Result<Process> {
     Ok(process)
 }
 
-pub(super) fn wait_booted(cluster: &Cluster, server: Server, process: Process) -> Result<()> {
-    let layout = &cluster.layout;
-    let path = layout.output(server);
-    let output = || String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned();
-    let (shown, members) = (path.display(), layout.configs(server).len());
+/// Watches the servers together: if one exits, the others may wait for it and never boot.
+pub(super) fn wait_booted(cluster: &Cluster, servers: &[(Server, Process)]) -> Result<()> {
+    let mut waiting = servers.to_vec();
     let outcome = poll(BOOT_LIMIT, || {
-        // Each member of the process prints this once.
-        if output().matches("boot success").count() >= members {
-            Some(Ok(()))
-        } else if layout.has_standby() && is_fenced(cluster, server).unwrap_or(false) {
-            say(&format!("{server} is fenced; see docs/regions.md"));
-            Some(Ok(()))
-        } else if process.has_exited() {
-            let output = output();
-            let lines = Vec::from_iter(output.lines());
-            eprintln!("{}", lines[lines.len().saturating_sub(20)..].join("\n"));
-            Some(Err(anyhow!(
-                "{server} did not start; its output is in {shown}"
-            )))
-        } else {
-            None
+        waiting.retain(|(server, _)| !has_booted(cluster, *server));
+        match waiting.iter().find(|(_, process)| process.has_exited()) {
+            Some((server, _)) => Some(Err(*server)),
+            None => waiting.is_empty().then_some(Ok(())),
         }
     });
-    let seconds = BOOT_LIMIT.as_secs();
-    outcome.unwrap_or_else(|| {
-        bail!("{server} has not booted within {seconds} s; its output is in {shown}")
-    })
+    let (server, problem) = match outcome {
+        Some(Ok(())) => return Ok(()),
+        Some(Err(server)) => {
+            let output = output(cluster, server);
+            let lines = Vec::from_iter(output.lines());
+            eprintln!("{}", lines[lines.len().saturating_sub(20)..].join("\n"));
+            (server, "did not start".to_owned())
+        }
+        None => {
+            let seconds = BOOT_LIMIT.as_secs();
+            (waiting[0].0, format!("has not booted within {seconds} s"))
+        }
+    };
+    let path = cluster.layout.output(server);
+    bail!("{server} {problem}; its output is in {}", path.display())
+}
+
+fn output(cluster: &Cluster, server: Server) -> String {
+    let bytes = fs::read(cluster.layout.output(server)).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn has_booted(cluster: &Cluster, server: Server) -> bool {
+    let layout = &cluster.layout;
+    // Each member of the process prints this once.
+    if output(cluster, server).matches("boot success").count() >= layout.configs(server).len() {
+        return true;
+    }
+    let is_fenced = layout.has_standby() && is_fenced(cluster, server).unwrap_or(false);
+    if is_fenced {
+        say(&format!("{server} is fenced; see docs/regions.md"));
+    }
+    is_fenced
 }
 
 /// A member of a region that was taken over does not boot, but serves its metrics.
