@@ -83,6 +83,11 @@ pub(super) fn full_disk() -> Result<()> {
     )?;
     wait_status(broker, "a loss", |it| it["droppedMessages"] != 0)?;
     wait_ok("a send", WITHIN, STEP, || calls::send(broker, &filler()))?;
+    // The next segment fills the disk again, which could otherwise leave a second gap.
+    admin(
+        &cluster,
+        "updateBrokerConfig -k archiveDropWhenFull -v false",
+    )?;
     s3.proxy.set_mode(Mode::Healthy);
     evict_when_possible(broker)?;
     let dropped = status(broker)?["droppedMessages"].as_i64();
