@@ -28,6 +28,17 @@ impl Try {
         }
     }
 
+    /// Waits until each of the texts has been in a line, in any order.
+    fn lines_with(&self, texts: &[&str]) {
+        let mut missing = texts.to_vec();
+        while !missing.is_empty() {
+            let line = self.lines.recv_timeout(PATIENCE);
+            let line = line.unwrap_or_else(|_| panic!("no lines with {missing:?}"));
+            println!("{line}");
+            missing.retain(|text| !line.contains(text));
+        }
+    }
+
     fn signal(&self, process: &str, signal: &str) {
         let status = Command::new("kill").args([signal, process]).status();
         assert!(
@@ -131,8 +142,8 @@ fn one_program_from_nothing_to_a_failover() {
     let leader = leads.split_whitespace().next().unwrap().to_owned();
     let process = leads.rsplit(' ').next().unwrap();
     group.signal(process, "-9");
-    group.line(&format!("{leader} is down"));
-    group.line("leads in term");
+    // The election can end before the killed process has exited.
+    group.lines_with(&[&format!("{leader} is down"), "leads in term"]);
     wait_for_http2(grpc);
     run(&["quickstart", "producer", "-c", "10"]);
     let received = run(&["quickstart", "consumer", "-c", "20"]);
