@@ -123,7 +123,8 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 11 | retirements and resizes; an older leader would accept sends and deliver out of order |
 /// | 12 | [`ARCHIVE`]; an older leader would trim messages that are not archived yet |
 /// | 13 | lite topics; an older leader would not deliver them, nor delete their rows with a topic |
-pub const FEATURE_LEVEL_NEWEST: u32 = 13;
+/// | 14 | the group's retention, and other guards of deletions; an older leader would ignore them |
+pub const FEATURE_LEVEL_NEWEST: u32 = 14;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;
 /// The level from which pending records may be relocated to the end of the log.
@@ -152,6 +153,9 @@ pub const FEATURE_LEVEL_SCALING: u32 = 11;
 pub const FEATURE_LEVEL_ARCHIVE: u32 = 12;
 /// The level from which the group may have lite topics.
 pub const FEATURE_LEVEL_LITE: u32 = 13;
+/// The level from which the log may hold the group's retention, and the other rows that guard
+/// deletions and tell histories apart.
+pub const FEATURE_LEVEL_SAFEGUARDS: u32 = 14;
 
 /// Whether the values of a table can hold passwords.
 pub fn holds_secrets(table: u16) -> bool {

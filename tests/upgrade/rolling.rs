@@ -26,7 +26,7 @@ const STEP: Duration = Duration::from_millis(20);
 const CLOSE: u64 = 100;
 
 /// The feature level of a group whose members are all of the current version.
-const NEWEST_LEVEL: u64 = 13;
+const NEWEST_LEVEL: u64 = 14;
 /// The key that keeps a group at the feature level of earlier versions, so that these can still be members.
 const LEVEL_MAX: &str = "raftFeatureLevelMax";
 
