@@ -188,6 +188,14 @@ const FINDINGS = [
     "updateTopic -a +reserve.time=HOURS 使其生效（会删除更早的消息）；-a -reserve.time 将其移除",
   ],
   [
+    "{}: the broker group's retention differs from its config file: {}",
+    "{0}：Broker 组的保留设置与该成员的配置文件不一致：{1}",
+  ],
+  [
+    "correct the config file, or change the broker group's value with updateBrokerConfig",
+    "修正配置文件，或用 updateBrokerConfig 修改 Broker 组的值",
+  ],
+  [
     "raise fileReservedTime, or lower the attribute with updateTopic",
     "调大 fileReservedTime，或用 updateTopic 调小该属性",
   ],

@@ -281,6 +281,8 @@ codes! {
         RAFT_LITE_RENEW = 41_035,
         /// Lists a parent's lite topics with their subscribers and lag.
         RAFT_LIST_LITE_TOPICS = 41_036,
+        /// A member asks its leader to change the broker group's retention.
+        RAFT_CHANGE_RETENTION = 41_037,
         DELETE_TOPIC_IN_BROKER_LIST = 5002,
         DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
     }

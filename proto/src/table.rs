@@ -28,7 +28,7 @@ tables! {
     /// the row's key. The store maintains it, no [`Step`](crate::command::Step) can write it.
     NEEDED = 0 "needed";
     /// Settings of the whole group. Keys: [`FEATURE_LEVEL`], [`BROKER_NAME`], [`TIMER_TIME`],
-    /// [`BROKER_PERMISSION`].
+    /// [`BROKER_PERMISSION`], [`RETENTION`].
     GROUP = 1 "group";
     /// Offset resets that the consumer group has not followed yet. Key: consumer group, topic and queue. Value: the new offset, and the
     /// time of the reset in ms.
@@ -100,6 +100,9 @@ pub const LOG_ID: &[u8] = b"logId";
 
 /// Key in [`GROUP`] of the `brokerPermission` that overrides the members' config files, one byte.
 pub const BROKER_PERMISSION: &[u8] = b"brokerPermission";
+
+/// Key in [`GROUP`] of the settings that decide which messages are deleted, as JSON.
+pub const RETENTION: &[u8] = b"retention";
 
 /// Key in [`GROUP`] of the highest time at which [`TIMERS`] changed, in ms as a big-endian `i64`.
 /// Apply maintains it. It tells a new leader that the clocks were once ahead.

@@ -32,7 +32,7 @@ pub enum WriteClass {
     Metadata,
     /// What a trim waits for: copies of pending records, and the rows of an upload to the archive.
     Relocation,
-    /// A trim, a recall, a rollback, or the feature level that enables relocation.
+    /// A trim, a recall, a rollback, the retention, or the feature level that enables relocation.
     Reclaim,
 }
 
@@ -59,6 +59,9 @@ pub struct Budget {
     pub pending_changes: u64,
     /// End of the longest requested trim that pending records prevented; 0 if there is none.
     pub deferred_trim: u64,
+    /// Position from which the retention keeps the log, however full a disk is. It limits the trims
+    /// that followers request, because a full follower may not have applied a longer retention.
+    pub retained_from: u64,
     /// Disk usage is close to `diskSpaceWarningLevelRatio`.
     pub near_warning: bool,
     /// Upper bound of the rows that record one segment's upload; 0 without an archive.
@@ -79,6 +82,7 @@ impl Budget {
             pending_max: u64::MAX,
             pending_changes: 0,
             deferred_trim: 0,
+            retained_from: u64::MAX,
             near_warning: false,
             archive_bytes: 0,
         }

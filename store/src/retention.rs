@@ -165,6 +165,17 @@ pub fn plan(
     })
 }
 
+/// The position from which no disk's need for space permits a trim.
+pub fn retained_from(segments: &[SegmentAge], now_ms: i64, options: &RetentionOptions) -> u64 {
+    if options.may_force {
+        return u64::MAX;
+    }
+    let ends = segments.iter().skip(1).map(|next| next.start);
+    let sealed = Vec::from_iter(segments.iter().zip(ends));
+    let expired = count_expired(segments, &sealed, now_ms, options.reserved);
+    segments.get(expired).map_or(0, |segment| segment.start)
+}
+
 /// Whether a disk is so full that segments have to be removed at any hour. A disk whose use is
 /// unknown counts as full.
 pub fn wants_room(disks: &Disks, options: &RetentionOptions) -> bool {

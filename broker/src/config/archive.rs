@@ -8,14 +8,13 @@ use raftmq_archive::{Bucket, Location, Options, without_credentials};
 use raftmq_proto::retention;
 
 use super::checked::count;
+use super::group_retention::{BACKUP_WINDOW, DEFAULT_RETENTION};
 use super::keys::{self, KEYS};
 use super::running::Live;
 use super::values::Values;
 use super::{ConfigError, refused};
 
 const URL: &str = "archiveUrl";
-const DEFAULT_RETENTION: &str = "tieredStoreFileReservedTime";
-const BACKUP_WINDOW: &str = "backupWindowHours";
 /// Keys that a `file://` URL does not use.
 const SERVER_KEYS: [&str; 9] = [
     "archiveEndpoint",

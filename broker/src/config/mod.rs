@@ -12,6 +12,7 @@ pub mod cli;
 mod conf_file;
 mod directories;
 mod environment;
+pub(crate) mod group_retention;
 pub mod grpc;
 pub mod keys;
 pub mod later;

@@ -22,6 +22,7 @@ use raftmq_server::config::check_request;
 
 use super::advertised::{self, Advertised};
 use super::conf_file::{self, WriteError};
+use super::group_retention;
 use super::keys::{self, Use};
 use super::later::TransactionSettings;
 use super::retention::RetentionSettings;
@@ -122,9 +123,42 @@ pub struct LiveSettings {
 
 /// The newest state as texts by key. Changes are checked with them, and tools are shown them.
 struct Texts {
+    /// This member's own values: those of its start, and the changes that were addressed to it.
     values: Values,
+    /// The broker group's retention, which takes precedence.
+    of_group: group_retention::Texts,
+    /// Whether the group has been told the retention that this member started with.
+    is_reported: bool,
     changes: i64,
     changed_ms: Option<i64>,
+}
+
+impl Texts {
+    fn stated_retention(&self) -> group_retention::Texts {
+        let given = group_retention::names().filter(|key| self.values.is_given(key));
+        let text = |key: &str| (key.to_owned(), self.values.text(key).to_owned());
+        given.map(text).collect()
+    }
+
+    /// `state`, with the group's retention in place of this member's.
+    fn with_retention(&self, mut state: Changeable) -> Changeable {
+        let mut values = self.values.clone();
+        for (key, value) in &self.of_group {
+            values.set(key, value.as_str());
+        }
+        state.retention = super::retention::retention(&mut values);
+        // Both sources were validated, so this cannot fail.
+        if let Ok(options) = super::archive::options(&mut values, state.retention.options.reserved)
+        {
+            state.archive = options;
+        }
+        state
+    }
+
+    fn in_force(&self, key: &str) -> &str {
+        let of_group = self.of_group.get(key);
+        of_group.map_or_else(|| self.values.text(key), String::as_str)
+    }
 }
 
 /// Why a change is refused. None of its settings are in force then.
@@ -162,6 +196,8 @@ impl LiveSettings {
             changing: Mutex::default(),
             texts: Mutex::new(Texts {
                 values,
+                of_group: BTreeMap::new(),
+                is_reported: false,
                 changes: 0,
                 changed_ms: None,
             }),
@@ -174,7 +210,7 @@ impl LiveSettings {
         let texts = self.texts.lock();
         let keys = keys::KEYS.iter();
         keys.filter(|key| key.usage == Use::Changeable)
-            .map(|key| (key.name, texts.values.text(key.name).to_owned()))
+            .map(|key| (key.name, texts.in_force(key.name).to_owned()))
             .collect()
     }
 
@@ -245,14 +281,44 @@ impl LiveSettings {
     }
 
     fn publish(&self, mut values: Values, state: Changeable, now_ms: i64) {
-        self.current.store(Arc::new(state));
         values.warnings.clear();
         let mut texts = self.texts.lock();
-        *texts = Texts {
-            values,
-            changes: texts.changes + 1,
-            changed_ms: Some(now_ms),
-        };
+        texts.values = values;
+        texts.changes += 1;
+        texts.changed_ms = Some(now_ms);
+        self.current.store(Arc::new(texts.with_retention(state)));
+    }
+
+    /// The keys of the group's retention that this member's own settings name.
+    pub(crate) fn stated_retention(&self) -> group_retention::Texts {
+        self.texts.lock().stated_retention()
+    }
+
+    /// Records that the group knows the retention that this member started with.
+    pub(crate) fn note_reported(&self) {
+        self.texts.lock().is_reported = true;
+    }
+
+    /// Puts the retention in force that `read` returns. It gets this member's own values, whether
+    /// they were reported, and the backup's window in force. Calls are serialized, so an older result
+    /// never replaces a newer one.
+    pub(crate) fn follow_group<E>(
+        &self,
+        read: impl FnOnce(group_retention::Texts, bool, &str) -> Result<group_retention::Texts, E>,
+    ) -> Result<(), E> {
+        let mut texts = self.texts.lock();
+        let window = texts.in_force(group_retention::BACKUP_WINDOW);
+        let of_group = read(texts.stated_retention(), texts.is_reported, window)?;
+        if texts.of_group == of_group {
+            return Ok(());
+        }
+        for (key, value) in of_group.iter().filter(|it| texts.in_force(it.0) != it.1) {
+            tracing::info!(key, value, "adopting the broker group's retention");
+        }
+        texts.of_group = of_group;
+        let state = Changeable::clone(&self.current.load());
+        self.current.store(Arc::new(texts.with_retention(state)));
+        Ok(())
     }
 
     /// Writes a setting to the config file, for the next start. Blocks on the disk.

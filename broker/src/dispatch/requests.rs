@@ -378,6 +378,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.admin.change_members(r)))),
         RAFT_MEMBER_CLIENTS                 => row(Internal, cluster, Here,
             Now(|d, _| d.clients.report_census())),
+        RAFT_CHANGE_RETENTION               => row(Internal, cluster, Here,
+            Later(|d, r| Box::pin(d.admin.settings.change_retention(r)))),
         RAFT_TRANSFER_LEADER                => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.transfer_leader(r)))),
         RAFT_REGION_STATUS                  => row(List, cluster, LeaderElseHere,
@@ -804,6 +806,7 @@ mod tests {
                     RAFT_FORGET_GROUP,
                     RAFT_PERMISSIONS,
                     RAFT_ARCHIVE_STATUS,
+                    RAFT_CHANGE_RETENTION,
                 ],
             ),
         ];

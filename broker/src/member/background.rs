@@ -89,6 +89,7 @@ impl Processors {
             name: self.names.broker.clone(),
         };
         let mut services: Vec<Arc<dyn LeaderService>> = vec![
+            Arc::clone(&self.dispatch.admin.settings) as _,
             Arc::new(topics),
             Arc::new(level),
             Arc::new(name),

@@ -20,6 +20,7 @@ use crate::dispatch::forward::Forwarder;
 use crate::features::admin::Admin;
 use crate::features::admin::scaling::Scaling;
 use crate::features::admin::settings::Settings;
+use crate::features::admin::settings::retention::RetentionChanges;
 use crate::features::clients::registry::Registry;
 use crate::features::clients::{Clients, Listening};
 use crate::features::cluster::addresses::Addresses;
@@ -210,8 +211,10 @@ impl Processors {
             join_saved: false.into(),
             configured_permission: node.permission,
             adopting_permission: tokio::sync::Mutex::default(),
+            retention: RetentionChanges::default(),
             started_ms: now_ms(),
         });
+        runtime.spawn(Settings::follow_retention(Arc::downgrade(&settings)));
         runtime.spawn(Settings::compare_settings(Arc::downgrade(&settings)));
         runtime.spawn(Settings::follow_permission(Arc::downgrade(&settings)));
         runtime.spawn(Settings::protect_config(Arc::downgrade(&settings)));

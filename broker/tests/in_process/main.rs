@@ -8,6 +8,7 @@ mod dedup;
 mod deferred;
 mod expiry;
 mod group;
+mod group_retention;
 mod grpc;
 mod layers;
 mod limits;

@@ -631,7 +631,9 @@ impl pb::raft_server::Raft for Service {
         let proposer = self.parts.proposer.get();
         let proposer =
             proposer.ok_or_else(|| Status::unavailable("this member is not the leader"))?;
-        trim(self.parts.repair_source.store(), proposer, message.position)
+        let store = self.parts.repair_source.store();
+        let position = message.position.min(store.log.budget().retained_from);
+        trim(store, proposer, position)
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(pb::TrimReply {}))

@@ -58,9 +58,11 @@ fn classify_step(step: &Step) -> WriteClass {
         if permits_trim(&step.writes) {
             return WriteClass::Relocation;
         }
-        let raises_level = matches!(&*step.writes, [write]
-            if write.table == u32::from(table::GROUP) && write.key == table::FEATURE_LEVEL);
-        return match raises_level || (deleted.is_some() && put.is_none()) {
+        // A higher level enables relocation, and a shorter retention is how operators free space.
+        let enables_trim = matches!(&*step.writes, [write]
+            if write.table == u32::from(table::GROUP)
+                && (write.key == table::FEATURE_LEVEL || write.key == table::RETENTION));
+        return match enables_trim || (deleted.is_some() && put.is_none()) {
             true => WriteClass::Reclaim,
             false => WriteClass::Metadata,
         };

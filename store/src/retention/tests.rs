@@ -241,6 +241,22 @@ fn what_is_given_up_already_counts_as_room_but_not_twice() {
 }
 
 #[test]
+fn without_forced_cleaning_no_follower_can_have_a_young_segment_trimmed() {
+    let (segments, now_ms) = (hourly(5), 5 * HOUR_MS);
+    let retained = |hours: u64, may_force| {
+        let options = RetentionOptions {
+            reserved: Duration::from_secs(hours * 3600),
+            may_force,
+            ..RetentionOptions::default()
+        };
+        retained_from(&segments, now_ms, &options)
+    };
+    assert_eq!(retained(72, true), u64::MAX);
+    assert_eq!(retained(72, false), segments[0].start);
+    assert_eq!(retained(0, false), segments[4].start);
+}
+
+#[test]
 fn something_that_is_needed_keeps_its_segment() {
     let options = RetentionOptions::default();
     for (keep_from, wanted) in [(0, 0), (1, 0), (GIB - 1, 0), (GIB, 1), (5 * GIB + 7, 5)] {

@@ -36,7 +36,11 @@ const ENTRIES_BEHIND_MAX: u64 = 10_000;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys of the runtime information in which a member describes a problem, and the remedies.
-const REPORTED: [(&str, &str); 13] = [
+const REPORTED: [(&str, &str); 14] = [
+    (
+        "retentionOverruled",
+        "correct the config file, or change the broker group's value with updateBrokerConfig",
+    ),
     (
         "quotaInert",
         "turn on authenticationEnabled, or remove the quota with deleteQuota",

@@ -55,6 +55,7 @@ impl Admin {
         self.add_health(&mut table);
         self.add_queues(&mut table);
         table.extend(self.dedup.warnings());
+        table.extend(self.settings.retention_warning());
         if self.group.serves() {
             table.extend(self.expiry.warnings());
             table.extend(self.lite_warnings());

@@ -128,7 +128,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
         RAFT_SYNC_METADATA],
         with(&[]), Needs::SuperUser);
     add(&[CHECK_TRANSACTION_STATE, NOTIFY_CONSUMER_IDS_CHANGED, PUSH_REPLY_MESSAGE_TO_CLIENT,
-          RAFT_AWAIT_RULES, RAFT_MEMBER_CLIENTS], with(&[]), Needs::Member);
+          RAFT_AWAIT_RULES, RAFT_MEMBER_CLIENTS, RAFT_CHANGE_RETENTION], with(&[]), Needs::Member);
     all
 }
 

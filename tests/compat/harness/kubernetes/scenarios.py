@@ -159,9 +159,13 @@ def catch_up(release: Release) -> None:
     check(applied >= goal, f"the upgrade continued with {first.name} at {applied} of {goal}")
     print(f"the upgrade waited {time.monotonic() - began:.0f} s for {goal} entries")
     release.wait_ready()
-    for name in GROUP:
+
+    def has_new_config(name: str) -> bool:
         config = release.admin("getBrokerConfig", "-b", f"{name}:10911")
-        check("fileReservedTime=24" in config.replace(" ", ""), f"{name} has the old config")
+        return "fileReservedTime=24" in config.replace(" ", "")
+
+    # The retention becomes shorter once the last member has reported its file to the leader.
+    release.wait(lambda: all(map(has_new_config, GROUP)), "the new config on all members")
 
 
 def lose_volumes(release: Release, *pods: str) -> None:

@@ -2,6 +2,7 @@
 
 mod drain;
 mod outgrown;
+pub(crate) mod retention;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,6 +28,7 @@ use crate::config::advertised::{HOST, PORT};
 use crate::config::agreement::{self, MemberSettings};
 use crate::config::running::ChangeError;
 use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::group_retention;
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter, put_topic};
 use crate::features::cluster::peers::Peers;
 use crate::features::cluster::permission;
@@ -60,11 +62,12 @@ pub(crate) struct Settings {
     /// `brokerPermission` as the config file has it.
     pub(crate) configured_permission: i32,
     pub(crate) adopting_permission: tokio::sync::Mutex<()>,
+    pub(crate) retention: retention::RetentionChanges,
     pub(crate) started_ms: i64,
 }
 
 /// Handles `UPDATE_BROKER_CONFIG` (25). It is never forwarded as a whole, as all settings except
-/// the permission belong to the member that was addressed.
+/// the permission and the retention belong to the member that was addressed.
 pub(crate) fn update(this: &Arc<Settings>, runtime: &Runtime, pending: PendingRequest) {
     let this = Arc::clone(this);
     runtime.spawn(async move {
@@ -100,11 +103,13 @@ impl Settings {
                 .map(|(key, value)| properties_file::format(key, value));
             body = lines.collect::<String>().into_bytes();
         }
+        let is_replicated = self.set_retention(&settings).await?;
         let file = self.config_file();
         let change = move || running.change(&body, file.as_deref(), now_ms());
         let changed = spawn_blocking(change).await;
         let changed = changed.map_err(|error| Refusal::error(error.to_string()))?;
         let changed = changed.map_err(rejection)?;
+        group_retention::adopt(&self.group, self.topics.owner())?;
         if let Some(change) = address_change {
             change.commit();
         }
@@ -119,7 +124,11 @@ impl Settings {
         }
         let mut answer = RemotingCommand::success();
         if let Some(why) = changed.lost_at_restart {
-            let text = format!("in effect only until this member restarts: {why}");
+            let until = match is_replicated {
+                true => "a member restarts with a value that keeps more",
+                false => "this member restarts",
+            };
+            let text = format!("in effect only until {until}: {why}");
             tracing::warn!("the changed settings are {text}");
             answer.remark = Some(text);
         }

@@ -10,6 +10,7 @@ use raftmq_proto::retention;
 use raftmq_raft::{Group, ProposeError, Step};
 
 use crate::config::running::Live;
+use crate::features::cluster::group_retention;
 use crate::features::cluster::leader::Leadership;
 use crate::features::cluster::peers::Peers;
 
@@ -39,6 +40,10 @@ impl Host for Leader {
 
     fn members_agree(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
+            // The options then come from the log, and not from this member's file.
+            if group_retention::is_replicated(&self.group) {
+                return group_retention::adopt(&self.group, self.options.owner()).is_ok();
+            }
             let disagreed = *self.disagreed.lock();
             if disagreed.is_some_and(|at| at.elapsed() < DISAGREEMENT) {
                 return false;

@@ -17,6 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftmq_proto::table;
 use raftmq_raft::{Group, is_future};
+use raftmq_remoting::log_limited;
 use raftmq_store::disk::DiskSpace;
 use raftmq_store::retention::{self, Disks, RetentionOptions, Round, SegmentAge, Trim};
 use raftmq_store::{CommitLog, SegmentInfo, Store};
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::base::time::{local_hour, next_tick};
 use crate::config::retention::RetentionSettings;
 use crate::config::running::Live;
+use crate::features::cluster::group_retention;
 use crate::features::messaging::archive::Archive;
 
 /// Rounds that an operator's request lasts (RocketMQ: `MAX_MANUAL_DELETE_FILE_TIMES`).
@@ -125,14 +127,14 @@ impl Retention {
         }
     }
 
-    /// Waits until the next look at the disks. A shorter `cleanResourceInterval` counts at once, other
-    /// changed settings from the next look on. A small disk can fill within one interval, so low
-    /// space ends the wait.
+    /// Waits until the next look at the disks. Changed settings end the wait. So does low space,
+    /// because a small disk can fill within one interval.
     async fn pause(&self) {
-        let began = Instant::now();
+        let (began, options) = (Instant::now(), self.config.get().options.clone());
         while let Some(left) = self.config.get().period.checked_sub(began.elapsed()) {
             drop(timeout(left, next_tick(TICK)).await);
-            if self.full.lock().is_some() || self.needs_cleaning().await {
+            let is_changed = self.config.get().options != options;
+            if is_changed || self.full.lock().is_some() || self.needs_cleaning().await {
                 return;
             }
         }
@@ -156,6 +158,10 @@ impl Retention {
         // Nothing expires until group time is known.
         let now_ms = self.group.clock().agreed_ms().unwrap_or(0);
         let manual = leads && self.manual_rounds() > 0;
+        let adopted = group_retention::adopt(&self.group, self.config.owner());
+        if let Err(refusal) = &adopted {
+            log_limited!(warn, "no segment is deleted: {}", refusal.remark);
+        }
         let unarchived = store.state.archive_barrier()?.unwrap_or(u64::MAX);
         let round = Round {
             now_ms,
@@ -179,7 +185,12 @@ impl Retention {
         let wants_room = retention::wants_room(&disks, &options);
         let near_warning = retention::is_near_warning(&disks, &options);
         let archive_bytes = archive_bytes(store);
+        let retained_from = match adopted {
+            Ok(()) => retention::retained_from(&segments, now_ms, &options),
+            Err(_) => 0,
+        };
         store.log.update_budget(|budget| {
+            budget.retained_from = retained_from;
             budget.near_warning = near_warning;
             budget.archive_bytes = archive_bytes;
         });
@@ -210,7 +221,7 @@ impl Retention {
             leads,
             manual,
             // A full standby falls behind: it must not make the primary delete messages.
-            trim: trim.filter(|_| !self.group.is_standby(self.group.self_id())),
+            trim: trim.filter(|_| adopted.is_ok() && !self.group.is_standby(self.group.self_id())),
             // Trimmed segments that still exist are about to free space.
             wants_room: retention::wants_room(&disks, &at_last_resort) && is_purged,
         })
