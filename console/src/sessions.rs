@@ -22,7 +22,8 @@ use crate::http::{Failure, Result};
 use crate::monitor::Monitor;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-/// Each user has its own connections and its own history.
+/// Each user has its own connections and its own history. Beyond this, the user who has been idle
+/// for the longest is logged out: a rejected login would let others lock out the super user.
 const USERS_MAX: usize = 64;
 /// Beyond this, a user's oldest session ends.
 const SESSIONS_PER_USER_MAX: usize = 32;
@@ -80,6 +81,7 @@ impl Drop for Account {
 struct Session {
     account: Arc<Account>,
     began: Instant,
+    used: Instant,
 }
 
 pub(crate) struct Sessions {
@@ -101,8 +103,11 @@ impl Sessions {
     pub(crate) fn account(&self, token: Option<&str>) -> Arc<Account> {
         let mut sessions = self.by_token.lock();
         sessions.retain(|_, session| session.began.elapsed() < LIFETIME);
-        let session = token.and_then(|token| sessions.get(token));
-        Arc::clone(session.map_or(&self.anonymous, |it| &it.account))
+        let Some(session) = token.and_then(|token| sessions.get_mut(token)) else {
+            return Arc::clone(&self.anonymous);
+        };
+        session.used = Instant::now();
+        Arc::clone(&session.account)
     }
 
     pub(crate) fn log_out(&self, token: &str) {
@@ -118,8 +123,14 @@ impl Sessions {
             tokio::time::sleep(FAILURE_PAUSE).await;
             return Err(failure);
         }
+        self.begin(account)
+    }
+
+    /// Begins a session of a verified account, and returns its token.
+    fn begin(&self, account: Account) -> Result<String> {
         let mut sessions = self.by_token.lock();
-        let name = Some(user.access_key.as_str());
+        let name = account.user().map(str::to_owned);
+        let name = name.as_deref();
         // Sessions with an earlier password are of no use any more.
         sessions.retain(|_, it| {
             it.account.user() != name || it.account.credentials == account.credentials
@@ -135,17 +146,32 @@ impl Sessions {
                 account
             }
             None => {
-                let users = sessions.values().map(|it| it.account.user());
-                if users.collect::<std::collections::HashSet<_>>().len() >= USERS_MAX {
-                    let text = format!("too many users are logged in (limit {USERS_MAX})");
-                    return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, text));
-                }
+                make_room_for_a_user(&mut sessions);
                 Arc::new(account)
             }
         };
         let (token, began) = (random_token()?, Instant::now());
-        sessions.insert(token.clone(), Session { account, began });
+        let session = Session {
+            account,
+            began,
+            used: began,
+        };
+        sessions.insert(token.clone(), session);
         Ok(token)
+    }
+}
+
+fn make_room_for_a_user(sessions: &mut HashMap<String, Session>) {
+    let mut last_used = HashMap::new();
+    for session in sessions.values() {
+        let used = last_used.entry(session.account.user());
+        let used = used.or_insert(session.used);
+        *used = session.used.max(*used);
+    }
+    if last_used.len() >= USERS_MAX {
+        let idlest = last_used.into_iter().min_by_key(|(_, used)| *used);
+        let idlest = idlest.and_then(|(user, _)| user.map(str::to_owned));
+        sessions.retain(|_, it| it.account.user() != idlest.as_deref());
     }
 }
 
@@ -184,4 +210,31 @@ fn random_token() -> Result<String> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(Failure::upstream)?;
     Ok(URL_SAFE_NO_PAD.encode(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn at_the_limit_a_login_ends_the_sessions_of_the_idlest_user() {
+        let options = Options {
+            name_servers: "127.0.0.1:1".to_owned(),
+            security: Security::default(),
+            read_only: false,
+            hosts: Vec::new(),
+            kill_member: None,
+        };
+        let sessions = Sessions::new(&options).ok().unwrap();
+        let log_in = |name: &str| {
+            let account = Account::new(&options, Some(Credentials::new(name, "made-up")));
+            sessions.begin(account.ok().unwrap()).ok().unwrap()
+        };
+        let user = |token: &str| sessions.account(Some(token)).user().map(str::to_owned);
+        let tokens = Vec::from_iter((0..USERS_MAX).map(|n| log_in(&format!("user{n}"))));
+        assert_eq!(user(&tokens[0]).as_deref(), Some("user0"));
+        assert_eq!(user(&log_in("operator")).as_deref(), Some("operator"));
+        let ended = (0..USERS_MAX).filter(|n| user(&tokens[*n]).is_none());
+        assert_eq!(Vec::from_iter(ended), [1]);
+    }
 }
