@@ -215,6 +215,26 @@ async fn a_full_index_rejects_new_keys_until_old_ones_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_fills_the_index_leaves_room_for_another() {
+    let member = start("dedupMemoryMax=4096\n").await;
+    succeeds(&member, set_window("Quiet", "600")).await;
+    let accepted = async |topic: &str| {
+        let mut count = 0;
+        for nth in 0..200 {
+            let header = SendMessageRequestHeader {
+                properties: Some(format!("DEDUP_KEY\u{1}{nth}\u{2}")),
+                ..send_header(topic, 0)
+            };
+            let mut send = RemotingCommand::request(request::SEND_MESSAGE_V2).with_body(vec![1]);
+            header.encode_v2(&mut send.ext_fields);
+            count += u32::from(member.ask(send).await.code == response::SUCCESS);
+        }
+        count
+    };
+    assert_eq!((accepted("T").await, accepted("Quiet").await), (128, 32));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_ends_with_its_topic_or_its_record() {
     let member = start("").await;
     send(&member, &[KEY], 1).await;

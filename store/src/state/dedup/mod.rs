@@ -130,6 +130,16 @@ impl State {
         self.tables().dedup.bytes
     }
 
+    /// The memory of one topic's keys, and the number of other topics that have keys.
+    pub fn dedup_bytes_of(&self, topic: &str) -> (u64, usize) {
+        let tables = self.tables();
+        let topics = &tables.dedup.topics;
+        match topics.get(topic) {
+            Some(window) => (window.bytes(), topics.len() - 1),
+            None => (0, topics.len()),
+        }
+    }
+
     /// What the index holds. Takes time for each topic that deduplicates.
     pub fn dedup_usage(&self) -> DedupUsage {
         let tables = self.tables();

@@ -153,7 +153,7 @@ impl Dedup {
 
     /// Rejects the half message of a transaction while its commit would find no room.
     pub(crate) fn admit_half(&self, topic: &str) -> Result<(), Refusal> {
-        match self.room(Source::Send) {
+        match self.room(topic, Source::Send) {
             0 => Err(self.full(topic)),
             _ => Ok(()),
         }
@@ -164,7 +164,7 @@ impl Dedup {
         let (state, topic) = (&self.group.store().state, check.topic());
         let positions = |topic: &str, fingerprint| state.dedup_positions(topic, fingerprint);
         let mut claims = self.claims.lock();
-        let (check, needs) = match claims.next(check, self.room(target.source), positions) {
+        let (check, needs) = match claims.next(check, self.room(&topic, target.source), positions) {
             Next::Store(verdict) => return Ok(Progress::Decided(self.decided(verdict, target))),
             Next::Full => return Err(self.full(&topic)),
             Next::Compare(check, reads) => (check, Needs::Records(reads)),
@@ -227,10 +227,24 @@ impl Dedup {
         Ok(())
     }
 
-    /// How many more keys the index takes.
-    fn room(&self, source: Source) -> u64 {
-        let limit = self.memory_max() * if source == Source::Commit { 2 } else { 1 };
-        limit.saturating_sub(self.group.store().state.dedup_bytes()) / DEDUP_KEY_BYTES
+    /// How many more keys of a topic the index takes.
+    ///
+    /// One topic must not use up the memory of all others. So beyond the limit there is a reserve of
+    /// half its size, of which each topic may use an equal share.
+    fn room(&self, topic: &str, source: Source) -> u64 {
+        let (state, limit) = (&self.group.store().state, self.memory_max());
+        let (used, reserve) = (state.dedup_bytes(), limit / 2);
+        let bytes = match source {
+            Source::Commit => (2 * limit).saturating_sub(used),
+            Source::Send if used < reserve => limit - used,
+            Source::Send => {
+                let (own, others) = state.dedup_bytes_of(topic);
+                let share = (reserve / (others as u64 + 1)).saturating_sub(own);
+                let share = share.min((limit + reserve).saturating_sub(used));
+                share.max(limit.saturating_sub(used))
+            }
+        };
+        bytes / DEDUP_KEY_BYTES
     }
 
     fn full(&self, topic: &str) -> Refusal {
