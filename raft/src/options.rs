@@ -214,7 +214,6 @@ impl GroupOptions {
             ..Config::default()
         };
         if config.heartbeat_interval < 5 {
-            // openraft's timer ticks every 13/64 of the heartbeat, in whole milliseconds: below 5 ms that is 0.
             return wrong("heartbeat must be at least 5 ms".to_owned());
         }
         config

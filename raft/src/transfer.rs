@@ -26,7 +26,7 @@ use crate::progress::{MemberProgress, progress};
 use crate::proposer::Window;
 use crate::role::NotLeader;
 use crate::role::{Role, RoleState};
-use crate::types::{Raft, Vote, VoteRequest, log_id};
+use crate::types::{Raft, Vote, VoteRequest, log_id, vote_despite_lease};
 
 /// How many members are told to take over, one after the other.
 const TOLD_MAX: usize = 2;
@@ -182,11 +182,15 @@ impl Transfer {
         tracing::debug!(group = %self.options.group,
             "no member took over leadership; stepping down");
         let last = self.log.last().map(log_id);
-        let mut request = VoteRequest::new(Vote::new(term + 1, next), last);
-        request.leadership_transfer = true;
+        let request = VoteRequest::new(Vote::new(term + 1, next), last);
         // The vote has to be saved. If a flush hangs, this member stands down when the flush ends,
         // unless there is a new leader by then.
-        match timeout(self.options.election_max, self.raft.vote(request)).await {
+        match timeout(
+            self.options.election_max,
+            vote_despite_lease(&self.raft, request),
+        )
+        .await
+        {
             Ok(Err(fatal)) => Err(TransferError::Stopped(fatal.to_string())),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }

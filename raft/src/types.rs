@@ -32,6 +32,8 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::impls::ChangeMembers<u64, Node>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = TokioRuntime;
@@ -70,12 +72,12 @@ pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type Vote = openraft::impls::Vote<LeaderId>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Membership = openraft::Membership<u64, Node>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Node>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 pub(crate) type RaftState = openraft::RaftState<Types>;
 pub(crate) type AppendEntriesRequest = openraft::raft::AppendEntriesRequest<Types>;
-pub(crate) type StreamAppendResult = openraft::raft::StreamAppendResult<Types>;
-pub(crate) type StreamAppendError = openraft::raft::StreamAppendError<Types>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<Types>;
+pub(crate) type AppendError = openraft::raft::AppendError<Types>;
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<Types>;
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<Types>;
 pub(crate) type TransferLeaderRequest = openraft::raft::TransferLeaderRequest<Types>;
@@ -89,8 +91,8 @@ pub(crate) type StreamingError = openraft::errors::StreamingError<Types>;
 pub(crate) type IOFlushed = openraft::storage::IOFlushed<Types>;
 pub(crate) type EntryResponder = openraft::storage::EntryResponder<Types>;
 pub(crate) type LogState = openraft::LogState<Types>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Node>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, Node, ()>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, ()>;
 
 /// Converts the store's log id to openraft's.
 pub(crate) fn log_id(id: raftmq_store::LogId) -> LogId {
@@ -103,6 +105,19 @@ pub(crate) fn store_log_id(id: &LogId) -> raftmq_store::LogId {
         term: id.leader_id.term,
         index: id.index,
     }
+}
+
+/// Handles a vote request as a part of a leadership transfer, which no lease holds back.
+///
+/// openraft exempts only a transfer that the leader of this member has authorized. The wire format
+/// does not name that leader, and no read relies on the lease, so every transfer is exempt.
+pub(crate) async fn vote_despite_lease(
+    raft: &Raft,
+    mut request: VoteRequest,
+) -> Result<VoteResponse, openraft::errors::RaftError<Types>> {
+    let own = raft.with_raft_state(|state| *state.vote_ref()).await?;
+    request.leadership_transfer_from = Some(own);
+    raft.vote(request).await
 }
 
 /// What the proposer wants in the log: the body of an entry that has no id and no position yet.
@@ -187,8 +202,7 @@ impl fmt::Display for Payload {
 
 impl RaftPayload for Payload {
     type D = Proposal;
-    type NodeId = u64;
-    type Node = Node;
+    type Membership = Membership;
 
     fn blank() -> Self {
         Payload::Blank
@@ -270,11 +284,6 @@ impl RaftEntry for Entry {
 
     fn log_id_parts(&self) -> (&CommittedLeaderId, u64) {
         (&self.leader, self.index)
-    }
-
-    fn set_log_id(&mut self, new: LogId) {
-        self.leader = new.leader_id;
-        self.index = new.index;
     }
 
     fn get_membership(&self) -> Option<Membership> {

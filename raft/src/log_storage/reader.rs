@@ -207,7 +207,9 @@ impl RaftLogReader<Types> for LogReader {
         stored.into_iter().map(entry).collect()
     }
 
-    /// Reads piece by piece: after a restart the range may be gigabytes.
+    /// Reads piece by piece, so that no read blocks the event loop for long. openraft collects the
+    /// range before it applies it, but the entries are only slices of the memory map. The gigabytes
+    /// of a rebuilt state do not come through here: a start replays them in chunks.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

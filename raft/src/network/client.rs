@@ -31,9 +31,9 @@ use super::{Identity, Lane, Links, wire};
 use crate::pb;
 use crate::recovery::Witness;
 use crate::types::{
-    AppendEntriesRequest, LogId, Node, RPCError, Raft, Snapshot, StreamAppendError,
-    StreamAppendResult, StreamingError, TransferLeaderRequest, TransferLeaderResponse, Types,
-    Unreachable, Vote, VoteRequest, VoteResponse, store_log_id,
+    AppendEntriesRequest, AppendError, AppendResult, LogId, Node, RPCError, Raft, Snapshot,
+    StreamingError, TransferLeaderRequest, TransferLeaderResponse, Types, Unreachable, Vote,
+    VoteRequest, VoteResponse, store_log_id,
 };
 use crate::vote_keeper::disown;
 
@@ -163,7 +163,7 @@ impl Network {
         };
         let reply = link.client()?.heartbeat(request).await?.into_inner();
         let result = wire::from_append_reply(reply)?;
-        Ok(!matches!(result, Err(StreamAppendError::HigherVote(_))))
+        Ok(!matches!(result, Err(AppendError::HigherVote(_))))
     }
 
     /// Asks the leader to give up the beginning of the log.
@@ -256,7 +256,7 @@ fn failed(identity: &Identity, link: &Link, address: &str, status: &Status) -> U
     Unreachable::from_string(format!("member {} at {address}: {status}", link.member()))
 }
 
-type Results<'s> = BoxStream<'s, Result<StreamAppendResult, RPCError>>;
+type Results<'s> = BoxStream<'s, Result<AppendResult, RPCError>>;
 
 impl Peer {
     fn hello(&self) -> pb::Hello {
@@ -289,10 +289,7 @@ impl Peer {
         }
     }
 
-    async fn heartbeat(
-        &self,
-        request: &AppendEntriesRequest,
-    ) -> Result<StreamAppendResult, Status> {
+    async fn heartbeat(&self, request: &AppendEntriesRequest) -> Result<AppendResult, Status> {
         let request = pb::HeartbeatRequest {
             flushed: self.flushed(),
             ..wire::to_heartbeat(self.hello(), request)
@@ -368,10 +365,10 @@ impl Peer {
     }
 
     /// Decodes a response.
-    fn result(&self, reply: pb::AppendReply) -> Result<StreamAppendResult, Status> {
+    fn result(&self, reply: pb::AppendReply) -> Result<AppendResult, Status> {
         self.link.answered();
         let mut result = wire::from_append_reply(reply)?;
-        if let Err(StreamAppendError::HigherVote(higher)) = &mut result {
+        if let Err(AppendError::HigherVote(higher)) = &mut result {
             self.require_generation(higher)?;
             // Any vote for this member that rejects its leadership is from a later term.
             *higher = disown(*higher, self.identity.id(), 0);
@@ -483,7 +480,7 @@ impl NetVote<Types> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError> {
         let term = rpc.vote.leader_id.term;
-        if rpc.leadership_transfer {
+        if rpc.leadership_transfer_from.is_some() {
             self.election.transferred.store(term, Ordering::Relaxed);
         }
         let deadline = self

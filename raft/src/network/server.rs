@@ -10,7 +10,6 @@ use futures::future::Either;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use raftmq_tls::MemberTls;
 use tokio::io::{AsyncWrite, AsyncWriteExt, ReadHalf};
@@ -39,8 +38,8 @@ use crate::proposer::ProposerHandle;
 use crate::recovery::RollbackCheck;
 use crate::trim::trim;
 use crate::types::{
-    AppendEntriesRequest, Raft, RaftState, StreamAppendError, Vote, VoteRequest, VoteResponse,
-    log_id, store_log_id,
+    AppendEntriesRequest, Raft, RaftState, Vote, VoteRequest, VoteResponse, log_id, store_log_id,
+    vote_despite_lease,
 };
 use crate::vote_keeper::VoteKeeper;
 use crate::voter_state::VoterState;
@@ -428,19 +427,10 @@ impl pb::raft_server::Raft for Service {
             };
             raft.external_request(follows).await.is_ok() && told.await.unwrap_or(false)
         });
-        let response = match futures::future::select(answered, seen).await {
+        let result = match futures::future::select(answered, seen).await {
             Either::Left((response, _)) => response.map_err(stopped)?,
-            Either::Right((true, _)) => AppendEntriesResponse::Success,
+            Either::Right((true, _)) => Ok(previous),
             Either::Right((false, answered)) => answered.await.map_err(stopped)?,
-        };
-        let result = match response {
-            AppendEntriesResponse::Success => Ok(previous),
-            AppendEntriesResponse::PartialSuccess(last) => Ok(last),
-            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
-            AppendEntriesResponse::Conflict => match previous {
-                Some(previous) => Err(StreamAppendError::Conflict(previous)),
-                None => return Err(Status::internal("conflict at the beginning of the log")),
-            },
         };
         Ok(Response::new(wire::to_append_reply(
             &result,
@@ -456,6 +446,9 @@ impl pb::raft_server::Raft for Service {
         let raft = self.raft().await?;
         let response = match self.abstention(raft, &request) {
             Some(abstention) => abstention,
+            None if request.leadership_transfer_from.is_some() => {
+                vote_despite_lease(raft, request).await.map_err(stopped)?
+            }
             None => raft.vote(request).await.map_err(stopped)?,
         };
         Ok(Response::new(wire::to_vote_reply(&response)))
@@ -495,7 +488,8 @@ impl pb::raft_server::Raft for Service {
                 entries: Vec::new(),
                 leader_commit: None,
             };
-            raft.append_entries(heartbeat).await.map_err(stopped)?;
+            // The transfer itself is rejected if this heartbeat was.
+            let _outcome = raft.append_entries(heartbeat).await.map_err(stopped)?;
         }
         let response = raft
             .handle_transfer_leader(request)

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use crate::pb;
 use crate::types::{
-    AppendEntriesRequest, Entry, LogId, StreamAppendError, StreamAppendResult, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, Entry, LogId, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
 };
 
@@ -138,14 +138,15 @@ pub(crate) fn from_heartbeat(
     })
 }
 
-pub(crate) fn to_append_reply(result: &StreamAppendResult, recovering: bool) -> pb::AppendReply {
+pub(crate) fn to_append_reply(result: &AppendResult, recovering: bool) -> pb::AppendReply {
     use pb::append_reply::{Accepted, Result};
     let result = match result {
         Ok(last) => Result::Accepted(Accepted {
             last: last.as_ref().map(to_log_id),
         }),
-        Err(StreamAppendError::Conflict(at)) => Result::Conflict(to_log_id(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Result::Higher(to_ballot(vote)),
+        // The wire has no hint, because members of earlier versions bisect without one.
+        Err(AppendError::Conflict { log_id, hint: _ }) => Result::Conflict(to_log_id(log_id)),
+        Err(AppendError::HigherVote(vote)) => Result::Higher(to_ballot(vote)),
     };
     pb::AppendReply {
         result: Some(result),
@@ -165,14 +166,15 @@ pub(crate) fn to_refusal(status: &Status) -> pb::AppendReply {
     }
 }
 
-pub(crate) fn from_append_reply(reply: pb::AppendReply) -> Result<StreamAppendResult, Status> {
+pub(crate) fn from_append_reply(reply: pb::AppendReply) -> Result<AppendResult, Status> {
     use pb::append_reply::Result;
     Ok(match reply.result {
         Some(Result::Accepted(accepted)) => Ok(accepted.last.map(from_log_id)),
-        Some(Result::Conflict(at)) => Err(StreamAppendError::Conflict(from_log_id(at))),
-        Some(Result::Higher(ballot)) => {
-            Err(StreamAppendError::HigherVote(from_ballot(Some(ballot))?))
-        }
+        Some(Result::Conflict(at)) => Err(AppendError::Conflict {
+            log_id: from_log_id(at),
+            hint: None,
+        }),
+        Some(Result::Higher(ballot)) => Err(AppendError::HigherVote(from_ballot(Some(ballot))?)),
         Some(Result::Refused(refusal)) => {
             return Err(Status::new(Code::from_i32(refusal.code), refusal.text));
         }
@@ -185,14 +187,15 @@ pub(crate) fn to_vote(hello: pb::Hello, request: &VoteRequest) -> pb::VoteReques
         hello: Some(hello),
         ballot: Some(to_ballot(&request.vote)),
         last: request.last_log_id.as_ref().map(to_log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
 pub(crate) fn from_vote(request: pb::VoteRequest) -> Result<VoteRequest, Status> {
     let vote = from_ballot(request.ballot)?;
     let mut decoded = VoteRequest::new(vote, request.last.map(from_log_id));
-    decoded.leadership_transfer = request.leadership_transfer;
+    // Only a mark, which `vote_despite_lease` replaces.
+    decoded.leadership_transfer_from = request.leadership_transfer.then_some(vote);
     Ok(decoded)
 }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::census::Census;
 use super::{ASK_AGAIN, VotingRecovery};
 use crate::members::names;
-use crate::types::{Vote, VoteRequest, log_id};
+use crate::types::{Vote, VoteRequest, log_id, vote_despite_lease};
 
 /// Interval between warnings while too few voters respond.
 const WARN_EVERY: Duration = Duration::from_secs(10);
@@ -77,9 +77,8 @@ impl VotingRecovery {
         let term = floor.leader_id.term;
         // Neither this member's log nor a lease may cause a rejection.
         let index = u64::MAX;
-        let mut request = VoteRequest::new(floor, Some(log_id(LogId { term, index })));
-        request.leadership_transfer = true;
-        self.raft.vote(request).await.ok()?;
+        let request = VoteRequest::new(floor, Some(log_id(LogId { term, index })));
+        vote_despite_lease(&self.raft, request).await.ok()?;
         // The metrics show a vote once it is durable.
         let mut metrics = self.raft.server_metrics();
         while metrics.borrow_watched().vote.leader_id.term < term {
