@@ -37,8 +37,12 @@ pub(crate) fn auto_created(group: &str, pops_fifo: bool) -> SubscriptionGroupCon
 
 /// Whether a group's gRPC consumers get a topic in order.
 pub(crate) fn is_ordered(group: &SubscriptionGroupConfig, topic: &TopicConfig) -> bool {
-    group.consume_message_orderly
-        && (group.group_sys_flag & FIFO_TOPICS_ONLY == 0 || is_of_type(topic, "FIFO"))
+    is_set_orderly(group) || group.consume_message_orderly && is_of_type(topic, "FIFO")
+}
+
+/// Whether an operator has made a group orderly.
+pub(crate) fn is_set_orderly(group: &SubscriptionGroupConfig) -> bool {
+    group.consume_message_orderly && group.group_sys_flag & FIFO_TOPICS_ONLY == 0
 }
 
 /// The percentage of a group's pops that follow priorities.

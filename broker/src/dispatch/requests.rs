@@ -502,7 +502,10 @@ const POLL: Row = Row {
         Leader(Idempotent),
         Take(|d, r, _| match is_lite(&r.request) {
             true => d.lites.process(r, Arc::<Dispatch>::clone(d)),
-            false => d.pops.process(r, Arc::<Dispatch>::clone(d)),
+            false => match d.lites.check_ordinary(&r.request) {
+                Ok(()) => d.pops.process(r, Arc::<Dispatch>::clone(d)),
+                Err(refusal) => r.refuse(refusal),
+            },
         }),
     )
 };

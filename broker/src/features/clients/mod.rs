@@ -38,7 +38,7 @@ use crate::base::limits;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::base::runtime::Runtime;
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter};
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter, tombstones};
 use crate::features::cluster::peers::Peers;
 use crate::features::security::guard::Guard;
 use ids::{Source, reply_address};
@@ -237,6 +237,7 @@ impl Clients {
         if self.group.store().state.group(group).is_some() || self.may_create(group) {
             return Ok(());
         }
+        tombstones::check_group(&self.group.store().state, group)?;
         let shown: String = group.escape_debug().take(2 * name::GROUP_MAX).collect();
         let why = match name::check_group(group) {
             Ok(()) => "autoCreateSubscriptionGroup=false; create it with mqadmin updateSubGroup"
@@ -284,7 +285,9 @@ impl Clients {
 
     /// Whether a request may create the consumer group.
     pub(crate) fn may_create(&self, group: &str) -> bool {
-        (self.auto_create_group || name::is_system_group(group)) && name::check_group(group).is_ok()
+        (self.auto_create_group || name::is_system_group(group))
+            && name::check_group(group).is_ok()
+            && tombstones::check_group(&self.group.store().state, group).is_ok()
     }
 
     /// Creates the missing groups and retry topics of all connected consumers. For a member that has just become the leader.

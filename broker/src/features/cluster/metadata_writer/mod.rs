@@ -8,6 +8,7 @@
 //! Nothing else changes these tables, so this is also where their limits are enforced.
 
 mod plan;
+pub(crate) mod tombstones;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use raftmq_proto::message::name;
 use raftmq_store::State;
 
 use super::FORBIDDEN;
-use super::{Change, put_group, put_topic};
+use super::{Change, put_group, put_topic, tombstones};
 use crate::base::limits::{self, Usage};
 use crate::base::request::Refusal;
 
@@ -122,7 +122,8 @@ impl<'a> Plan<'a> {
         let added = changes.into_iter().try_for_each(|change| {
             if let Some(op) = self.needed(change) {
                 self.charge(&op, exempt)?;
-                self.ops.push(op);
+                let tombstone = tombstones::before(self.state, &op);
+                self.ops.extend(tombstone.into_iter().flatten().chain([op]));
             }
             Ok(())
         });

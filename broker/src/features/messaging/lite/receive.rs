@@ -27,6 +27,7 @@ use super::subscribe::{BODY_BYTES_MAX, NAME_BYTES, check_client, with_evicted};
 use crate::base::limits::check_length;
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
+use crate::features::cluster::metadata_writer::tombstones;
 use crate::features::messaging::pop::{
     self, add_attempt_id, attempt_hash, changed, conclude, invisible_time, replied,
 };
@@ -52,6 +53,29 @@ fn traced(place: Place, pop_time: i64) -> raftmq_pop::Receipt {
 }
 
 impl Lites {
+    /// Checks an ordinary pop. A gRPC receive does not say whether it is that of a lite consumer,
+    /// and its front may have taken it for an ordinary one. It would get everyone's lite topics.
+    pub(crate) fn check_ordinary(&self, pop: &RemotingCommand) -> Result<(), Refusal> {
+        let (state, group, topic) = (
+            self.state(),
+            field(pop, "consumerGroup"),
+            field(pop, "topic"),
+        );
+        let is_parent = state.topic(topic).is_some_and(|it| lite::is_parent(&it));
+        let Some(config) = is_parent.then(|| state.group(group)).flatten() else {
+            return Ok(());
+        };
+        if lite::bound_topic(&config).is_none() && !tombstones::was_lite_group(state, group) {
+            return Ok(());
+        }
+        let text = format!(
+            "consumer group {group} is or was a lite group, so it cannot pop all of the parent \
+             topic {topic}; use a lite consumer with {}={topic}, or another group",
+            lite::BIND_TOPIC
+        );
+        Err(Refusal::new(response::NO_PERMISSION, text))
+    }
+
     /// Handles `POP_LITE_MESSAGE` (200070), and `NOTIFICATION` (200054) for a lite consumer. If
     /// another member leads by then, the request goes back to `dispatch`.
     pub(crate) fn process(

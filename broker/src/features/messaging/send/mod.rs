@@ -38,7 +38,7 @@ use crate::base::runtime::Runtime;
 use crate::base::time::next_tick;
 use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::lifecycle::Lifecycle;
-use crate::features::cluster::metadata_writer::{self, Change, MetadataWriter};
+use crate::features::cluster::metadata_writer::{self, Change, MetadataWriter, tombstones};
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
@@ -218,6 +218,10 @@ impl SendProcessor {
             );
             return self.refuse(pending, Refusal::error(text));
         }
+        if let Err(refusal) = tombstones::check_topic(&self.group.store().state, &topic.topic_name)
+        {
+            return self.refuse(pending, refusal);
+        }
         tracing::info!(topic = topic.topic_name, client = %pending.client(), "auto-creating topic");
         let processor = Arc::clone(self);
         self.runtime.spawn(async move {
@@ -265,6 +269,7 @@ impl SendProcessor {
                 self.context(request),
             );
             if let Placement::After(missing) = placed? {
+                tombstones::check_topic(state, &topic)?;
                 self.create_topic(&missing).await?;
             }
         }

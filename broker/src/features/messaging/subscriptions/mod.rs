@@ -15,7 +15,7 @@ use crate::base::groups::auto_created;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Refusal, unless_closed};
 use crate::features::clients::Clients;
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter, is_forbidden};
+use crate::features::cluster::metadata_writer::{Change, MetadataWriter, is_forbidden, tombstones};
 use crate::features::messaging::quota::Quotas;
 use rules::Rules;
 
@@ -38,7 +38,11 @@ impl Subscriptions {
         topic: &str,
     ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
         let state = &self.group.store().state;
-        if state.group(group).is_none() && self.clients.may_create(group) {
+        if let Some(known) = state.group(group) {
+            return Ok(known);
+        }
+        tombstones::check_group(state, group)?;
+        if self.clients.may_create(group) {
             let is_fifo = state.topic(topic).is_some_and(|it| is_of_type(&it, "FIFO"));
             let missing = Change::MissingGroup(auto_created(group, is_fifo));
             self.metadata.apply(vec![missing]).await?;

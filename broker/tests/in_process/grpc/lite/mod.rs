@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod cluster;
+mod deleted;
 mod deliveries;
 mod limits;
 mod subscriptions;

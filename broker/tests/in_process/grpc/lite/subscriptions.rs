@@ -165,9 +165,7 @@ async fn a_consumer_of_a_deleted_group_gets_nothing_until_it_is_recreated() {
     let delete = command(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")]);
     node.succeeds(delete).await;
     let receive = async || client.try_receive(client.request(poll(0))).await.0;
-    // The client's heartbeat may have auto-created an ordinary group.
-    let rejections = [Code::ConsumerGroupNotFound, Code::IllegalConsumerGroup];
-    assert!(rejections.contains(&receive().await));
+    assert_eq!(receive().await, Code::ConsumerGroupNotFound);
     let ordinary = SubscriptionGroupConfig::new("g");
     node.succeeds(put_group(&ordinary)).await;
     assert_eq!(receive().await, Code::IllegalConsumerGroup);

@@ -1,0 +1,134 @@
+//! Remembers deleted topics and consumer groups that auto-creation cannot replace.
+//!
+//! Their clients may still run. With default settings, a topic would lose its order, deduplication
+//! or retention, and the consumers of a lite group would get everyone's lite topics.
+//!
+//! Invariant: a tombstone is written before its deletion, in the same entry. It stays when an
+//! operator creates the name again, and the next deletion replaces or removes it.
+
+use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_proto::code::response;
+use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::lite::{BIND_TOPIC, bound_topic};
+use raftmq_proto::message::name;
+use raftmq_proto::{dedup, retention};
+use raftmq_store::State;
+
+use crate::base::groups::is_set_orderly;
+use crate::base::names::is_of_type;
+use crate::base::request::Refusal;
+
+/// KV namespaces with a key for each name. The value is the log position of the deletion (8 bytes,
+/// big-endian), then the setting that a default lacks.
+const TOPICS: &str = "deletedTopics";
+const GROUPS: &str = "deletedGroups";
+/// Tombstones in each namespace. The oldest are dropped.
+const TOMBSTONES_MAX: usize = 10_000;
+
+fn of_topic(topic: &TopicConfig) -> Option<String> {
+    if name::group_of(&topic.topic_name).is_some() || name::is_system_topic(&topic.topic_name) {
+        return None;
+    }
+    let mut kinds = ["FIFO", "LITE", "PRIORITY"].into_iter();
+    if let Some(kind) = kinds.find(|kind| is_of_type(topic, kind)) {
+        return Some(format!("message.type={kind}"));
+    }
+    let settings = [
+        ("order=true", topic.order),
+        (dedup::WINDOW, dedup::window(topic).is_some()),
+        (
+            retention::RESERVE_TIME,
+            topic.attributes.contains_key(retention::RESERVE_TIME),
+        ),
+    ];
+    let found = settings.into_iter().find(|it| it.1);
+    found.map(|it| it.0.to_owned())
+}
+
+fn of_group(group: &SubscriptionGroupConfig) -> Option<String> {
+    match bound_topic(group) {
+        Some(parent) => Some(format!("{BIND_TOPIC}={parent}")),
+        None => is_set_orderly(group).then(|| "consumeMessageOrderly=true".to_owned()),
+    }
+}
+
+/// The operations that precede `op`. A lite group that loses its binding counts as deleted.
+pub(super) fn before(state: &State, op: &Op) -> Option<Vec<Op>> {
+    let (namespace, key, setting) = match op {
+        Op::DeleteTopic(it) => (
+            TOPICS,
+            it.topic.clone(),
+            of_topic(&*state.topic(&it.topic)?),
+        ),
+        Op::DeleteGroup(it) => (
+            GROUPS,
+            it.group.clone(),
+            of_group(&*state.group(&it.group)?),
+        ),
+        Op::PutGroup(put) => {
+            let new = SubscriptionGroupConfig::from_json(&put.config_json).ok()?;
+            let old = state.group(&new.group_name)?;
+            if bound_topic(&old).is_none() || bound_topic(&new).is_some() {
+                return None;
+            }
+            (GROUPS, new.group_name, of_group(&old))
+        }
+        _ => return None,
+    };
+    let delete = |key: &str| {
+        Op::DeleteKv(DeleteKv {
+            namespace: namespace.to_owned(),
+            key: key.to_owned(),
+        })
+    };
+    let Some(setting) = setting else {
+        return state.kv(namespace, &key).map(|_| vec![delete(&key)]);
+    };
+    let mut all = state.kv_of(namespace);
+    let excess = (all.len() + 1).saturating_sub(TOMBSTONES_MAX);
+    if excess > 0 {
+        all.select_nth_unstable_by(excess, |a, b| a.1.cmp(&b.1));
+    }
+    let position = state.applied_position().to_be_bytes();
+    let put = Op::PutKv(PutKv {
+        namespace: namespace.to_owned(),
+        key,
+        value: [&position[..], setting.as_bytes()].concat(),
+    });
+    let oldest = all.iter().take(excess).map(|it| delete(&it.0));
+    Some(oldest.chain([put]).collect())
+}
+
+fn setting(state: &State, namespace: &str, name: &str) -> Option<String> {
+    let value = state.kv(namespace, name)?;
+    Some(String::from_utf8_lossy(value.get(8..)?).into_owned())
+}
+
+/// Rejects the auto-creation of a topic that has a tombstone.
+pub(crate) fn check_topic(state: &State, topic: &str) -> Result<(), Refusal> {
+    let Some(setting) = setting(state, TOPICS, topic) else {
+        return Ok(());
+    };
+    let text = format!(
+        "topic[{topic}] not exist: it was deleted, and is not auto-created because it had \
+         {setting}; create it with mqadmin updateTopic"
+    );
+    Err(Refusal::new(response::TOPIC_NOT_EXIST, text))
+}
+
+/// Rejects the auto-creation of a consumer group that has a tombstone.
+pub(crate) fn check_group(state: &State, group: &str) -> Result<(), Refusal> {
+    let Some(setting) = setting(state, GROUPS, group) else {
+        return Ok(());
+    };
+    let text = format!(
+        "subscription group [{group}] does not exist: it was deleted, and is not auto-created \
+         because it had {setting}; create it with mqadmin updateSubGroup"
+    );
+    Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text))
+}
+
+/// Whether lite consumers of an earlier group with this name may still run.
+pub(crate) fn was_lite_group(state: &State, group: &str) -> bool {
+    setting(state, GROUPS, group).is_some_and(|it| it.starts_with(BIND_TOPIC))
+}
