@@ -249,7 +249,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         GET_LITE_CLIENT_INFO                => row(Get, parent, ConfirmedLeader(Reads),
             Later(|d, r| Box::pin(d.lites.client_info(r)))),
         GET_LITE_GROUP_INFO                 => row(Get, group, ConfirmedLeader(Reads),
-            Later(|d, r| Box::pin(d.lites.group_info(r)))),
+            For(|d, r, by| Box::pin(d.lites.group_info(r, by)))),
         TRIGGER_LITE_DISPATCH               => row(Update, group, ConfirmedLeader(Idempotent),
             Later(|d, r| Box::pin(d.lites.trigger(r)))),
         RAFT_LIST_LITE_TOPICS               => row(Get, topic, ConfirmedLeader(Reads),
@@ -329,9 +329,9 @@ pub(crate) fn find(code: i32) -> Option<Row> {
 
         // Consumer groups
         UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => row(Create, group_config, ConfirmedLeader(Never),
-            Later(|d, r| Box::pin(d.admin.update_group(r)))),
+            For(|d, r, by| Box::pin(d.admin.update_group(r, by)))),
         UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => row(Create, group_list, ConfirmedLeader(Never),
-            Later(|d, r| Box::pin(d.admin.update_groups(r)))),
+            For(|d, r, by| Box::pin(d.admin.update_groups(r, by)))),
         DELETE_SUBSCRIPTIONGROUP            => row(Delete, group, Leader(Never),
             Later(|d, r| Box::pin(d.admin.delete_group(r)))),
         DELETE_SUBSCRIPTION_GROUP_LIST      => row(Delete, deleted_groups, ConfirmedLeader(Never),

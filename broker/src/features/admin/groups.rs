@@ -10,14 +10,17 @@ use raftmq_proto::header::{
     GetAllSubscriptionGroupResponseHeader, GetSubscriptionGroupConfigRequestHeader,
     QueryTopicConsumeByWhoRequestHeader,
 };
+use raftmq_proto::lite::bound_topic;
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 
 use super::Admin;
 use super::subscriptions::forbidden_table;
 use super::topics::QUEUES_MAX;
+use crate::base::access::{Action, Resource};
 use crate::base::groups::updated;
 use crate::base::limits::check_length;
+use crate::base::principal::Sender;
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::features::cluster::metadata_writer::{self, Change};
 
@@ -26,20 +29,45 @@ const CONFIG_BYTES_MAX: usize = 64 * 1024;
 
 impl Admin {
     /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP` (200).
-    pub(crate) async fn update_group(&self, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn update_group(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         let config = SubscriptionGroupConfig::from_json(&request.body.to_bytes())
             .map_err(|error| Refusal::error(format!("malformed subscription group: {error}")))?;
-        self.put_groups(&[config]).await
+        self.put_groups(request, by, &[config]).await
     }
 
     /// Answers `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST` (225). If one of the groups is refused, none is changed.
-    pub(crate) async fn update_groups(&self, request: &RemotingCommand) -> Outcome {
+    pub(crate) async fn update_groups(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
         let list = SubscriptionGroupList::from_json(&request.body.to_bytes())
             .map_err(|error| Refusal::error(format!("malformed subscription groups: {error}")))?;
-        self.put_groups(&list.group_config_list).await
+        self.put_groups(request, by, &list.group_config_list).await
     }
 
-    async fn put_groups(&self, configs: &[SubscriptionGroupConfig]) -> Outcome {
+    /// A lite group holds back the retirement of its parent, and tools show the parent's names with
+    /// it. So binding needs `Create`, `Sub` or `Get` on the parent.
+    fn check_may_bind(
+        &self,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+        new: &SubscriptionGroupConfig,
+    ) -> Result<(), Refusal> {
+        let old = self.group.store().state.group(&new.group_name);
+        let is_new = |parent: &&str| old.as_deref().and_then(bound_topic) != Some(*parent);
+        let Some(parent) = bound_topic(new).filter(is_new) else {
+            return Ok(());
+        };
+        let (guard, topic) = (&self.clients.guard, || Resource::Topic(parent.into()));
+        if guard.permits(by.principal, request.code, Action::Create, topic()) {
+            return Ok(());
+        }
+        guard.enforce(by.principal, request, Action::Query, || vec![topic()])
+    }
+
+    async fn put_groups(
+        &self,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+        configs: &[SubscriptionGroupConfig],
+    ) -> Outcome {
         for config in configs {
             name::check_group(&config.group_name)
                 .map_err(|error| Refusal::invalid(error.to_string()))?;
@@ -61,6 +89,9 @@ impl Admin {
         let merge =
             |it: &SubscriptionGroupConfig| updated(state.group(&it.group_name).as_deref(), it);
         let configs = configs.iter().map(merge).collect::<Result<Vec<_>, _>>()?;
+        for config in &configs {
+            self.check_may_bind(request, by, config)?;
+        }
         let is_new = |config: &&SubscriptionGroupConfig| {
             let known = state.group(&config.group_name);
             known.is_none_or(|known| *known != **config)

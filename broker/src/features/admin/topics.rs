@@ -100,7 +100,8 @@ impl Admin {
         self.put_topics(configs).await
     }
 
-    /// A shorter retention removes messages as a purge does, so it needs the same permission.
+    /// A shorter retention or lite expiration removes messages as a purge does, so it needs the
+    /// same permission.
     fn check_may_expire(
         &self,
         request: &RemotingCommand,
@@ -117,7 +118,13 @@ impl Admin {
             Some(archive) => archive.retention(it),
             None => retention::of(it).unwrap_or(Duration::MAX),
         };
-        if !guard.is_on() || old.is_none_or(|old| kept(&old) <= kept(new)) {
+        let idle_minutes = |it: &TopicConfig| match lite::expiration_minutes(it) {
+            minutes @ 1.. if lite::is_parent(it) => minutes,
+            _ => i32::MAX,
+        };
+        let keeps_all =
+            |old: &TopicConfig| kept(old) <= kept(new) && idle_minutes(old) <= idle_minutes(new);
+        if !guard.is_on() || old.as_deref().is_none_or(keeps_all) {
             return Ok(());
         }
         let topic = || vec![Resource::Topic((&new.topic_name).into())];

@@ -23,6 +23,8 @@ use tokio::sync::{Semaphore, oneshot};
 use super::Lites;
 use super::job::Job;
 use super::sends::check_name;
+use crate::base::access::{Action, Resource};
+use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal, header, wire};
 use crate::base::runtime::spawn_blocking;
 use crate::features::messaging::pop::replied;
@@ -199,10 +201,19 @@ impl Lites {
         json(info.to_json())
     }
 
-    /// Handles `GET_LITE_GROUP_INFO` (200078).
-    pub(crate) async fn group_info(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+    /// Handles `GET_LITE_GROUP_INFO` (200078). It shows names of a parent that the request omits.
+    pub(crate) async fn group_info(
+        self: &Arc<Self>,
+        request: &RemotingCommand,
+        by: Sender<'_>,
+    ) -> Outcome {
         let header: GetLiteGroupInfoRequestHeader = header(request)?;
         let (parent, settings) = self.binding(&header.group)?;
+        let guard = &self.subscriptions.clients.guard;
+        if guard.is_on() {
+            let topic = || vec![Resource::Topic((&parent).into())];
+            guard.enforce(by.principal, request, Action::Query, topic)?;
+        }
         let name = header.lite_topic.clone().filter(|it| !it.is_empty());
         name.as_deref().map(check_name).transpose()?;
         let mut info = LiteGroupInfo {

@@ -1,5 +1,6 @@
 //! Lite topics of the parent `T`, with the consumer group `g`.
 
+mod access;
 mod bad_input;
 mod cluster;
 mod deleted;
