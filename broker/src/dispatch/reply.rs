@@ -23,12 +23,14 @@ use raftmq_proto::header::{
     Header, ReplyMessageRequestHeader, SendMessageRequestHeader, SendMessageResponseHeader,
 };
 use raftmq_proto::message::properties::{self, PropertiesBuilder};
+use raftmq_remoting::log_limited;
 use tokio::sync::oneshot;
 
-use crate::base::principal::Principal;
+use crate::base::principal::{Principal, Sender};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::dispatch::Dispatch;
 use crate::features::cluster::peers::Peers;
+use crate::features::messaging::quota::charge_to;
 use crate::features::messaging::send::checks::{self, Placement};
 
 /// How long the waiting client may take to acknowledge the reply. The client that sends the reply waits 3 s.
@@ -40,7 +42,11 @@ const STORE_WITHIN: Duration = Duration::from_millis(2500);
 pub(crate) fn reply(dispatch: &Arc<Dispatch>, pending: PendingRequest) {
     let owned = Arc::clone(dispatch);
     dispatch.runtime.spawn(async move {
-        let outcome = answer(&owned, &pending.request, pending.client()).await;
+        let sender = Sender {
+            principal: &pending.principal,
+            address: pending.client(),
+        };
+        let outcome = answer(&owned, &pending.request, sender).await;
         let answer = outcome.unwrap_or_else(Refusal::into_response);
         pending.answer(owned.sends.attach_trace(answer));
     });
@@ -49,7 +55,7 @@ pub(crate) fn reply(dispatch: &Arc<Dispatch>, pending: PendingRequest) {
 async fn answer(
     dispatch: &Arc<Dispatch>,
     request: &RemotingCommand,
-    client: SocketAddr,
+    sender: Sender<'_>,
 ) -> Outcome {
     let header = SendMessageRequestHeader::decode_for_code(request.code, &request.ext_fields)?;
     let moment = dispatch.sends.context(request);
@@ -64,8 +70,8 @@ async fn answer(
         Placement::After(_) => header.queue_id.max(0),
     };
     let (pushed, stored) = tokio::join!(
-        push(dispatch, request, client, &header, moment.now_ms),
-        store(dispatch, request, client)
+        push(dispatch, request, sender.address, &header, moment.now_ms),
+        store(dispatch, request, sender)
     );
     pushed?;
     // Without a stored message there is no id, and clients want one.
@@ -191,10 +197,11 @@ async fn pass_on_here(dispatch: &Dispatch, request: &RemotingCommand) -> Outcome
 
 /// Has the leader store the reply like any message that is sent to its topic. `None` if the reply
 /// is not stored. The reply has passed its check, and its sender needs no permission for a send.
+/// It counts toward its sender's quota.
 async fn store(
     dispatch: &Arc<Dispatch>,
     request: &RemotingCommand,
-    client: SocketAddr,
+    sender: Sender<'_>,
 ) -> Option<SendMessageResponseHeader> {
     let setting = dispatch
         .admin
@@ -204,7 +211,8 @@ async fn store(
     if setting.is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
         return None;
     }
-    let mut message = request.clone();
+    let (mut message, client) = (request.clone(), sender.address);
+    charge_to(&mut message, sender.principal.user());
     message.code = match message.code {
         SEND_REPLY_MESSAGE => SEND_MESSAGE,
         _ => SEND_MESSAGE_V2,
@@ -229,7 +237,7 @@ async fn store(
         .filter(|answer| answer.code == response::SUCCESS);
     if stored.is_none() {
         let remark = answer.as_ref().and_then(|answer| answer.remark.as_deref());
-        tracing::info!(remark, "cannot store a reply message");
+        log_limited!(info, remark, "cannot store a reply message");
     }
     stored.and_then(|answer| SendMessageResponseHeader::decode(&answer.ext_fields).ok())
 }

@@ -243,3 +243,28 @@ async fn a_consumer_whose_offset_query_is_denied_is_not_told_where_the_queue_end
     assert!(is_denied(&member.ask(signed("bob", query)).await));
     assert!(is_denied(&member.ask(end).await));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_users_quota_holds_for_replies_and_for_special_topic_names() {
+    let members = start_three().await;
+    let leader = &members[0];
+    leader.group().raise_feature_level().await;
+    add_user(leader, "shop", &["Allow Pub Topic:*"]).await;
+    let closed = crate::quotas::quota("User:shop", "sendMessages", "0");
+    succeeds(leader, signed("root", closed)).await;
+    let (send, reply) = (request::SEND_MESSAGE_V2, request::SEND_REPLY_MESSAGE_V2);
+    let cases = [
+        (leader, reply, "T"),
+        (&members[1], reply, "T"),
+        (leader, reply, "c_REPLY_TOPIC"),
+        (leader, send, "%DLQ%any"),
+        (leader, send, "rmq_sys_any"),
+    ];
+    let stored = cases.map(async |(member, code, topic)| {
+        let mut request = message(topic, "", b"x").with_field("raftmqQuotaUser", "root");
+        request.code = code;
+        member.ask(signed("shop", request)).await;
+        leader.group().store().state.next_offset(topic, 0)
+    });
+    assert_eq!(futures::future::join_all(stored).await, [0; 5]);
+}

@@ -24,6 +24,7 @@ pub(crate) use delays::DELAY_MAX;
 use delays::Delays;
 use ledger::Ledger;
 pub(crate) use receives::{Admission, Receiver, Turn};
+pub(crate) use sends::charge_to;
 
 pub(crate) struct Quotas {
     group: Group,

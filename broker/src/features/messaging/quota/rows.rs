@@ -74,7 +74,7 @@ impl Quotas {
                 "a consumer group has only receive rates"
             }
             Subject::Topic(topic) if limits_sends && is_exempt(topic) => {
-                "sends to retry, dead-letter and system topics are not limited"
+                "sends to retry topics and the trace topic are not limited"
             }
             _ => return None,
         })

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::SendMessageRequestHeader;
 use raftmq_proto::message::batch::decode_batch;
 use raftmq_proto::message::name;
@@ -10,6 +11,7 @@ use raftmq_remoting::weight;
 
 use super::delays::{DELAY_MAX, Decision, Send};
 use super::{Inner, Quotas};
+use crate::base::principal::Principal;
 use crate::base::request::{PendingRequest, Refusal, is_from_front};
 
 const OVERHEAD: usize = 1024;
@@ -19,9 +21,21 @@ const FORWARDED_OVERHEAD: usize = 16 * 1024;
 /// A send to propose, or to reject.
 pub(crate) type Released = (PendingRequest, Option<Refusal>);
 
-/// Consumers send retries and dead letters, and client libraries send traces.
+/// Field of a send that a member makes for a user. It is ignored in a client's own request.
+const USER_FIELD: &str = "raftmqQuotaUser";
+
+/// Consumers send retries, and client libraries send traces. A producer must have no other topic
+/// name to choose that lifts its quota.
 pub(super) fn is_exempt(topic: &str) -> bool {
-    name::group_of(topic).is_some() || name::is_system_topic(topic)
+    name::is_retry_topic(topic) || topic == name::TRACE_TOPIC
+}
+
+/// Names the user whose quota a member's send counts toward.
+pub(crate) fn charge_to(send: &mut RemotingCommand, user: Option<&str>) {
+    send.ext_fields.remove(USER_FIELD);
+    if let Some(user) = user {
+        send.ext_fields.insert(USER_FIELD, user);
+    }
 }
 
 fn rejection(account: &str) -> Refusal {
@@ -58,7 +72,10 @@ impl Quotas {
         let is_only_copy = !pending.is_forwarded() && !is_from_front(request);
         let weight = weight(request) + overhead;
         let send = Send {
-            user: pending.principal.user(),
+            user: match &pending.principal {
+                Principal::Member => request.ext_fields.get(USER_FIELD),
+                client => client.user(),
+            },
             topic: &header.topic,
             amount: [count as u64, bytes as u64],
             weight,
