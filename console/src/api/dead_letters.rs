@@ -7,6 +7,7 @@ use raftmq_proto::body::SubscriptionGroupConfig;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::ConsumerSendMsgBackRequestHeader;
+use raftmq_proto::lite::bound_topic;
 use raftmq_proto::message::name;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -64,6 +65,13 @@ async fn resend_one(
     position: &str,
 ) -> Result<()> {
     let config: SubscriptionGroupConfig = brokers.fetch(broker, &config_request(group)).await?;
+    if let Some(parent) = bound_topic(&config) {
+        // Brokers before feature level 14 would report success.
+        return Err(Failure::invalid(format!(
+            "a lite group's dead letter cannot be resent to that group alone; send it to its lite \
+             topic in {parent} again"
+        )));
+    }
     if config.retry_queue_nums <= 0 {
         // The broker would report success, and drop the message.
         return Err(Failure::invalid("the group's retryQueueNums is 0"));

@@ -18,7 +18,7 @@ use raftmq_store::pending::with_size;
 use super::SendProcessor;
 use super::checks::{self, Lookup};
 use crate::base::request::{Outcome, Refusal, header};
-use crate::features::cluster::metadata_writer::{Change, put_topic, refusal_of};
+use crate::features::cluster::metadata_writer::{Change, is_forbidden, put_topic, refusal_of};
 use crate::features::messaging::timers::due::Due;
 use crate::queues::MessageCopy;
 
@@ -64,6 +64,12 @@ impl SendProcessor {
             return Err(Refusal::error(text));
         };
         check_consumed(&record, &header.group)?;
+        // The copy would show the group a message of a topic that it must not read.
+        if is_forbidden(&self.group.store().state, &header.group, record.topic()) {
+            let (group, topic) = (&header.group, record.topic());
+            let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
+            return Err(Refusal::new(response::NO_PERMISSION, text));
+        }
         if raftmq_raft::generation_of(self.group.role().borrow().term) > 0 {
             check_same(&record, header.origin_msg_id.as_deref())?;
         }
@@ -73,6 +79,9 @@ impl SendProcessor {
             group.retry_max_times,
         );
         let is_dead = header.delay_level < 0 || record.reconsume_times() >= max;
+        if !is_dead {
+            checks::check_retries(&group)?;
+        }
         let topic = match is_dead {
             true => self.dead_letter_topic(&header.group).await?,
             false => self.retry_topic(&group).await?,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig, perm};
 use raftmq_proto::code::response;
 use raftmq_proto::header::SendMessageRequestHeader;
+use raftmq_proto::lite::bound_topic;
 use raftmq_proto::message::{name, properties};
 use raftmq_proto::reason::Reason;
 
@@ -169,7 +170,23 @@ fn is_dead(
         .ok_or_else(|| Refusal::no_group(group))?;
     let of_client = header.max_reconsume_times;
     let max = max_reconsume_times(of_client, client_version, config.retry_max_times);
-    Ok(header.reconsume_times.unwrap_or(0) > max || lookup.holds_locks(group))
+    let is_dead = header.reconsume_times.unwrap_or(0) > max || lookup.holds_locks(group);
+    if !is_dead {
+        check_retries(&config)?;
+    }
+    Ok(is_dead)
+}
+
+/// Rejects a message for the retry topic of a lite group, whose consumers never read that topic.
+pub(super) fn check_retries(group: &SubscriptionGroupConfig) -> Result<(), Refusal> {
+    let Some(parent) = bound_topic(group) else {
+        return Ok(());
+    };
+    Err(Refusal::illegal(format!(
+        "lite group {} does not read a retry topic; send the message to its lite topic in \
+         {parent} again, which delivers it to all groups",
+        group.group_name
+    )))
 }
 
 /// After how many failures a message goes to the dead-letter topic: the client's number if its version sends one, else the group's setting.

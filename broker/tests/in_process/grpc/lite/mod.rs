@@ -6,6 +6,7 @@ mod cluster;
 mod deleted;
 mod deliveries;
 mod limits;
+mod remoting;
 mod subscriptions;
 
 use raftmq_grpc::v2::LiteSubscriptionAction::PartialAdd;
