@@ -22,7 +22,7 @@ mod subscribe;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -54,6 +54,8 @@ use crate::features::messaging::traces::Traces;
 use crate::queues::History;
 use job::Job;
 use owner::Owner;
+pub(crate) use sends::{Admitted, Reservation};
+use sends::{RESERVABLE, Unindexed};
 
 /// Requests that wait for a parent's next step.
 const MAILBOX_MAX: usize = 65_536;
@@ -86,6 +88,10 @@ pub(crate) struct Shared {
     topics_changed: Notify,
     round_ended: Notify,
     request_bytes: Arc<Semaphore>,
+    /// Lacks one permit for each name that a send has reserved.
+    reservable: Arc<Semaphore>,
+    /// Its permits when a send last gave up waiting for room; 0 once another has found some.
+    stuck_at: AtomicUsize,
     /// Of all parents, for the limits.
     lite_topics: AtomicU64,
     subscriptions: AtomicU64,
@@ -103,6 +109,8 @@ impl Default for Shared {
             topics_changed: Notify::new(),
             round_ended: Notify::new(),
             request_bytes: Arc::new(Semaphore::new(REQUEST_BYTES_MAX)),
+            reservable: Arc::new(Semaphore::new(RESERVABLE)),
+            stuck_at: 0.into(),
             lite_topics: 0.into(),
             subscriptions: 0.into(),
             expired: 0.into(),
@@ -124,6 +132,7 @@ struct Mailbox {
     /// Asks for a round: there are new messages, or settings have changed.
     wake: Notify,
     status: Mutex<Status>,
+    unindexed: Unindexed,
 }
 
 /// A parent after its last round.
@@ -223,6 +232,7 @@ impl Lites {
             jobs,
             wake: Notify::new(),
             status: Mutex::default(),
+            unindexed: Unindexed::default(),
         });
         let (topic, leadership) = (Arc::<str>::from(topic), owners.leadership.clone());
         owners.mailboxes.insert(topic.clone(), mailbox.clone());

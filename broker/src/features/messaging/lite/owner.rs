@@ -58,6 +58,8 @@ impl Owner {
         let lites = Arc::clone(&self.lites);
         let mut desk = Box::new(Desk::new(Arc::clone(&lites), Arc::clone(&self.topic)));
         let mut deletions = lites.offsets.cursor_deletions();
+        // Reservations of names, which end when the log is indexed up to this position.
+        let (mut reserved, mut reserved_until) = (Vec::new(), 0);
         loop {
             while desk.waiting() < TAKEN_MAX
                 && let Ok(job) = self.inbox.try_recv()
@@ -71,6 +73,10 @@ impl Owner {
                     // Jobs that are still in the mailbox start over.
                     return;
                 }
+            }
+            if reserved.is_empty() {
+                reserved = self.mailbox.unindexed.take(desk.now().wall_ms);
+                reserved_until = lites.state().applied_position();
             }
             let may_be_deleted = deletions.borrow_and_update().has_changed();
             // Rows and records may have to be read from the disk.
@@ -102,6 +108,9 @@ impl Owner {
                     continue;
                 }
             };
+            if (desk.parent.as_ref()).is_some_and(|it| it.indexed() >= reserved_until) {
+                reserved.clear();
+            }
             self.wait(&mut desk, next).await;
         }
     }

@@ -1,68 +1,208 @@
 //! The checks of a send to a parent. It is then stored as any other.
+//!
+//! A lite topic is counted when its first message is indexed, which may be long after the send.
+//! Invariant: until then the send holds a [`Reservation`], so counted and reserved names together
+//! stay within the limit. Reservations end with the leadership.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use raftmq_lite::report::View;
 use raftmq_proto::body::TopicConfig;
 use raftmq_proto::code::response;
 use raftmq_proto::lite::{self, NAME_PROPERTY};
 use raftmq_proto::message::record;
 use raftmq_proto::reason::Reason;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::sleep;
 
-use super::Lites;
+use super::{Lites, Mailbox};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 
-/// Succeeds if all lite topics of a send exist.
-pub(crate) type Lookup = BoxFuture<'static, Result<(), Refusal>>;
+/// The permits of the semaphore that counts reserved names.
+pub(super) const RESERVABLE: usize = 1 << 28;
+/// How long a send waits for reservations to end, and how often it looks. Stock clients wait 3 s.
+const ROOM_WITHIN: Duration = Duration::from_secs(1);
+const ROOM_PAUSE: Duration = Duration::from_millis(25);
+
+/// Room for the lite topics that a send may create. It is dropped once the send has an outcome.
+pub(crate) struct Reservation {
+    names: Option<OwnedSemaphorePermit>,
+    /// When a pending message reaches its queue, in seconds since 1970; 0 for any other.
+    due: i64,
+    mailbox: Arc<Mailbox>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if let Some(names) = self.names.take() {
+            self.mailbox.unindexed.add(self.due, names);
+        }
+    }
+}
+
+/// The reservations of a parent's completed sends, by their due time.
+#[derive(Default)]
+pub(super) struct Unindexed(Mutex<BTreeMap<i64, OwnedSemaphorePermit>>);
+
+impl Unindexed {
+    fn add(&self, due: i64, names: OwnedSemaphorePermit) {
+        let mut all = self.0.lock();
+        match all.get_mut(&due) {
+            Some(earlier) => earlier.merge(names),
+            None => drop(all.insert(due, names)),
+        }
+    }
+
+    /// Takes those whose messages are in their queues. The owner drops them once it has indexed the
+    /// applied log.
+    pub(super) fn take(&self, now_ms: i64) -> Vec<OwnedSemaphorePermit> {
+        let mut all = self.0.lock();
+        let later = all.split_off(&(now_ms / 1000));
+        std::mem::replace(&mut *all, later).into_values().collect()
+    }
+}
+
+/// How a send continues.
+pub(crate) enum Admitted {
+    Now(Option<Reservation>),
+    /// Its names have to be looked up.
+    Later(BoxFuture<'static, Result<Option<Reservation>, Refusal>>),
+}
 
 pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     lite::check_name(name).map_err(|why| Refusal::illegal(why).because(Reason::LiteTopicName))
 }
 
+/// The names in a send. Each message needs one, or no lite group would receive it.
+fn names_in<'a>(topic: &str, records: &'a [u8]) -> Result<BTreeSet<&'a str>, Refusal> {
+    let mut names = BTreeSet::new();
+    for record in record::records(records).map_while(Result::ok) {
+        let name = record.property(NAME_PROPERTY).ok_or_else(|| {
+            let text = format!(
+                "topic {topic} has message.type=LITE, so each message needs a lite topic in its \
+                 property {NAME_PROPERTY}"
+            );
+            Refusal::illegal(text).because(Reason::LiteTopicName)
+        })?;
+        check_name(name)?;
+        names.insert(name);
+    }
+    Ok(names)
+}
+
 impl Lites {
-    /// Checks the names in a send. At the limit of lite topics, the send has to await the lookup.
-    ///
-    /// The limit counts indexed names, so sends that are in flight may exceed it.
+    /// Checks the names in a send. `due_ms` is when a pending message is expected in its queue.
     pub(crate) fn check_send(
         self: &Arc<Self>,
         topic: &TopicConfig,
         records: &[u8],
-    ) -> Result<Option<Lookup>, Refusal> {
+        due_ms: Option<i64>,
+    ) -> Result<Admitted, Refusal> {
         if !lite::is_parent(topic) {
-            return Ok(None);
+            return Ok(Admitted::Now(None));
         }
-        let records = || record::records(records).map_while(Result::ok);
-        let names = || records().filter_map(|it| it.property(NAME_PROPERTY));
-        names().try_for_each(check_name)?;
-        if self.lite_topics() < self.config.topics_max {
-            return Ok(None);
+        let (topic, due) = (&topic.topic_name, due_ms.map_or(0, |it| it / 1000 + 1));
+        let names = names_in(topic, records)?;
+        // Far from the limit, all names count as new, which saves the lookup.
+        let half_full = self.config.topics_max.midpoint(self.lite_topics());
+        if due_ms.is_none()
+            && let Some(all) = self.reserve_names(topic, names.len(), due, half_full)
+        {
+            return Ok(Admitted::Now(Some(all)));
         }
-        let names = BTreeSet::from_iter(names().map(str::to_owned));
-        let (this, topic) = (Arc::clone(self), topic.topic_name.clone());
-        Ok(Some(Box::pin(async move {
-            let lookup = spawn_blocking(move || this.check_known(&topic, &names));
-            lookup.await.map_err(|_ended| Refusal::ending())?
-        })))
+        let names = Vec::from_iter(names.into_iter().map(str::to_owned));
+        let admitted = Arc::clone(self).admit(topic.clone(), names, due);
+        Ok(Admitted::Later(Box::pin(admitted)))
     }
 
-    fn check_known(&self, topic: &str, names: &BTreeSet<String>) -> Result<(), Refusal> {
-        let store = self.store(topic);
-        let mut view = View::of(&store, topic)?;
-        for name in names {
-            let head = view.as_mut().map(|it| it.head(name)).transpose()?;
-            if head.flatten().is_none() {
+    /// `None` if more than `max` names would be counted or reserved, or the parent has no owner.
+    fn reserve_names(
+        self: &Arc<Self>,
+        topic: &str,
+        count: usize,
+        due: i64,
+        max: u64,
+    ) -> Option<Reservation> {
+        let all = &self.shared.reservable;
+        let names = Arc::clone(all)
+            .try_acquire_many_owned(u32::try_from(count).ok()?)
+            .ok()?;
+        // Read first: an owner counts a name before it ends the reservation.
+        let reserved = (RESERVABLE - all.available_permits()) as u64;
+        if reserved + self.lite_topics() > max {
+            return None;
+        }
+        let mailbox = self.mailbox(topic).ok()?;
+        Some(Reservation {
+            names: Some(names),
+            due,
+            mailbox,
+        })
+    }
+
+    async fn admit(
+        self: Arc<Self>,
+        topic: String,
+        mut names: Vec<String>,
+        due: i64,
+    ) -> Result<Option<Reservation>, Refusal> {
+        let (max, until) = (self.config.topics_max, Instant::now() + ROOM_WITHIN);
+        loop {
+            // Before the lookup, so that no name is both counted and new.
+            let counted = self.lite_topics();
+            let (this, parent) = (Arc::clone(&self), topic.clone());
+            let lookup = spawn_blocking(move || this.unknown(&parent, names));
+            names = lookup.await.map_err(|_ended| Refusal::ending())??;
+            let Some(name) = names.first() else {
+                return Ok(None);
+            };
+            if counted + names.len() as u64 > max {
                 let text = format!(
                     "lite topic {name} cannot be created: the broker group has reached its limit \
-                     of {} (maxLmqConsumeQueueNum); set {} on topic {topic}, or add a broker group",
-                    self.config.topics_max,
+                     of {max} (maxLmqConsumeQueueNum); set {} on topic {topic}, or add a broker \
+                     group",
                     lite::EXPIRATION
                 );
                 return Err(Refusal::new(response::LMQ_QUOTA_EXCEEDED, text));
             }
+            if let Some(new) = self.reserve_names(&topic, names.len(), due, max) {
+                self.shared.stuck_at.store(0, Relaxed);
+                return Ok(Some(new));
+            }
+            self.wake_all();
+            // The index may be minutes behind. Further sends do not wait until a reservation ends.
+            let permits = self.shared.reservable.available_permits();
+            if Instant::now() >= until || self.shared.stuck_at.load(Relaxed) == permits {
+                self.shared.stuck_at.store(permits, Relaxed);
+                self.mailbox(&topic)?;
+                return Err(Refusal::busy(format!(
+                    "lite topic {name} cannot be created now: pending messages and those that are \
+                     not indexed yet may fill the limit of {max} (maxLmqConsumeQueueNum); nothing \
+                     was stored, try again"
+                )));
+            }
+            sleep(ROOM_PAUSE).await;
         }
-        Ok(())
+    }
+
+    /// Those of the names that are no lite topic yet.
+    fn unknown(&self, topic: &str, names: Vec<String>) -> Result<Vec<String>, Refusal> {
+        let store = self.store(topic);
+        let Some(mut view) = View::of(&store, topic)? else {
+            return Ok(names);
+        };
+        let mut unknown = Vec::new();
+        for name in names {
+            if view.head(&name)?.is_none() {
+                unknown.push(name);
+            }
+        }
+        Ok(unknown)
     }
 }

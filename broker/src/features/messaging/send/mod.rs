@@ -43,7 +43,7 @@ use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::{Dedup, Held};
-use crate::features::messaging::lite::Lites;
+use crate::features::messaging::lite::{Admitted, Lites, Reservation};
 use crate::features::messaging::quota::Quotas;
 use crate::features::messaging::send::lookup::GroupLookup;
 use crate::features::messaging::timers::Timers;
@@ -61,6 +61,9 @@ const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
 const OUTCOME_WITHIN_SLOW: Duration = Duration::from_secs(10);
 /// How often the member checks whether a send has waited too long.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
+
+/// How long an open transaction reserves the lite topic that its commit may create.
+const TRANSACTION_RESERVES_MS: i64 = 10 * 60_000;
 
 /// Checks, proposes and answers sends.
 pub(crate) struct SendProcessor {
@@ -115,6 +118,7 @@ pub(crate) struct Waiting {
     /// The layout under which the send was accepted; `None` for a pending message.
     layout: Option<u64>,
     is_traced: bool,
+    reservation: Option<Reservation>,
     tried: Tried,
 }
 
@@ -192,16 +196,29 @@ impl SendProcessor {
                 unique_key,
             )
         };
-        let (store_host, window) = (envelope.store_host, once::window(&place.topic, &header));
-        let checked =
-            message.and_then(|it| Ok((self.lites.check_send(&place.topic, &it.records)?, it)));
+        let storing = (envelope.store_host, once::window(&place.topic, &header));
+        let checked = message.and_then(|it| {
+            let due_ms = it.waits.map(|waits| match waits {
+                Waits::Time(due) => due.at_ms,
+                Waits::Transaction => moment.now_ms + TRANSACTION_RESERVES_MS,
+            });
+            Ok((
+                self.lites.check_send(&place.topic, &it.records, due_ms)?,
+                it,
+            ))
+        });
         match checked {
-            Ok((None, message)) => self.submit(pending, &place, message, store_host, tried, window),
-            Ok((Some(lookup), message)) => {
+            Ok((Admitted::Now(reservation), message)) => {
+                self.submit(pending, &place, message, storing, tried, reservation)
+            }
+            Ok((Admitted::Later(lookup), message)) => {
                 let this = Arc::clone(self);
                 self.runtime.spawn(async move {
                     match lookup.await {
-                        Ok(()) => this.submit(pending, &place, message, store_host, tried, window),
+                        Ok(reserved) => {
+                            this.submit(pending, &place, message, storing, tried, reserved)
+                        }
+                        Err(refusal) if refusal.ask_leader => this.again(pending),
                         Err(refusal) => this.refuse(pending, refusal),
                     }
                 });
@@ -301,9 +318,9 @@ impl SendProcessor {
         pending: PendingRequest,
         place: &QueueChoice,
         message: Message,
-        store_host: SocketAddr,
+        (store_host, window): (SocketAddr, Option<Duration>),
         tried: Tried,
-        window: Option<Duration>,
+        reservation: Option<Reservation>,
     ) {
         let Message {
             records,
@@ -340,6 +357,7 @@ impl SendProcessor {
             due,
             recall_handle,
             duplicates: None,
+            reservation,
             tried,
         };
         if let Some(window) = window {
@@ -366,7 +384,8 @@ impl SendProcessor {
         self.propose(waiting, submission, None);
     }
 
-    fn propose(self: &Arc<Self>, waiting: Waiting, submission: Submission, held: Option<Held>) {
+    fn propose(self: &Arc<Self>, mut waiting: Waiting, submission: Submission, held: Option<Held>) {
+        let reservation = waiting.reservation.take();
         let key = self
             .waiting
             .lock()
@@ -374,7 +393,7 @@ impl SendProcessor {
         let processor = Arc::clone(self);
         let done = Box::new(move |outcome| {
             // Not part of `waiting`: a send that was given up may still be stored.
-            drop(held);
+            drop((held, reservation));
             let waiting = processor.waiting.lock().take(key);
             if let Some(waiting) = waiting {
                 processor.complete(waiting, outcome);

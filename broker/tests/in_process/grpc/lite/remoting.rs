@@ -2,6 +2,7 @@
 
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::batch::{BatchItem, encode_batch};
 use raftmq_proto::message::id::parse_offset_message_id;
 
 use super::parent;
@@ -36,4 +37,47 @@ async fn nothing_enters_the_retry_topic_of_a_lite_group_or_passes_a_read_ban() {
         node.remoting(send_back("-1")).await.code,
         response::NO_PERMISSION
     );
+}
+
+/// A batch with one message for each of these encoded properties.
+fn batch(properties: &[&str]) -> RemotingCommand {
+    let items = properties.iter().map(|it| BatchItem {
+        flag: 0,
+        body: b"m",
+        properties: it.replace('=', "\u{1}").into(),
+    });
+    let mut request = send("T", "").with_body(encode_batch(&Vec::from_iter(items)).unwrap());
+    request.code = request::SEND_BATCH_MESSAGE;
+    request
+}
+
+#[tokio::test]
+async fn a_message_without_a_name_is_rejected() {
+    let node = parent("", &[]).await;
+    for request in [
+        send("T", ""),
+        send("T", "DELAY=1"),
+        batch(&["__LITE_TOPIC=a", ""]),
+    ] {
+        assert_eq!(node.remoting(request).await.code, response::MESSAGE_ILLEGAL);
+    }
+    assert_eq!(node.broker.group().store().state.next_offset("T", 0), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_count_toward_the_limit_before_they_are_indexed() {
+    let node = parent("enableLmqQuota=true\nmaxLmqConsumeQueueNum=4", &[]).await;
+    let names = Vec::from_iter((0..20).map(|it| format!("__LITE_TOPIC=n{it}")));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    let rejected = node.remoting(batch(&names[..5])).await;
+    assert_eq!(rejected.code, response::LMQ_QUOTA_EXCEEDED);
+    node.succeeds(send("T", "__LITE_TOPIC=later;DELAY=18"))
+        .await;
+    // Sends to one name do not use up the room.
+    for _ in 0..10 {
+        node.succeeds(send("T", "__LITE_TOPIC=busy")).await;
+    }
+    let sends = names.iter().map(|it| node.remoting(send("T", it)));
+    let responses = futures::future::join_all(sends).await;
+    assert_eq!(responses.iter().filter(|it| it.code == 0).count(), 2);
 }
