@@ -19,7 +19,7 @@ const READ_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A message that is not indexed yet.
 #[derive(Debug)]
 pub(crate) struct Arrival {
-    /// `None` if it has no valid lite topic. It was stored before the topic became a parent.
+    /// `None` if it has no valid lite topic. It predates the parent, or a link has copied it.
     pub(crate) name: Option<String>,
     pub(crate) place: Place,
     pub(crate) stored_ms: i64,
@@ -43,6 +43,8 @@ pub(crate) struct Index {
     /// The last call has reached the end of the log, or a message that cannot be read now.
     pub(crate) is_complete: bool,
     pub(crate) is_stalled: bool,
+    /// Messages that were removed before they were read. The parent resets it.
+    pub(crate) missing: u64,
 }
 
 impl Index {
@@ -73,7 +75,11 @@ impl Index {
         for count in 0..MESSAGES_MAX {
             for (queue_id, end) in empty.drain(..) {
                 let queue = self.queues.entry(queue_id).or_default();
-                self.is_stalled |= !queue.fill(txn, queue_id, end, &mut bytes);
+                self.is_stalled |= !queue.fill(txn, queue_id, end, &mut bytes, &mut self.missing);
+                // Otherwise a restore would count a gap at the end of the queue again.
+                if queue.read.is_empty() && queue.indexed < queue.unread {
+                    queue.write(txn, id, queue_id, queue.unread);
+                }
                 let first = queue.read.front().filter(|it| it.position < limit);
                 firsts.extend(first.map(|it| Reverse((it.position, queue_id, end))));
             }
@@ -90,9 +96,7 @@ impl Index {
             }
             let queue = self.queues.entry(queue_id).or_default();
             if let Some(arrival) = queue.read.pop_front() {
-                queue.indexed = arrival.place.offset + 1;
-                let value = queue.indexed.to_be_bytes().to_vec();
-                txn.set(id.queues().with(&queue_id.to_be_bytes()), Some(value));
+                queue.write(txn, id, queue_id, arrival.place.offset + 1);
                 add(txn, arrival)?;
             }
             empty.push((queue_id, end));
@@ -102,18 +106,32 @@ impl Index {
 }
 
 impl Queue {
+    fn write(&mut self, txn: &mut Txn<'_>, id: Id, queue: i32, indexed: u64) {
+        self.indexed = indexed;
+        let value = indexed.to_be_bytes().to_vec();
+        txn.set(id.queues().with(&queue.to_be_bytes()), Some(value));
+    }
+
     /// Reads ahead if nothing is read. False if the next message cannot be read now.
-    fn fill(&mut self, txn: &Txn<'_>, queue: i32, end: u64, bytes: &mut usize) -> bool {
+    fn fill(
+        &mut self,
+        txn: &Txn<'_>,
+        queue: i32,
+        end: u64,
+        bytes: &mut usize,
+        missing: &mut u64,
+    ) -> bool {
         while self.read.is_empty() && self.unread < end {
             let offset = self.unread;
             let scan = txn.store.scan(Place { queue, offset }, READ_AT_ONCE);
             if scan.next <= offset {
                 return false;
             }
-            self.unread = scan.next;
             for message in scan.messages {
                 *bytes += message.record.len();
                 let offset = message.offset;
+                *missing += offset.saturating_sub(self.unread);
+                self.unread = offset + 1;
                 let Ok(record) = RecordRef::parse(&message.record) else {
                     self.unread = offset;
                     return !self.read.is_empty();
@@ -126,6 +144,8 @@ impl Queue {
                     position: record.physical_offset(),
                 });
             }
+            *missing += scan.next.saturating_sub(self.unread);
+            self.unread = scan.next;
         }
         true
     }

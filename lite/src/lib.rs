@@ -25,7 +25,7 @@ mod sweep;
 mod txn;
 
 pub use group::{Action, Popped, Received, Rejection, Start, Sync};
-pub use parent::{Counts, GROUPS_MAX, Limits, Parent};
+pub use parent::{Counts, GROUPS_MAX, Limits, Missed, Parent};
 pub use raftmq_pop::{BATCH_MAX, HandleError, Now};
 pub use sweep::{Sweep, void_rows};
 pub use txn::{Read, Store, Txn};

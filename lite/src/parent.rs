@@ -55,6 +55,15 @@ impl AddAssign for Counts {
     }
 }
 
+/// Messages of a parent that reach no lite topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Missed {
+    /// Those that were removed before the index reached them.
+    pub removed: u64,
+    /// Those without a valid name.
+    pub unnamed: u64,
+}
+
 /// See the crate's description. A group must be [opened](Self::open) before it is named.
 #[derive(Debug)]
 pub struct Parent {
@@ -64,6 +73,7 @@ pub struct Parent {
     pub(crate) index: Index,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     limits: Limits,
+    missed: Missed,
 }
 
 /// The outcome of a request with a receipt, unless the rows have failed.
@@ -91,6 +101,7 @@ impl Parent {
             index: Index::restore(txn, id)?,
             groups: BTreeMap::new(),
             limits,
+            missed: Missed::default(),
         };
         if stored.is_none() {
             parent.write_count(txn);
@@ -159,8 +170,10 @@ impl Parent {
     pub fn advance(&mut self, txn: &mut Txn<'_>) -> Result<()> {
         (self.groups.values_mut()).try_for_each(|group| group.wake(txn))?;
         let (id, groups, mut created) = (self.id, &mut self.groups, 0);
+        let mut unnamed = 0;
         self.index.advance(txn, id, |txn, arrival| {
             let Some(name) = &arrival.name else {
+                unnamed += 1;
                 return Ok(());
             };
             let key = id.head(name);
@@ -173,6 +186,12 @@ impl Parent {
             txn.set(key, Some(head.encode()));
             (groups.values_mut()).try_for_each(|group| group.follow(txn, name, head))
         })?;
+        let removed = std::mem::take(&mut self.index.missing);
+        // A topic that has just become a parent may have lost any number of messages long ago.
+        if !self.groups.is_empty() {
+            self.missed.removed += removed;
+            self.missed.unnamed += unnamed;
+        }
         if created > 0 {
             self.lite_topics += created;
             self.write_count(txn);
@@ -387,6 +406,11 @@ impl Parent {
     pub fn take_skipped(&mut self) -> u64 {
         let groups = self.groups.values_mut();
         groups.map(|it| std::mem::take(&mut it.skipped)).sum()
+    }
+
+    /// Messages that the index has passed over while there was a group, since the last call.
+    pub fn take_missed(&mut self) -> Missed {
+        std::mem::take(&mut self.missed)
     }
 
     /// When a client made its last request and got its last message, in ms since 1970.

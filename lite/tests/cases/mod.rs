@@ -295,3 +295,19 @@ fn a_long_lite_topic_is_swept_in_several_steps() {
     assert_eq!(it.step(|parent, _| Ok(parent.take_skipped())), 9999);
     assert_eq!(listed(&it.pop("x", POP)), [(&*name, 9999, 1)]);
 }
+
+#[test]
+fn messages_that_reach_no_lite_topic_are_counted_once() {
+    let mut it = leader(100, |_| {});
+    let missed = |it: &mut Leader| {
+        it.index();
+        let missed = it.step(|parent, _| Ok(parent.take_missed()));
+        (missed.removed, missed.unnamed)
+    };
+    it.send(["a"; 10]);
+    (0..QUEUES).for_each(|queue| it.store.trim(queue, 9));
+    it.store.send(0, None, it.now.wall_ms);
+    assert_eq!(missed(&mut it), (9, 1));
+    it.fail();
+    assert_eq!(missed(&mut it), (0, 0));
+}

@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use raftmq_lite::{
-    Action, GROUPS_MAX, HandleError, Limits, Now, Parent, Receipt, Sweep, Sync, Txn,
+    Action, GROUPS_MAX, HandleError, Limits, Missed, Now, Parent, Receipt, Sweep, Sync, Txn,
 };
 use raftmq_proto::body::DataVersion;
 use raftmq_proto::code::response;
 use raftmq_proto::command::Write;
 use raftmq_proto::lite::{self, Settings};
+use raftmq_remoting::log_limited;
 use tokio::sync::oneshot;
 
 use super::dead_letters::Dead;
@@ -194,12 +195,28 @@ impl Desk {
             .and_then(|mut parent| {
                 self.work(&mut parent, &mut txn, &mut round)?;
                 self.sweep(&mut parent, &mut txn, &store)?;
-                (lites.shared.skipped).fetch_add(parent.take_skipped(), Relaxed);
+                self.count_skipped(&mut parent);
                 self.parent = Some(parent);
                 Ok(txn.into_writes())
             });
         round.writes = Some(decided.map_err(Refusal::from));
         round
+    }
+
+    fn count_skipped(&self, parent: &mut Parent) {
+        let (topic, Missed { removed, unnamed }) = (&*self.topic, parent.take_missed());
+        if removed + unnamed > 0 {
+            log_limited!(
+                warn,
+                topic,
+                removed,
+                unnamed,
+                "messages of a parent topic reach no lite group: they were removed before they \
+                 were indexed, or have no lite topic"
+            );
+        }
+        let skipped = parent.take_skipped() + removed + unnamed;
+        self.lites.shared.skipped.fetch_add(skipped, Relaxed);
     }
 
     /// The parent, with the current limits and settings.
