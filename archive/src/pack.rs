@@ -173,6 +173,18 @@ impl Footer {
     pub fn decode(content: &[u8]) -> Result<Footer, Defect> {
         serde_json::from_slice(content).map_err(|error| format!("invalid footer: {error}"))
     }
+
+    /// Fails unless it is the footer of the pack with this name and row.
+    pub(crate) fn require(&self, id: PackId, row: &PackRow) -> Result<(), Defect> {
+        let chunks = || self.chunks.iter().map(|it| it.chunk);
+        let is_same = self.sections == row.sections
+            && chunks().all(|it| it.pack == id)
+            && chunks().map(|it| it.last_ms).max() == Some(row.last_ms);
+        match is_same {
+            true => Ok(()),
+            false => Err("it contains the chunks of a different pack".to_owned()),
+        }
+    }
 }
 
 /// The records of a chunk, with their units.
@@ -196,12 +208,14 @@ impl Chunk {
         let records = unblock(block)?;
         let count = (row.count as usize).min(records.len() / record::RECORD_MIN);
         let (mut units, mut starts) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        let mut start = 0;
+        let (mut start, mut first_ms, mut last_ms) = (0, None, 0);
         for (offset, record) in (row.first..=u64::MAX).zip(record::records(&records)) {
             let record = record.map_err(|error| error.to_string())?;
             if (record.queue_id(), record.queue_offset()) != (queue_id, offset) {
                 return Err(format!("a chunk lacks offset {offset} of queue {queue_id}"));
             }
+            first_ms.get_or_insert_with(|| record.store_timestamp());
+            last_ms = last_ms.max(record.store_timestamp());
             starts.push(start);
             start += record.total_size();
             units.push(Unit {
@@ -215,12 +229,25 @@ impl Chunk {
             let (found, expected) = (units.len(), row.count);
             return Err(format!("a chunk has {found} of {expected} records"));
         }
+        // Another history of the same group has the same queues and offsets, but not these times.
+        if first_ms.is_some_and(|first_ms| (first_ms, last_ms) != (row.first_ms, row.last_ms)) {
+            return Err("a chunk has other store times than its row".to_owned());
+        }
         Ok(Chunk {
             first: row.first,
             records,
             units,
             starts,
         })
+    }
+
+    /// Fails unless all its records belong to `topic`.
+    pub fn of_topic(self, topic: &str) -> Result<Chunk, Defect> {
+        let other = self.records().map(|it| it.topic()).find(|it| *it != topic);
+        match other {
+            Some(_) => Err(format!("a chunk of {topic} has messages of another topic")),
+            None => Ok(self),
+        }
     }
 
     /// Its queue offsets.
@@ -424,7 +451,7 @@ pub fn verify(pack: &Bytes) -> Result<Footer, Defect> {
     for it in &footer.chunks {
         let at = it.chunk.at as usize;
         let block = slice(at, at + it.chunk.stored as usize)?;
-        Chunk::decode(&block, it.queue_id, &it.chunk)?;
+        Chunk::decode(&block, it.queue_id, &it.chunk)?.of_topic(&it.topic)?;
     }
     for partition in footer.sections.windows(2) {
         unblock(&slice(partition[0] as usize, partition[1] as usize)?)?;

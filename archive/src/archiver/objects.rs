@@ -172,13 +172,11 @@ impl<H: Host> Archiver<H> {
     async fn copy(&self, settings: &Settings, id: PackId, row: &PackRow) -> Result<()> {
         let bucket = &self.storage.bucket;
         let (object, bytes) = bucket.get_pack(id, &settings.prefixes(row)).await?;
-        let check = move |_: &Storage| match pack::verify(&bytes) {
-            Ok(footer) if footer.chunks.iter().all(|it| it.chunk.pack == id) => Ok(bytes),
-            Ok(_) => Err(Error::corrupt(
-                &object,
-                "it contains the chunks of a different pack",
-            )),
-            Err(defect) => Err(Error::corrupt(&object, defect)),
+        let row = row.clone();
+        let check = move |_: &Storage| {
+            let checked = pack::verify(&bytes).and_then(|footer| footer.require(id, &row));
+            checked.map_err(|defect| Error::corrupt(&object, defect))?;
+            Ok(bytes)
         };
         let bytes = self.storage.blocking(check).await?;
         bucket.put(&id.object(&settings.prefix), vec![bytes]).await

@@ -226,7 +226,20 @@ impl Reader {
     }
 
     fn fetch_chunk(self: &Arc<Self>, queue: QueueKey, row: &ChunkRow) -> Result<Pending> {
-        self.fetch(Wanted::chunk(queue, row), decoder(queue, *row))
+        self.fetch(Wanted::chunk(queue, row), self.decoder(queue, *row))
+    }
+
+    fn decoder(&self, queue: QueueKey, row: ChunkRow) -> impl Decode + use<> {
+        let state = Arc::clone(&self.storage.state);
+        move |block: &Bytes| {
+            let chunk = Chunk::decode(block, queue.queue_id, &row)?;
+            // The ID of a deleted topic has no name. Its pack is not corrupt for that.
+            let chunk = match state.archived_topic(queue.topic) {
+                Some(topic) => chunk.of_topic(&topic)?,
+                None => chunk,
+            };
+            Ok(Content::Chunk(Arc::new(chunk)))
+        }
     }
 
     /// Starts the fetches of the first `ahead` of some chunks, as far as the cache has room. A
@@ -254,7 +267,7 @@ impl Reader {
             let download = self.download(&run);
             for (part, (wanted, row)) in run.into_iter().zip(&chunks[nth..]).enumerate() {
                 let block = (download.clone(), part);
-                drop(self.begin(&mut cache, wanted, block, decoder(queue, *row)));
+                drop(self.begin(&mut cache, wanted, block, self.decoder(queue, *row)));
             }
         }
     }
@@ -387,13 +400,6 @@ impl Wanted {
 trait Decode: FnOnce(&Bytes) -> std::result::Result<Content, Defect> + Send + 'static {}
 
 impl<F: FnOnce(&Bytes) -> std::result::Result<Content, Defect> + Send + 'static> Decode for F {}
-
-fn decoder(queue: QueueKey, row: ChunkRow) -> impl Decode {
-    move |block: &Bytes| {
-        let chunk = Chunk::decode(block, queue.queue_id, &row)?;
-        Ok(Content::Chunk(Arc::new(chunk)))
-    }
-}
 
 /// The outcome of a block's fetch, unless a new one is needed.
 fn known(cache: &mut Cache<Key, Slot>, key: Key, now_ms: i64) -> Option<Pending> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftmq_archive::{Bucket, Error, Memory, rows};
-use raftmq_proto::archive::{self, PackId};
+use raftmq_proto::archive::{self, ChunkRow, PackId, Row};
 use raftmq_proto::command::Write;
 use raftmq_proto::table;
 use tokio::sync::oneshot;
@@ -335,4 +335,40 @@ async fn a_group_that_is_restored_twice_finds_the_copies_of_its_parent() {
     let is_own = |name: &String, _: &mut Bytes| name.starts_with("third/");
     member.objects.0.lock().retain(is_own);
     assert_eq!(member.history("T").await, member.sent("T", 0));
+}
+
+/// Groups with one log ID give their packs the same names, offsets and sizes.
+#[tokio::test]
+async fn a_pack_of_another_topic_or_history_is_not_served() {
+    let member = archived(1).await;
+    for (topic, later_ms, words) in [("U", 0, "another topic"), ("T", 1, "other store times")] {
+        let other = Member::new(64 << 10);
+        other.now_ms.fetch_add(later_ms, SeqCst);
+        other.put_topic(topic, "10h");
+        other.fill(topic, 5);
+        other.archive().await;
+        let (name, row) = (
+            other.stored().pop_first().unwrap(),
+            first_chunk(&other, topic),
+        );
+        assert!(member.stored().contains(&name));
+        let pack = other.objects.0.lock()[&name].clone();
+        member.objects.0.lock().insert(name, pack);
+        // The sizes after compression need not be equal.
+        let key = member.state().archive_key("T", 0).unwrap();
+        let own = ChunkRow {
+            stored: row.stored,
+            ..first_chunk(&member, "T")
+        };
+        let (key, own) = (key.chunk_key(own.end()), own.encode_to_vec());
+        member.write(vec![Write::put(table::ARCHIVE_CHUNKS, key, own)]);
+        let error = member.replay(&member.reader(1 << 20), "T", 0).await;
+        let error = error.unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+fn first_chunk(member: &Member, topic: &str) -> ChunkRow {
+    let key = member.state().archive_key(topic, 0).unwrap();
+    member.state().chunks(key, 0, 1).unwrap()[0]
 }

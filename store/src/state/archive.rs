@@ -120,6 +120,16 @@ impl State {
         self.tables().archive_key(topic, queue_id)
     }
 
+    /// The name of the topic that has an ID in the archive, unless it is deleted.
+    pub fn archived_topic(&self, id: u64) -> Option<String> {
+        let (tables, id) = (self.tables(), id.to_be_bytes());
+        let from = (Bound::Included(archive::TOPICS), Bound::Unbounded);
+        let rows = tables.archive.range::<[u8], _>(from);
+        let mut rows = rows.map_while(|(key, row)| Some((key.strip_prefix(archive::TOPICS)?, row)));
+        let (name, _) = rows.find(|(_, row)| ***row == id)?;
+        Some(String::from_utf8_lossy(name).into_owned())
+    }
+
     /// The offset below which a purge or the topic's retention has removed a queue's messages.
     pub fn archive_floor(&self, key: QueueKey) -> u64 {
         self.tables().archive_floor(key)
