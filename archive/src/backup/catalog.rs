@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::format::{Checkpoint, CheckpointId, LogObject, Object, Series};
+use super::times::JITTER_MS;
 
 /// Log objects in flight. One stream to a bucket is slower than a busy group.
 pub(super) const UPLOADS: usize = 4;
@@ -109,18 +110,39 @@ impl Catalog {
 
     /// The earliest time whose packs the group has kept.
     pub(super) fn floor_ms(&self) -> i64 {
-        self.log.iter().map(LogObject::floor_ms).max().unwrap_or(0)
+        let limit_ms = self.latest_ms(&self.log).saturating_add(JITTER_MS);
+        let plausible = self.log.iter().filter(|it| it.time_ms <= limit_ms);
+        plausible.map(LogObject::floor_ms).max().unwrap_or(0)
+    }
+
+    /// The time at the end of some log objects. A later time before it is from a wrong clock.
+    fn latest_ms(&self, log: &[LogObject]) -> i64 {
+        let Some(last) = log.iter().rfind(|it| it.time_ms > 0).or_else(|| log.last()) else {
+            return 0;
+        };
+        // An idle group takes its last checkpoint after its last entry.
+        let ends = last.end..=log.last().map_or(0, |it| it.end);
+        let later = self.complete(last.series);
+        let later = later.filter(|it| ends.contains(&it.end));
+        later.map(|it| it.time_ms).fold(last.time_ms, i64::max)
     }
 
     /// Oldest first. After a takeover their times may overlap, and the later one is the history
     /// that has continued.
-    pub fn spans(&self) -> Vec<Span<'_>> {
-        let span = |log| {
+    pub fn spans<'a>(&'a self) -> Vec<Span<'a>> {
+        let span = |log: &'a [LogObject]| {
             let checkpoints = self.checkpoints_in(log);
-            let times = checkpoints.iter().map(|it| it.time_ms);
+            let (first, latest_ms) = (*checkpoints.first()?, self.latest_ms(log));
+            let later = log.iter().filter(|it| it.end > first.end);
+            let times = [first.time_ms]
+                .into_iter()
+                .chain(later.map(|it| it.time_ms));
+            let plausible = 1..=latest_ms.saturating_add(JITTER_MS);
+            let mut times = times.filter(|it| plausible.contains(it));
+            let from_ms = times.next().unwrap_or(latest_ms);
             Some(Span {
-                from_ms: checkpoints.first()?.time_ms,
-                to_ms: times.chain(log.iter().map(|it| it.time_ms)).max()?,
+                from_ms,
+                to_ms: times.fold(latest_ms.max(from_ms), i64::max),
                 checkpoints,
                 log,
             })
@@ -183,8 +205,14 @@ impl Catalog {
     /// checkpoint of another term also waits for that, as its manifest may still arrive.
     pub(super) fn garbage(&self, next: CheckpointId, horizon_ms: i64) -> Vec<Object> {
         let usable = self.runs().flat_map(|run| self.checkpoints_in(run));
-        let old = usable.filter(|it| it.id < next && it.time_ms <= horizon_ms);
-        let base = old.max_by_key(|it| it.id);
+        let mut usable: Vec<_> = usable.filter(|it| it.id < next).collect();
+        usable.sort_by_key(|it| it.id);
+        // In the log's order, so that a checkpoint from a clock that was behind supersedes no
+        // recent one. One from a clock that was ahead does not hold up the others.
+        let latest_ms = usable.last().map_or(0, |it| it.time_ms);
+        let limit_ms = self.latest_ms(&self.log).max(latest_ms);
+        let plausible = usable.into_iter().filter(|it| it.time_ms <= limit_ms);
+        let base = plausible.take_while(|it| it.time_ms <= horizon_ms).last();
         let is_superseded = |id: CheckpointId| base.is_some_and(|base| id < base.id);
         let is_abandoned = |id: CheckpointId| {
             let manifest = self.manifests.binary_search_by_key(&id, |it| it.id);

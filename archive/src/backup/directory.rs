@@ -9,6 +9,7 @@ use raftmq_store::{StoredEntry, entry};
 
 use super::catalog::{Catalog, Span};
 use super::format::{self, Checkpoint, LogObject, Manifest, Object, time_of};
+use super::times::{self, JITTER_MS, Stop};
 use crate::{Bucket, Error, Result};
 
 /// Objects in flight.
@@ -111,26 +112,51 @@ impl Directory {
         objects.buffered(DOWNLOADS).map(check).boxed()
     }
 
-    /// The end of the last entry of a span that precedes all entries after `time_ms`, and that ends
-    /// at `position` or before.
-    pub async fn stop(&self, span: &Span<'_>, time_ms: i64, position: u64) -> Result<u64> {
-        let is_beyond = |it: &LogObject| it.time_ms > time_ms || it.end > position;
-        let beyond = span
-            .log
-            .iter()
-            .position(is_beyond)
-            .unwrap_or(span.log.len());
-        let is_within =
-            |it: &&StoredEntry| it.end() <= position && time_of(it).is_none_or(|at| at <= time_ms);
-        let mut stop = 0;
-        for object in span.log.iter().take(beyond + 1).rev() {
+    /// The end of the last entry of a span that ends at `position` or before.
+    pub async fn stop_at_position(&self, span: &Span<'_>, position: u64) -> Result<u64> {
+        let first = span.checkpoints[0].end;
+        for object in span.log.iter().rev().filter(|it| it.start < position) {
             let entries = self.entries(*object).await?;
-            if let Some(last) = entries.iter().take_while(is_within).last() {
-                stop = last.end();
-                break;
+            if let Some(last) = entries.iter().rfind(|it| it.end() <= position) {
+                return Ok(last.end().max(first));
             }
         }
-        // Store times may be a little ahead of the clock by which the checkpoint was timed.
-        Ok(stop.max(span.checkpoints[0].end))
+        Ok(first)
+    }
+
+    /// Where the entries of a span pass a time.
+    pub async fn stop_at_time(&self, span: &Span<'_>, time_ms: i64) -> Result<Stop> {
+        let (mut points, mut last) = (Vec::new(), (0, 0));
+        for object in span.log {
+            // Only within these does it matter which entry has which time.
+            let is_read = (last.1 <= time_ms && object.time_ms > time_ms)
+                || (1..last.1 - JITTER_MS).contains(&object.time_ms);
+            let own = match is_read {
+                true => {
+                    let entries = self.entries(*object).await?.into_iter();
+                    entries.map(|it| (it.end(), time_of(&it))).collect()
+                }
+                false => vec![(object.end, Some(object.time_ms).filter(|it| *it > 0))],
+            };
+            for (end, at_ms) in own {
+                if end > last.0 {
+                    last = (end, at_ms.unwrap_or(last.1));
+                    points.push(last);
+                }
+            }
+        }
+        // The span begins with its first checkpoint. Store times may be a little ahead of the clock
+        // by which that was timed.
+        let first = span.checkpoints[0].end;
+        let from = points.partition_point(|it| it.0 <= first).saturating_sub(1);
+        let mut stop = times::find(&points[from..], time_ms);
+        let positions = match &mut stop {
+            Stop::At(position) | Stop::BesideLeap(position) => std::slice::from_mut(position),
+            Stop::Ambiguous(positions) => positions.as_mut_slice(),
+        };
+        for position in positions {
+            *position = self.stop_at_position(span, *position).await?;
+        }
+        Ok(stop)
     }
 }

@@ -89,6 +89,10 @@ impl<H: Host> Backup<H> {
                     let mut known = self.shared.known.lock();
                     known.uploaded = Some((series, uploaded));
                     known.latest_ms = known.latest_ms.max(object.time_ms);
+                    // The clock has been set back.
+                    if (1..known.floor_ms).contains(&object.time_ms) {
+                        known.floor_ms = 0;
+                    }
                     known.floor_ms = known.floor_ms.max(object.floor_ms());
                 }
                 Ok(())

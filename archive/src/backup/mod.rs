@@ -15,6 +15,7 @@ mod format;
 mod log;
 #[cfg(test)]
 mod tests;
+mod times;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,6 +31,7 @@ use crate::{Error, Host, Result, Storage, rows};
 pub use catalog::{Catalog, Span};
 pub use directory::Directory;
 pub use format::{Checkpoint, CheckpointId, LogObject, Manifest, Object, PACKS, Series, time_of};
+pub use times::Stop;
 
 const TICK: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -54,7 +56,12 @@ impl Progress {
         status.latest_timestamp = known.latest_ms;
         let first = known.first_checkpoint;
         let first = first.filter(|it| it.id.series == series && it.end <= uploaded);
-        status.earliest_timestamp = first.map_or(0, |it| it.time_ms.max(known.floor_ms));
+        let earliest_ms = first.map_or(0, |it| it.time_ms.max(known.floor_ms));
+        // A checkpoint may have the time of a clock that was ahead.
+        status.earliest_timestamp = match known.latest_ms {
+            0 => earliest_ms,
+            latest_ms => earliest_ms.min(latest_ms),
+        };
     }
 }
 

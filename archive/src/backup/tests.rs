@@ -145,6 +145,32 @@ fn garbage_is_what_an_old_checkpoint_supersedes() {
 }
 
 #[test]
+fn a_corrected_clock_changes_neither_the_range_nor_the_garbage() {
+    let retime = |object, seconds: i64| match object {
+        Object::Log(it) => Object::Log(LogObject {
+            time_ms: seconds * 1000,
+            ..it
+        }),
+        Object::Manifest(it) => Object::Manifest(Checkpoint {
+            time_ms: seconds * 1000,
+            ..it
+        }),
+        part => part,
+    };
+    for wrong in [1, 1_000_000] {
+        let mut objects = vec![log(SERIES, 0, 100), log(SERIES, 200, 300)];
+        objects.extend(checkpoint(SERIES, 0, 50));
+        objects.push(retime(log(SERIES, 100, 200), wrong));
+        objects.extend(checkpoint(SERIES, 100, 150).map(|it| retime(it, wrong)));
+        objects.extend(checkpoint(SERIES, 100, 250));
+        let catalog = Catalog::new(objects);
+        assert_eq!(seconds(&catalog), [(50, 300)]);
+        assert_eq!(catalog.garbage(id(SERIES, 999), 40_000), []);
+        assert_eq!(catalog.garbage(id(SERIES, 999), 250_000).len(), 5);
+    }
+}
+
+#[test]
 fn an_idle_group_comes_to_rest() {
     let segment = 1 << 30;
     assert!(!is_row_due(1000, 1100, segment));

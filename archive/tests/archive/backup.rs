@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use raftmq_archive::backup::{Backup, Catalog, Directory, Object, Progress};
+use raftmq_archive::backup::{Backup, Catalog, Directory, Object, Progress, Stop};
 use raftmq_archive::{
     Bucket, Error, Host, Listed, Objects, Operation, Options, Result, Storage, Threads, rows,
 };
@@ -334,4 +334,27 @@ async fn nothing_is_written_without_the_groups_own_marker() {
         .until("the row's deletion", |_, _| group.row().is_none())
         .await;
     assert!(*member.objects.0.lock() == objects);
+}
+
+#[tokio::test]
+async fn a_restore_to_a_time_passes_entries_from_a_clock_that_was_ahead() {
+    let group = Group::new().await;
+    let member = &group.member;
+    for step_ms in [1000, WINDOW_MS / 2, 1000 - WINDOW_MS / 2] {
+        member.now_ms.fetch_add(step_ms, SeqCst);
+        member.send("T", 0, "", b"wanted");
+        group.pass(0).await;
+    }
+    let (at_ms, end) = (
+        member.now_ms.load(SeqCst),
+        member.state().applied_position(),
+    );
+    member.now_ms.fetch_add(1000, SeqCst);
+    member.send("T", 0, "", b"too late");
+    group.pass(0).await;
+    let catalog = group.catalog().await;
+    let span = catalog.spans().pop().unwrap();
+    assert_eq!(span.to_ms, at_ms + 1000);
+    let stop = group.directory.stop_at_time(&span, at_ms).await;
+    assert_eq!(stop, Ok(Stop::BesideLeap(end)));
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::ArgMatches;
-use raftmq_archive::backup::{Checkpoint, Manifest, Object, PACKS, Span, time_of};
+use raftmq_archive::backup::{Checkpoint, Manifest, Object, PACKS, Span, Stop, time_of};
 use raftmq_archive::rows;
 use raftmq_client::local_time::now_ms;
 use raftmq_store::{CommitLog, LogId, NewStore, State, StoredEntry};
@@ -39,12 +39,10 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
     };
     let directory = &group.directory;
     let span = choose(group, at_ms, position)?;
-    let stop = directory.stop(
-        &span,
-        at_ms.unwrap_or(i64::MAX),
-        position.unwrap_or(u64::MAX),
-    );
-    let stop = remote.wait(stop)?;
+    let stop = match at_ms {
+        Some(at_ms) => position_of(remote.wait(directory.stop_at_time(&span, at_ms))?, at_ms)?,
+        None => remote.wait(directory.stop_at_position(&span, position.unwrap_or(u64::MAX)))?,
+    };
     let checkpoint = span.checkpoint_for(stop);
     let manifest = remote.wait(directory.manifest(checkpoint))?;
 
@@ -69,7 +67,8 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
         while !rest.is_empty() {
             copy_batch(&mut rest, target.salt, log)?;
         }
-        time_ms = time_ms.max(entries.iter().rev().find_map(time_of).unwrap_or(0));
+        let replayed = entries.iter().filter(|it| it.end() > checkpoint.end);
+        time_ms = replayed.rev().find_map(time_of).unwrap_or(time_ms);
         progress.show(log.end_position().saturating_sub(checkpoint.start));
         anyhow::Ok(())
     };
@@ -123,6 +122,24 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
         "restore the other members with: --log-id {original} --position {stop}"
     ))?;
     out.flush()
+}
+
+fn position_of(stop: Stop, at_ms: i64) -> anyhow::Result<u64> {
+    let at = time(at_ms);
+    match stop {
+        Stop::At(position) => Ok(position),
+        Stop::BesideLeap(position) => {
+            warn([format!(
+                "the group's clock has leapt over {at} and was corrected; the restore ends at \
+                 position {position}, where the correct clock passed that time"
+            )]);
+            Ok(position)
+        }
+        Stop::Ambiguous(positions) => bail!(
+            "the group's clock was set back, so its log passes {at} more than once; choose one of \
+             {positions:?} with --position"
+        ),
+    }
 }
 
 /// The newest span that has the time or the position.
