@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, try_join_all};
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::future::{self, BoxFuture, try_join_all};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use raftmq_proto::archive::PackId;
 
 use crate::{Error, Result};
@@ -40,6 +40,15 @@ pub trait Objects: Send + Sync + 'static {
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
     /// All objects below a directory such as `ID/pack`, in any order.
     fn list<'a>(&'a self, directory: &'a str) -> BoxStream<'a, Result<Listed>>;
+    /// Those of them whose whole names are within a range.
+    fn list_range<'a>(
+        &'a self,
+        directory: &'a str,
+        names: Range<String>,
+    ) -> BoxStream<'a, Result<Listed>> {
+        let is_within = move |it: &Listed| future::ready(names.contains(&it.name));
+        self.list(directory).try_filter(is_within).boxed()
+    }
     /// The names of the directories at the top.
     fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>>;
 }
@@ -183,6 +192,22 @@ impl Bucket {
 
     /// See [`Objects::list`].
     pub fn list<'a>(&'a self, directory: &'a str) -> BoxStream<'a, Result<Listed>> {
+        self.listing(|objects| objects.list(directory))
+    }
+
+    /// See [`Objects::list_range`].
+    pub(crate) fn list_range<'a>(
+        &'a self,
+        directory: &'a str,
+        names: Range<String>,
+    ) -> BoxStream<'a, Result<Listed>> {
+        self.listing(|objects| objects.list_range(directory, names))
+    }
+
+    fn listing<'a>(
+        &'a self,
+        list: impl FnOnce(&'a dyn Objects) -> BoxStream<'a, Result<Listed>>,
+    ) -> BoxStream<'a, Result<Listed>> {
         let counts = self.counts(Operation::List);
         let objects = match self.objects() {
             Ok(objects) => objects,
@@ -192,7 +217,7 @@ impl Bucket {
         let count = |listed: &Result<Listed>| {
             counts.errors.fetch_add(listed.is_err().into(), Relaxed);
         };
-        objects.list(directory).inspect(count).boxed()
+        list(objects).inspect(count).boxed()
     }
 
     /// See [`Objects::directories`].

@@ -12,6 +12,7 @@
 mod archiver;
 pub mod backup;
 mod bucket;
+mod claim;
 mod error;
 mod host;
 pub mod marker;
@@ -24,6 +25,7 @@ mod status;
 
 pub use archiver::{Archiver, Detach, Failures};
 pub use bucket::{Bucket, Counts, Listed, Objects, Operation};
+pub use claim::check_bucket;
 pub use error::{Error, Result};
 pub use host::{Host, Options, Storage, Threads};
 pub use memory::Memory;

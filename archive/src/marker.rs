@@ -18,6 +18,10 @@ pub struct Marker {
     pub broker_name: String,
     /// When the archive was created, in ms.
     pub created_timestamp: i64,
+    /// If the group was rolled back, by restoring the same backup again: the last log object of
+    /// each earlier attempt's backup. One that has a later object was not rolled back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
 }
 
 /// The directory of a group's marker.
@@ -42,7 +46,8 @@ pub async fn check(bucket: &Bucket, settings: &Settings) -> Result<()> {
     match bucket.get(&settings.marker, None).await {
         Err(Error::Missing(name)) => Err(Error::Unusable(format!(
             "archiveUrl {} is not this broker group's archive: it has no object {name}; all \
-             members need the same bucket or shared directory",
+             members need the same bucket or shared directory, and if only that object is lost, \
+             create it with the content {{}}",
             bucket.url()
         ))),
         found => found.map(drop),

@@ -23,9 +23,11 @@ pub fn status(reader: &Reader, now_ms: i64, with_topics: bool) -> Result<Archive
     (status.packs, status.bytes) = (totals.packs, totals.bytes);
     status.dropped_messages = totals.dropped;
     let log_id = state.row(table::GROUP, table::LOG_ID)?.unwrap_or_default();
-    if !settings.origins.is_empty() || settings.prefix.as_bytes() != log_id {
+    let is_restored = settings.owner().as_bytes() != log_id;
+    if !settings.origins.is_empty() || is_restored {
         rows::packs(state, 0, |_, pack| {
-            status.inherited_packs += u64::from(pack.live > 0 && pack.prefix.as_bytes() != log_id);
+            let is_inherited = is_restored || pack.prefix != settings.prefix;
+            status.inherited_packs += u64::from(pack.live > 0 && is_inherited);
             true
         })?;
     }

@@ -6,6 +6,7 @@
 //! | `ARCHIVE` | `s` | [`Settings`]; without it the group has no archive |
 //! | | `n` | [`Totals`] |
 //! | | `b` | [`BackupRow`] |
+//! | | `c` | [`Claim`] |
 //! | | `t`, topic | the topic's ID, a big-endian `u64`. Applying a topic's deletion removes it |
 //! | | `q`, ID, queue | [`QueueRow`] |
 //! | | `f`, ID, queue | the minimum that `Expire` has set, a big-endian `u64`. Apply writes it |
@@ -32,6 +33,8 @@ pub const SETTINGS: &[u8] = b"s";
 pub const TOTALS: &[u8] = b"n";
 /// Key of the [`BackupRow`].
 pub const BACKUP: &[u8] = b"b";
+/// Key of the [`Claim`].
+pub const CLAIM: &[u8] = b"c";
 /// Prefix of the keys of topic IDs.
 pub const TOPICS: &[u8] = b"t";
 /// Prefix of the keys of [`QueueRow`]s.
@@ -47,7 +50,8 @@ pub fn topic_key(topic: &str) -> Vec<u8> {
 /// Which bucket has the archive, and which topics go there.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Settings {
-    /// The log ID that begins the names of the group's objects.
+    /// Begins the names of the group's objects: its log ID, with a random suffix if another history
+    /// had that.
     #[prost(string, tag = "1")]
     pub prefix: String,
     /// The object by which a member recognizes the bucket. Empty until it exists.
@@ -59,13 +63,26 @@ pub struct Settings {
     /// `tieredStoreFileReservedTime`; 0 if it is not set.
     #[prost(uint64, tag = "4")]
     pub default_seconds: u64,
-    /// The prefixes of the groups from which this one was restored, oldest first, until it has
-    /// copied their packs.
+    /// The prefixes that the group has left, oldest first, until it has copied their packs.
     #[prost(string, repeated, tag = "5")]
     pub origins: Vec<String>,
+    /// The log ID of the group that created the prefix; empty below feature level 14.
+    #[prost(string, tag = "20")]
+    pub log_id: String,
+    /// A backup series with a lower index began under another prefix.
+    #[prost(uint64, tag = "21")]
+    pub since_index: u64,
 }
 
 impl Settings {
+    /// The log ID to which the prefix belongs. A restored group has another, until it has moved.
+    pub fn owner(&self) -> &str {
+        match self.log_id.is_empty() {
+            true => &self.prefix,
+            false => &self.log_id,
+        }
+    }
+
     /// How long a topic's messages are kept.
     pub fn retention(&self, topic: &TopicConfig) -> Duration {
         retention::of(topic).unwrap_or_else(|| {
@@ -94,6 +111,26 @@ impl Settings {
     pub fn archives(&self, topic: &TopicConfig) -> bool {
         self.retention(topic).as_secs() > self.local_seconds
     }
+}
+
+/// What tells this history from its copies, which have the same log ID. It is also an object.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Claim {
+    /// The prefix that it claims.
+    #[prost(string, tag = "1")]
+    pub prefix: String,
+    /// Counts the claims of that prefix.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// Random.
+    #[prost(uint64, tag = "3")]
+    pub token: u64,
+    /// The term of the leader that made it.
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    /// The token of its predecessor, which stays in the bucket until this one is there.
+    #[prost(uint64, tag = "5")]
+    pub previous: u64,
 }
 
 /// Sums over the [`PackRow`]s.
@@ -320,7 +357,7 @@ pub struct ArchiveStatus {
     pub bytes: u64,
     /// See [`Totals`].
     pub dropped_messages: u64,
-    /// Packs that a restored group has not copied to its own prefix yet.
+    /// Packs that the group has not copied from a former prefix yet.
     pub inherited_packs: u64,
     /// Bytes of sealed segments that wait for the archive, and cannot be trimmed.
     pub backlog_bytes: u64,

@@ -295,6 +295,11 @@ pub(crate) fn frozen_backup() -> Result<()> {
         }
         std::fs::write(path, intact)?;
     }
+    std::fs::remove_dir_all(bucket.path().join("1e6775ee407e91b0/group"))?;
+    let error = restore(&mut cluster, &url, &[]).err();
+    let error = error.context("a backup without a name was accepted")?;
+    ensure!(error.to_string().contains("with --log-id"), "{error}");
+    restore(&mut cluster, &url, &["--log-id", "1e6775ee407e91b0"])?;
     ensure!(storetool(&cluster, &["verify-backup", &url])?["packs"] == 1);
     std::fs::remove_dir_all(bucket.path().join("1e6775ee407e91b0/pack"))?;
     let verified = storetool(&cluster, &["verify-backup", &url]).err();

@@ -7,9 +7,11 @@
 //! - A pack's rows are one step, which is proposed after the bucket has acknowledged the object.
 //! - An object is deleted only if no row names it or ever will, or if it has had no live chunk for
 //!   the deletion delay.
+//! - No other history uses the group's prefix; see [`crate::claim`].
 
 mod expiry;
 mod objects;
+mod prefix;
 mod upload;
 
 use std::sync::Arc;
@@ -27,9 +29,9 @@ use raftmq_proto::table;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::marker::{self, Marker};
+use crate::marker::Marker;
 use crate::pack::Pack;
-use crate::{Error, Host, Result, Storage, rows};
+use crate::{Error, Host, Result, Storage, claim, rows};
 use upload::Pass;
 pub(crate) use upload::sealed_end;
 
@@ -99,6 +101,21 @@ struct Progress {
     adopt_from: Option<u64>,
     /// Why the packs that were passed over could not be copied.
     not_adopted: Option<Error>,
+    /// Whether this leader has pinned the origins.
+    is_pinned: bool,
+    /// When the claim was renewed, and the applied position; `None` if packs were committed since.
+    claimed: Option<(Instant, u64)>,
+    /// The prefix to which the group is about to move.
+    next_prefix: Option<String>,
+}
+
+impl Progress {
+    fn new() -> Progress {
+        Progress {
+            adopt_from: Some(0),
+            ..Progress::default()
+        }
+    }
 }
 
 impl<H: Host> Archiver<H> {
@@ -128,10 +145,7 @@ impl<H: Host> Archiver<H> {
     }
 
     async fn write_rows(&self, mut detaches: mpsc::Receiver<Detach>) {
-        let mut progress = Progress {
-            adopt_from: Some(0),
-            ..Progress::default()
-        };
+        let mut progress = Progress::new();
         loop {
             let pause = match self.round(&mut progress).await {
                 Err(Error::Deposed) => return,
@@ -149,7 +163,7 @@ impl<H: Host> Archiver<H> {
                     if is_deposed {
                         return;
                     }
-                    progress = Progress::default();
+                    progress = Progress::new();
                 }
                 () = sleep(pause) => {}
             }
@@ -186,6 +200,8 @@ impl<H: Host> Archiver<H> {
             }
             self.failures.note(Job::Expiry, &expired);
             progress.next_expiry = Some(Instant::now() + self.expiry_period());
+            // An idle group also has to notice a rival.
+            progress.idle = None;
             if progress.not_adopted.is_some() && progress.adopt_from.is_none() {
                 progress.adopt_from = Some(0);
             }
@@ -209,13 +225,11 @@ impl<H: Host> Archiver<H> {
             self.give_up(end).await?;
             return Ok(false);
         }
-        if progress.idle.as_ref() == Some(&seen) {
+        if progress.idle.as_ref() == Some(&seen) && claim::is_made(state, self.host.term()) {
             return self.adopt(&settings, progress).await;
         }
         self.register(&settings).await?;
-        self.unless_urgent(marker::check(&self.storage.bucket, &settings))
-            .await?;
-        self.create_marker(&mut settings, progress).await?;
+        self.own_prefix(&mut settings, progress).await?;
         let skipped: Vec<_> = progress.skipped.iter().map(|it| it.0).collect();
         let planned = settings.clone();
         let plan = move |it: &Storage| Pass::plan(&it.log, &it.state, &planned, &skipped);
@@ -224,7 +238,7 @@ impl<H: Host> Archiver<H> {
                 return Err(error);
             }
             progress.idle = Some(seen);
-            return Ok(false);
+            return self.adopt(&settings, progress).await;
         };
         // The budget reserves the rows of one segment, so the next waits for that one's trim.
         if self.is_full() && self.blocked_segment().await?.is_none() {
@@ -266,33 +280,6 @@ impl<H: Host> Archiver<H> {
         Ok(id.map(|id| String::from_utf8_lossy(&id).into_owned()))
     }
 
-    /// Creates the archive of a new group, or of one that was restored from another's backup.
-    async fn create_marker(&self, settings: &mut Settings, progress: &mut Progress) -> Result<()> {
-        let prefix = self.log_id()?.unwrap_or_else(|| settings.prefix.clone());
-        if !settings.marker.is_empty() && settings.prefix == prefix {
-            return Ok(());
-        }
-        let name = marker::name(&prefix, self.host.term());
-        let content = Marker {
-            created_timestamp: self.host.now_ms(),
-            ..self.marker.clone()
-        };
-        let content = serde_json::to_vec(&content).expect("a marker has no map");
-        self.unless_urgent(self.storage.bucket.put(&name, vec![content.into()]))
-            .await?;
-        let is_restored = settings.prefix != prefix;
-        let former = std::mem::replace(&mut settings.prefix, prefix);
-        settings.origins.extend(is_restored.then_some(former));
-        settings.marker = name;
-        let mut writes = vec![rows::put(archive::SETTINGS, settings)];
-        writes.extend(is_restored.then(|| Write::delete(table::ARCHIVE, archive::BACKUP)));
-        self.apply(writes).await?;
-        progress.adopt_from = Some(0);
-        let url = self.storage.bucket.url();
-        tracing::info!(url, prefix = settings.prefix, "archive created");
-        Ok(())
-    }
-
     async fn register(&self, settings: &Settings) -> Result<()> {
         loop {
             let writes = upload::register(&self.storage.state, settings, STEP_ROWS);
@@ -305,12 +292,20 @@ impl<H: Host> Archiver<H> {
 
     /// Uploads a segment's packs, and commits them in order.
     async fn upload(&self, pass: Pass, settings: &Settings, progress: &mut Progress) -> Result<()> {
+        let before = rows::totals(&self.storage.state)?;
         let mut packs = self.uploads(pass, &settings.prefix, progress);
-        while let Some(pack) = self.unless_urgent(packs.try_next()).await? {
-            self.apply(upload::commit(&self.storage.state, &pack)?)
-                .await?;
+        let commit = async move {
+            while let Some(pack) = self.unless_urgent(packs.try_next()).await? {
+                self.apply(upload::commit(&self.storage.state, &pack)?)
+                    .await?;
+            }
+            Ok(())
+        };
+        let outcome = commit.await;
+        if rows::totals(&self.storage.state)? != before {
+            progress.claimed = None;
         }
-        Ok(())
+        outcome
     }
 
     /// The packs of a pass, each once the bucket has it.
@@ -449,13 +444,17 @@ impl<H: Host> Archiver<H> {
         }
         self.apply(expiry::leftovers(&self.storage.state, STEP_ROWS)?)
             .await?;
-        self.delete_dead(settings.as_ref()).await
+        self.delete_dead(settings.as_ref()).await?;
+        match &settings {
+            Some(settings) => self.unless_urgent(self.tidy_prefix(settings)).await,
+            None => Ok(()),
+        }
     }
 
     /// The rows of the topics become void, and expire as those of deleted topics do.
     async fn detach(&self) -> Result<()> {
         let ids = self.storage.state.archive_rows(archive::TOPICS).into_iter();
-        let last = [archive::BACKUP.to_vec(), archive::SETTINGS.to_vec()];
+        let last = [archive::BACKUP, archive::CLAIM, archive::SETTINGS].map(<[u8]>::to_vec);
         let keys = ids.map(|(key, _)| key).chain(last);
         let writes: Vec<_> = keys.map(|key| Write::delete(table::ARCHIVE, key)).collect();
         for writes in writes.chunks(STEP_ROWS) {

@@ -1,4 +1,4 @@
-//! Deletes objects that nothing needs, and copies those of a group from which this was restored.
+//! Deletes objects that nothing needs, and copies the packs of a prefix that the group has left.
 
 use std::cmp::Ordering;
 use std::sync::atomic::Ordering::SeqCst;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::{Archiver, EXPIRY_PERIOD_MAX, Job, Progress, RETRY_PAUSE, UPLOADS};
 use crate::host::millis;
-use crate::{Error, Host, Result, Storage, marker, pack, rows};
+use crate::{Error, Host, Result, Storage, claim, marker, pack, rows};
 
 /// Objects that are deleted concurrently, and whose rows are one step.
 const BATCH: usize = 16;
@@ -34,16 +34,24 @@ fn may_be_committed(id: PackId, term: u64, settled: u64, all_follow: bool) -> bo
 }
 
 /// The upper half of a term, which a takeover raises.
-fn generation(term: u64) -> u64 {
+pub(super) fn generation(term: u64) -> u64 {
     term >> 32
 }
 
 impl<H: Host> Archiver<H> {
-    /// Fails unless this leader may delete objects, and records a takeover in the bucket. The old
-    /// side may reach the bucket for long without hearing of the new one, which needs their packs.
+    /// Fails unless this leader may delete packs.
+    ///
+    /// Both sides of a takeover without claims have one prefix, so the new side records it in the
+    /// bucket. The old side may reach the bucket for long without hearing of the new one.
     async fn claim_deletions(&self, settings: &Settings) -> Result<()> {
         let (bucket, own) = (&self.storage.bucket, generation(self.host.term()));
-        marker::check(bucket, settings).await?;
+        self.require_claim(settings).await?;
+        if let Some(pin) = self.unpin(settings).await? {
+            return Err(Error::Unusable(format!(
+                "nothing is deleted while a restore, a takeover or a copy of this broker group \
+                 copies its packs; if that group is gone, delete {pin}"
+            )));
+        }
         let directory = format!("{}/generation", settings.prefix);
         let listed: Vec<_> = bucket.list(&directory).try_collect().await?;
         let numbers = listed.iter().filter_map(|it| it.name.rsplit('/').next());
@@ -59,6 +67,12 @@ impl<H: Host> Archiver<H> {
                  replaced this side of the broker group"
             ))),
         }
+    }
+
+    fn has_own_prefix(&self, settings: &Settings) -> Result<bool> {
+        Ok(!settings.marker.is_empty()
+            && self.log_id()?.as_deref() == Some(settings.owner())
+            && claim::is_made(&self.storage.state, self.host.term()))
     }
 
     /// Deletes the packs whose delay is over. Without `settings`, only their rows.
@@ -81,7 +95,7 @@ impl<H: Host> Archiver<H> {
             }
             if let Some(settings) = settings {
                 // A restored group deletes only its own copies, once it has a prefix.
-                if self.log_id()?.as_ref() != Some(&settings.prefix) {
+                if !self.has_own_prefix(settings)? {
                     return Ok(());
                 }
                 let objects: Vec<_> = due.iter().map(|it| it.1.object(&settings.prefix)).collect();
@@ -133,6 +147,10 @@ impl<H: Host> Archiver<H> {
             Ok(foreign)
         };
         let foreign = self.storage.blocking(find).await?;
+        if !foreign.is_empty() && !progress.is_pinned {
+            self.unless_urgent(self.pin(settings)).await?;
+            progress.is_pinned = true;
+        }
         for packs in foreign.chunks(UPLOADS) {
             let copies = packs
                 .iter()
@@ -163,6 +181,8 @@ impl<H: Host> Archiver<H> {
             self.apply(vec![rows::put(archive::SETTINGS, &done)])
                 .await?;
             tracing::info!(from = ?settings.origins, "all inherited packs are copied");
+            // If this fails, the next listing repeats it.
+            self.unless_urgent(self.unpin(&done)).await?;
         }
         Ok(progress.adopt_from.is_some())
     }
@@ -205,7 +225,7 @@ impl<H: Host> Archiver<H> {
         let Some(settings) = rows::settings(state)? else {
             return Ok(());
         };
-        if settings.marker.is_empty() || self.log_id()?.as_ref() != Some(&settings.prefix) {
+        if !self.has_own_prefix(&settings)? {
             return Ok(());
         }
         self.claim_deletions(&settings).await?;
@@ -220,6 +240,8 @@ impl<H: Host> Archiver<H> {
                     if let Some(id) = PackId::of_object(&name)
                         && id.object(&prefix) == name
                         && !may_be_committed(id, term, settled, all_follow)
+                        // Only another history has sealed a later segment.
+                        && id.segment <= it.state.applied_position()
                         && rows::pack(&it.state, id)?.is_none()
                     {
                         orphans.push(name);

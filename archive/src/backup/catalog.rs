@@ -89,6 +89,16 @@ impl Catalog {
         manifests.chain(parts).chain(log.map(Object::Log))
     }
 
+    /// The log object that reaches furthest.
+    pub(super) fn last(&self) -> Option<LogObject> {
+        self.log.last().copied()
+    }
+
+    /// The name of the log object that reaches furthest. It changes with every upload of entries.
+    pub fn last_name(&self, prefix: &str) -> Option<String> {
+        self.last().map(|it| Object::Log(it).name(prefix))
+    }
+
     fn runs(&self) -> impl Iterator<Item = &[LogObject]> {
         self.log
             .chunk_by(|a, b| a.series == b.series && b.start <= a.end)

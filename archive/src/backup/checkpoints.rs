@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::format::{self, Checkpoint, CheckpointId, Manifest, Object, PACKS, Series};
 use super::{Backup, Directory, Job, RETRY_PAUSE, TICK};
 use crate::host::millis;
-use crate::{Error, Host, Result, Storage, marker, rows};
+use crate::{Error, Host, Result, Storage, rows};
 
 /// Under `archiveRateMax` the log waits for at most one part.
 const PART_BYTES: u64 = 4 << 20;
@@ -90,7 +90,7 @@ impl<H: Host> Backup<H> {
         if !bucket.is_configured() || (row.is_none() && !is_listing_due) {
             return Ok(());
         }
-        let Some(settings) = self.own_settings()? else {
+        let Some(settings) = self.own_settings()?.filter(|it| self.may_upload(it, row)) else {
             return Ok(());
         };
         let Some(row) = row else {
@@ -160,7 +160,7 @@ impl<H: Host> Backup<H> {
     }
 
     async fn directory(&self, settings: &Settings) -> Result<Directory> {
-        marker::check(&self.storage.bucket, settings).await?;
+        self.require_claim(settings).await?;
         Ok(Directory {
             bucket: self.storage.bucket.clone(),
             prefix: settings.prefix.clone(),
@@ -188,8 +188,7 @@ impl<H: Host> Backup<H> {
     }
 
     async fn take_checkpoint(&self, settings: &Settings, id: CheckpointId) -> Result<()> {
-        let bucket = &self.storage.bucket;
-        marker::check(bucket, settings).await?;
+        self.require_claim(settings).await?;
         let take = move |it: &Storage| Files::take(it, id);
         let (mut files, taken, mut manifest) = self.storage.blocking(take).await?;
         let time_ms = self.host.now_ms().max(0);
@@ -234,7 +233,7 @@ impl<H: Host> Backup<H> {
         // A manifest that was sent may arrive at any time, so its parts cannot be abandoned.
         while self.row()?.is_some_and(|it| Series::of(&it) == id.series) {
             let put = async {
-                marker::check(bucket, settings).await?;
+                self.require_claim(settings).await?;
                 self.put(settings, checkpoint, format::encode(&manifest))
                     .await
             };

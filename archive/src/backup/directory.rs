@@ -5,12 +5,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt, future};
+use raftmq_proto::archive::BackupRow;
 use raftmq_store::{StoredEntry, entry};
 
 use super::catalog::{Catalog, Span};
-use super::format::{self, Checkpoint, LogObject, Manifest, Object, time_of};
+use super::format::{self, Checkpoint, LogObject, Manifest, Object, Series, time_of};
 use super::times::{self, JITTER_MS, Stop};
-use crate::{Bucket, Error, Result};
+use crate::{Bucket, Error, Result, Storage};
 
 /// Objects in flight.
 const DOWNLOADS: usize = 4;
@@ -31,6 +32,48 @@ impl Directory {
         let known = |it: crate::Listed| future::ok(Object::of_name(&self.prefix, &it.name));
         let objects = self.bucket.list(&directory).try_filter_map(known);
         Ok(Catalog::new(objects.try_collect::<Vec<_>>().await?))
+    }
+
+    /// Lists only the log objects of a series that start within a range.
+    pub(super) async fn log_within(&self, series: Series, starts: Range<u64>) -> Result<Catalog> {
+        let Series { term, index } = series;
+        let directory = format!("{}/backup/{term}-{index}/log", self.prefix);
+        let name = |start: u64| format!("{directory}/{start:020}");
+        let names = name(starts.start)..name(starts.end);
+        let known = |it: crate::Listed| future::ok(Object::of_name(&self.prefix, &it.name));
+        let objects = self.bucket.list_range(&directory, names);
+        let objects: Vec<_> = objects.try_filter_map(known).try_collect().await?;
+        Ok(Catalog::new(objects))
+    }
+
+    /// The last log object of the row's series, if a leader's own log does not have its entries.
+    pub(crate) async fn foreign_end(
+        &self,
+        storage: &Storage,
+        row: BackupRow,
+    ) -> Result<Option<String>> {
+        let from = (row.position).saturating_sub(storage.log.options().segment_bytes);
+        let catalog = self.log_within(Series::of(&row), from..u64::MAX).await?;
+        let Some(object) = catalog.last() else {
+            return Ok(None);
+        };
+        let last = match self.entries(object).await {
+            Err(Error::Missing(_) | Error::Corrupt { .. }) => None,
+            entries => entries?.pop(),
+        };
+        let differs = move |it: &Storage| {
+            if object.end > it.state.applied_position() {
+                return Ok(true);
+            }
+            let Some(last) = last.filter(|last| last.id.index >= it.log.first_index()) else {
+                return Ok(false);
+            };
+            let (index, end) = (last.id.index, it.log.next_index());
+            let own = it.log.read(index, end.min(index.saturating_add(1)), None)?;
+            Ok(own.first().is_none_or(|own| own.raw != last.raw))
+        };
+        let name = Object::Log(object).name(&self.prefix);
+        Ok(storage.blocking(differs).await?.then_some(name))
     }
 
     fn corrupt(&self, object: Object, what: impl ToString) -> Error {

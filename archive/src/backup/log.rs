@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::catalog::UPLOADS;
 use super::format::{self, LogObject, Object, Series};
 use super::{Backup, Job, RETRY_PAUSE, TICK};
-use crate::{Error, Host, Result, Storage, marker, rows};
+use crate::{Error, Host, Result, Storage, rows};
 
 /// An object has at most this many bytes of entries, or one entry.
 const OBJECT_BYTES: u64 = 8 << 20;
@@ -64,13 +64,12 @@ impl<H: Host> Backup<H> {
 
     /// True if there is more to do at once.
     async fn log_round(&self, schedule: &mut Schedule) -> Result<bool> {
-        let Some((settings, row)) = self.follow_options(schedule).await? else {
+        let followed = self.follow_options(schedule).await?;
+        let Some((settings, row)) = followed.filter(|it| self.may_upload(&it.0, Some(it.1))) else {
             self.shared.known.lock().uploaded = None;
             return Ok(false);
         };
-        let Storage {
-            state, log, bucket, ..
-        } = &self.storage;
+        let Storage { state, log, .. } = &self.storage;
         let (series, segment_bytes) = (Series::of(&row), log.options().segment_bytes);
         let (started, now_ms) = (Instant::now(), self.host.now_ms());
         let mut uploaded = self.resume(series, row.position.max(self.log_start()));
@@ -81,7 +80,7 @@ impl<H: Host> Backup<H> {
         let mut outcome = Ok(());
         if uploaded < applied && (is_urgent || schedule.upload <= started) {
             let upload = async {
-                marker::check(bucket, &settings).await?;
+                self.require_claim(&settings).await?;
                 let objects = self.upload_range(&settings, row, uploaded..applied);
                 let mut objects = std::pin::pin!(objects.take(ROUND_OBJECTS));
                 while let Some(object) = objects.next().await.transpose()? {
@@ -168,8 +167,10 @@ impl<H: Host> Backup<H> {
             series_index: self.storage.state.applied().map_or(0, |it| it.index),
         };
         // The former site may still upload to the old series, and delete from it.
-        let continues =
-            |it: &BackupRow| Series::of(it).generation() == Series::of(&new).generation();
+        let continues = |it: &BackupRow| {
+            Series::of(it).generation() == Series::of(&new).generation()
+                && it.series_index >= settings.since_index
+        };
         let row = known.filter(continues).map_or(new, |row| BackupRow {
             window_seconds,
             ..row

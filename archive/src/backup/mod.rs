@@ -4,7 +4,7 @@
 //! Invariants:
 //! - Objects of one name have the same content, and all log objects of a [`Series`] are from one
 //!   history. So an upload is harmless however late it arrives, and needs no fencing.
-//! - A series never spans a takeover, and never continues once its row is deleted.
+//! - A series never spans a takeover or two prefixes, and never continues once its row is deleted.
 //! - The row's position has been uploaded, unless the archiver has given it up for a full disk.
 //! - A restore needs no row: a listing names everything.
 
@@ -27,7 +27,7 @@ use raftmq_proto::table;
 use raftmq_store::State;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{Error, Host, Result, Storage, rows};
+use crate::{Error, Host, Result, Storage, claim, rows};
 pub use catalog::{Catalog, Span};
 pub use directory::Directory;
 pub use format::{Checkpoint, CheckpointId, LogObject, Manifest, Object, PACKS, Series, time_of};
@@ -136,7 +136,18 @@ impl<H: Host> Backup<H> {
             return Ok(None);
         };
         let log_id = state.row(table::GROUP, table::LOG_ID)?;
-        Ok((log_id.as_deref() == Some(settings.prefix.as_bytes())).then_some(settings))
+        Ok((log_id.as_deref() == Some(settings.owner().as_bytes())).then_some(settings))
+    }
+
+    /// Whether the archiver has claimed the prefix in this term, and the row's series is in it.
+    fn may_upload(&self, settings: &Settings, row: Option<BackupRow>) -> bool {
+        claim::is_made(&self.storage.state, self.host.term())
+            && row.is_none_or(|it| it.series_index >= settings.since_index)
+    }
+
+    /// See [`claim::require`].
+    async fn require_claim(&self, settings: &Settings) -> Result<()> {
+        claim::require(&self.storage, settings, self.host.term()).await
     }
 
     fn log_start(&self) -> u64 {

@@ -177,6 +177,18 @@ impl S3 {
         Ok((listed.collect(), next))
     }
 
+    fn list_from<'a>(&'a self, directory: &'a str, first: Cursor) -> BoxStream<'a, Result<Listed>> {
+        let next = move |cursor| async move {
+            match cursor {
+                Some(cursor) => self.page(directory, cursor).await.map(Some),
+                None => Ok(None),
+            }
+        };
+        let pages = stream::try_unfold(Some(first), next);
+        let objects = pages.map_ok(|page| stream::iter(page).map(Ok));
+        objects.try_flatten().boxed()
+    }
+
     /// Returns one part more than there are `cuts`, which are ascending offsets in the object.
     async fn download(
         &self,
@@ -267,15 +279,27 @@ impl Objects for S3 {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> BoxStream<'a, Result<Listed>> {
-        let next = move |cursor| async move {
-            match cursor {
-                Some(cursor) => self.page(directory, cursor).await.map(Some),
-                None => Ok(None),
-            }
+        self.list_from(directory, Cursor::default())
+    }
+
+    /// The server lists in the order of the names, so only the pages of the range are requested.
+    fn list_range<'a>(
+        &'a self,
+        directory: &'a str,
+        names: Range<String>,
+    ) -> BoxStream<'a, Result<Listed>> {
+        // The listing begins after this name, which sorts before the range.
+        let mut before = names.start.clone();
+        before.pop();
+        let first = Cursor {
+            offset: Some(self.path(&before).to_string()),
+            ..Cursor::default()
         };
-        let pages = stream::try_unfold(Some(Cursor::default()), next);
-        let objects = pages.map_ok(|page| stream::iter(page).map(Ok));
-        objects.try_flatten().boxed()
+        let Range { start, end } = names;
+        let listed = self.list_from(directory, first);
+        let listed = listed.try_filter(move |it| std::future::ready(it.name >= start));
+        let is_within = move |it: &Listed| std::future::ready(Ok(it.name < end));
+        listed.try_take_while(is_within).boxed()
     }
 
     fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>> {

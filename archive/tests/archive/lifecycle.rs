@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::member::{HOUR_MS, Member};
 
 /// A member with a topic `T`, whose first segments are archived and trimmed.
-async fn archived(segments: usize) -> Arc<Member> {
+pub(crate) async fn archived(segments: usize) -> Arc<Member> {
     let member = Member::new(64 << 10);
     member.put_topic("T", "10h");
     (0..segments).for_each(|_| member.fill("T", 5));
@@ -28,7 +28,7 @@ fn live_packs(member: &Member) -> usize {
 }
 
 /// Lets time pass until the packs without chunks are deleted, and `count` are left.
-async fn collect(member: &Arc<Member>, count: usize) {
+pub(crate) async fn collect(member: &Arc<Member>, count: usize) {
     member
         .lead_until("the expiry", || live_packs(member) == count)
         .await;
@@ -263,7 +263,7 @@ async fn the_sides_of_a_takeover_do_not_delete_each_others_packs() {
     let packs = old.stored();
     new.term.store(1 << 32, SeqCst);
     let orphan = PackId {
-        segment: u64::MAX,
+        segment: 1,
         term: 1 << 32,
         number: 0,
     };
@@ -290,7 +290,7 @@ async fn a_deposed_leaders_pack_stays_until_all_members_follow() {
     member.has_lagging_standby.store(true, SeqCst);
     let leader = member.lead(member.bucket());
     let orphan = |term| {
-        let (segment, number) = (u64::MAX, 0);
+        let (segment, number) = (1, 0);
         let id = PackId {
             segment,
             term,

@@ -3,6 +3,7 @@
 
 mod backup;
 mod format;
+mod histories;
 mod lifecycle;
 mod member;
 mod search;

@@ -63,7 +63,43 @@ pub(crate) struct Member {
 }
 
 impl Member {
+    /// A group that makes no claims.
     pub(crate) fn new(segment_bytes: u64) -> Arc<Member> {
+        let member = Member::empty(segment_bytes, Memory::default());
+        let level = table::FEATURE_LEVEL_ARCHIVE.to_be_bytes();
+        member.write(vec![
+            Write::put(table::GROUP, table::FEATURE_LEVEL, level),
+            Write::put(table::GROUP, table::LOG_ID, "first"),
+        ]);
+        member
+    }
+
+    /// Raises the feature level.
+    pub(crate) fn upgrade(&self) {
+        let level = table::FEATURE_LEVEL_SAFEGUARDS.to_be_bytes();
+        self.write(vec![Write::put(table::GROUP, table::FEATURE_LEVEL, level)]);
+    }
+
+    /// A copy of its store, with the same bucket.
+    pub(crate) fn copy(&self) -> Arc<Member> {
+        let log = &self.store.log;
+        let copy = Member::empty(log.options().segment_bytes, self.objects.clone());
+        for entry in log.read(0, log.next_index(), None).unwrap() {
+            copy.term.store(entry.id.term, SeqCst);
+            copy.append(entry.command_len as usize, entry.body().into());
+        }
+        copy.term.store(self.term.load(SeqCst), SeqCst);
+        copy.sent.lock().clone_from(&self.sent.lock());
+        copy.options.lock().clone_from(&self.options.lock());
+        copy
+    }
+
+    pub(crate) fn prefix(&self) -> String {
+        let settings = rows::settings(self.state()).unwrap();
+        settings.unwrap_or_default().prefix
+    }
+
+    fn empty(segment_bytes: u64, objects: Memory) -> Arc<Member> {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(StoreOptions {
             segment_bytes,
@@ -72,7 +108,7 @@ impl Member {
         });
         let member = Member {
             store: store.unwrap(),
-            objects: Memory::default(),
+            objects,
             now_ms: AtomicI64::new(START_MS),
             term: AtomicU64::new(1),
             options: Mutex::new(Options {
@@ -88,11 +124,6 @@ impl Member {
             sent: Mutex::default(),
             _dir: dir,
         };
-        let level = table::FEATURE_LEVEL_ARCHIVE.to_be_bytes();
-        member.write(vec![
-            Write::put(table::GROUP, table::FEATURE_LEVEL, level),
-            Write::put(table::GROUP, table::LOG_ID, "first"),
-        ]);
         Arc::new(member)
     }
 
@@ -203,7 +234,7 @@ impl Member {
         Bucket::new("memory://", Arc::new(self.objects.clone()))
     }
 
-    fn storage(&self, bucket: Bucket) -> Storage {
+    pub(crate) fn storage(&self, bucket: Bucket) -> Storage {
         Storage {
             state: self.store.state.clone(),
             log: self.store.log.clone(),

@@ -22,7 +22,7 @@ pub(super) fn beyond_a_page() -> Result<()> {
             s3.put(&format!("{prefix}/{directory}/0.{number}"), b"foreign")?;
         }
     }
-    s3.put(&format!("{prefix}/pack/{}-0-0", u64::MAX), b"orphan")?;
+    s3.put(&format!("{prefix}/pack/{:020}-0-0", 1), b"orphan")?;
     calls::send(&mut broker, &calls::send_request(FILLER, 0, "", b"last"))?;
     wait_ok("the orphan to go", WITHIN, 5 * STEP, || {
         let count = objects(&s3, &mut broker, "pack")?.len();

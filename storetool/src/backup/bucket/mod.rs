@@ -85,19 +85,23 @@ impl Remote {
         self.wait(names.try_collect())
     }
 
+    /// Without a name if the marker is lost. The log ID still finds the group.
+    fn marker(&self, prefix: &str) -> anyhow::Result<Marker> {
+        let Some(name) = self.names(&marker::directory(prefix))?.pop_last() else {
+            return Ok(Marker::default());
+        };
+        let marker = self.wait(self.bucket.get(&name, None))?;
+        Ok(serde_json::from_slice(&marker).unwrap_or_else(|error| {
+            warn([format!("archive object {name} is corrupt: {error}")]);
+            Marker::default()
+        }))
+    }
+
     /// The groups with a backup that `is_wanted` accepts by log ID and marker.
     fn groups(&self, is_wanted: impl Fn(&str, &Marker) -> bool) -> anyhow::Result<Vec<Group>> {
         let mut groups = Vec::new();
         for prefix in self.wait(self.bucket.directories())? {
-            let Some(name) = self.names(&marker::directory(&prefix))?.pop_last() else {
-                continue;
-            };
-            let marker = self.wait(self.bucket.get(&name, None))?;
-            // The log ID still finds the group.
-            let marker = serde_json::from_slice(&marker).unwrap_or_else(|error| {
-                warn([format!("archive object {name} is corrupt: {error}")]);
-                Marker::default()
-            });
+            let marker = self.marker(&prefix)?;
             if !is_wanted(&prefix, &marker) {
                 continue;
             }
@@ -116,14 +120,15 @@ impl Remote {
         Ok(groups)
     }
 
-    /// The groups that the options select, or without them those named `default`. Not empty.
+    /// The groups that the options select, or without them those named `default`. One without a
+    /// name may have had any. Not empty.
     fn selected(&self, given: &ArgMatches, default: Option<&str>) -> anyhow::Result<Vec<Group>> {
         let option = |name| given.get_one::<String>(name).map(|it| it.trim());
         let id = option("log-id");
         let name = option("broker-name").or_else(|| default.filter(|_| id.is_none()));
         let groups = self.groups(|prefix, marker| {
             id.is_none_or(|id| id.eq_ignore_ascii_case(prefix))
-                && name.is_none_or(|name| name == marker.broker_name)
+                && name.is_none_or(|name| [name, ""].contains(&marker.broker_name.as_str()))
         })?;
         if !groups.is_empty() {
             return Ok(groups);
@@ -157,6 +162,13 @@ fn time(ms: i64) -> String {
 }
 
 impl Group {
+    fn name(&self) -> &str {
+        match self.marker.broker_name.as_str() {
+            "" => "a broker group of unknown name",
+            name => name,
+        }
+    }
+
     fn summary(&self) -> Value {
         let range =
             |it: &Span<'_>| json!({"fromMs": it.from_ms, "toMs": it.to_ms, "position": it.end()});
@@ -171,7 +183,7 @@ impl Group {
 
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, id) = (&self.marker.broker_name, &self.directory.prefix);
+        let (name, id) = (self.name(), &self.directory.prefix);
         let range = |it: &Span<'_>| format!("from {} to {}", time(it.from_ms), time(it.to_ms));
         let ranges: Vec<_> = self.catalog.spans().iter().map(range).collect();
         match ranges.is_empty() {

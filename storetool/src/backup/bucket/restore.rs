@@ -31,12 +31,7 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
     let conf = read_conf(&path(given, "conf"))?;
     let remote = Remote::open(url, given)?;
     let groups = remote.selected(given, Some(&conf.group.broker_name))?;
-    let [group] = &groups[..] else {
-        bail!(
-            "several backups match; choose one with --log-id: {}",
-            joined(&groups)
-        );
-    };
+    let group = only(&groups, given.contains_id("log-id"))?;
     let directory = &group.directory;
     let span = choose(group, at_ms, position)?;
     let stop = match at_ms {
@@ -107,7 +102,8 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
     let (original, last) = (&directory.prefix, store.log.last().unwrap_or(last));
     let name = &group.marker.broker_name;
     let text = format!(
-        "{name} (log ID {original}) up to entry {last} of {}",
+        "{} (log ID {original}) up to entry {last} of {}",
+        group.name(),
         time(time_ms)
     );
     let summary = json!({
@@ -122,6 +118,29 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
         "restore the other members with: --log-id {original} --position {stop}"
     ))?;
     out.flush()
+}
+
+/// The one history that the operator can mean. An attempt that a rollback has discarded is none.
+fn only(groups: &[Group], has_log_id: bool) -> anyhow::Result<&Group> {
+    let is_discarded = |group: &&Group| {
+        let end = group.catalog.last_name(&group.directory.prefix);
+        end.is_some_and(|end| groups.iter().any(|it| it.marker.replaces.contains(&end)))
+    };
+    let (discarded, others): (Vec<_>, Vec<_>) = groups.iter().partition(is_discarded);
+    let [group] = others[..] else {
+        bail!(
+            "several backups match; choose one with --log-id: {}",
+            joined(groups)
+        );
+    };
+    ensure!(
+        has_log_id || !group.marker.broker_name.is_empty(),
+        "the only backup that may match has lost its name; confirm it with --log-id: {group}"
+    );
+    warn(discarded.iter().map(|it| {
+        format!("this backup was rolled back by a later restore, and is not used: {it}")
+    }));
+    Ok(group)
 }
 
 fn position_of(stop: Stop, at_ms: i64) -> anyhow::Result<u64> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftmq_proto::archive::{self, ChunkRow, QueueKey, Row};
+use raftmq_proto::archive::{self, ChunkRow, PackId, PackRow, QueueKey, Row};
 use raftmq_proto::body::TopicConfig;
 use raftmq_proto::command::{Command, Op, Write};
 use raftmq_proto::message::record;
@@ -54,6 +54,8 @@ pub struct Ledger {
     ids: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The chunk rows by their keys.
     pub chunks: BTreeMap<Vec<u8>, ChunkRow>,
+    /// The prefix of each pack that has had a row.
+    pub prefixes: BTreeMap<PackId, String>,
     /// The bytes of all entries by their positions.
     pub entries: BTreeMap<u64, Bytes>,
     /// Chunk rows that were ever written.
@@ -140,6 +142,12 @@ impl Ledger {
         if write.table == u32::from(table::ARCHIVE) && write.key.starts_with(archive::TOPICS) {
             let id = write.value.clone().unwrap_or_default();
             self.ids.insert(write.key.clone(), id);
+        }
+        if write.table == u32::from(table::ARCHIVE_PACKS)
+            && let (Some(id), Some(row)) = (PackId::of_key(&write.key), &write.value)
+        {
+            let row = PackRow::decode(&**row).expect("a pack row");
+            self.prefixes.insert(id, row.prefix);
         }
         if write.table != u32::from(table::ARCHIVE_CHUNKS) {
             return;

@@ -91,7 +91,9 @@ impl World {
             format!("{PREFIX}/generation/"),
         );
         let generation = |name: &String| name.strip_prefix(&directory)?.parse().ok();
+        let pins = format!("heirs/{PREFIX}/");
         objects.keys().filter_map(generation).max() > Some(term >> 32)
+            || (term >> 32 == 0 && objects.keys().any(|name| name.starts_with(&pins)))
     }
 }
 

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use raftmq_archive::backup::{LogObject, Object};
 use raftmq_archive::pack::unblock;
 
-use crate::archive::PREFIX;
 use crate::archive::ledger::Ledger;
 use crate::history::Check;
 use crate::violation;
 
 /// To be called with each object that has arrived, or at the latest at the end.
 pub fn uploaded(ledger: &Ledger, name: &str, content: &Bytes) -> Check {
-    let Some(Object::Log(LogObject { start, end, .. })) = Object::of_name(PREFIX, name) else {
+    let prefix = name.split('/').next().unwrap_or_default();
+    let Some(Object::Log(LogObject { start, end, .. })) = Object::of_name(prefix, name) else {
         return Ok(());
     };
     let entries = ledger.entries.range(start..end);
@@ -27,8 +27,13 @@ pub fn uploaded(ledger: &Ledger, name: &str, content: &Bytes) -> Check {
 }
 
 /// Once the faults are over: the backup of this generation reaches a position.
-pub fn check(bucket: &BTreeMap<String, Bytes>, generation: u64, position: u64) -> Check {
-    let objects = bucket.keys().filter_map(|it| Object::of_name(PREFIX, it));
+pub fn check(
+    bucket: &BTreeMap<String, Bytes>,
+    prefix: &str,
+    generation: u64,
+    position: u64,
+) -> Check {
+    let objects = bucket.keys().filter_map(|it| Object::of_name(prefix, it));
     let objects: Vec<_> = objects.collect();
     let mut checkpoints = 0;
     for object in &objects {

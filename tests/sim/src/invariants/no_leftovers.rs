@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_archive::{Memory, rows};
-use raftmq_proto::archive::{self, ChunkRow, PackId, QueueKey, Row};
+use raftmq_proto::archive::{self, ChunkRow, PackId, QueueKey, Row, Settings};
 use raftmq_proto::table;
 use raftmq_store::State;
 
@@ -87,18 +87,22 @@ fn find(state: &State, bucket: &Memory, goal: &Goal) -> Result<(), Box<dyn std::
         format!("{totals:?} is not the sum of {packs:?}"),
     )?;
 
-    let marker = rows::settings(state)?.unwrap_or_default().marker;
+    let Settings { prefix, marker, .. } = rows::settings(state)?.unwrap_or_default();
     let generation = state.applied().map_or(0, |it| it.term >> 32);
+    require(
+        generation > 0 || prefix == PREFIX,
+        format!("the group has moved to {prefix} without a takeover"),
+    )?;
     for name in bucket.0.lock().keys() {
-        let is_known = match name
-            .strip_prefix(PREFIX)
-            .and_then(|it| it.split('/').nth(1))
-        {
+        let own = name.strip_prefix(&format!("{prefix}/"));
+        let is_known = match own.and_then(|it| it.split('/').next()) {
+            // Another site's prefix stays, and a pin only if that site has made it.
+            None => generation > 0 && !name.ends_with(&format!("/{prefix}")),
             // The packs of another generation are kept for a salvage.
             Some("pack") => PackId::of_object(name)
                 .is_some_and(|id| packs.contains_key(&id) || id.term >> 32 != generation),
             Some("group") => *name == marker || generation > 0,
-            Some("generation" | "backup") => true,
+            Some("generation" | "backup" | "claim") => true,
             _ => false,
         };
         require(is_known, format!("{name} has no row"))?;

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftmq_archive::Reader;
 use raftmq_archive::backup::Object;
+use raftmq_archive::{Reader, rows};
 use raftmq_store::Store;
 
 use super::Simulation;
 use crate::archive::ledger::Ledger;
 use crate::archive::reads::{self, Outcome, Read};
-use crate::archive::{self, PREFIX, QUEUES, TOPICS, World};
+use crate::archive::{self, QUEUES, TOPICS, World};
 use crate::history::{Check, Violation};
 use crate::invariants::no_leftovers::{self, Goal};
 use crate::invariants::{complete_backup, no_missing_object, readable_history, true_gaps};
@@ -73,7 +73,8 @@ impl Simulation {
         };
         if window.is_some() {
             let generation = state.applied().map_or(0, |it| it.term >> 32);
-            complete_backup::check(&world.bucket.objects.0.lock(), generation, goal.position)?;
+            let objects = world.bucket.objects.0.lock();
+            complete_backup::check(&objects, &prefix(&life.store), generation, goal.position)?;
         }
         no_leftovers::check(state, &world.bucket.objects, &goal)
     }
@@ -114,8 +115,9 @@ impl Simulation {
         let ledger = surviving.as_ref().unwrap_or(&self.history.replay.ledger);
         no_missing_object::check(ledger, &world.bucket.objects)?;
         let generation = stores[0].1.state.applied().map_or(0, |it| it.term >> 32);
+        let prefix = prefix(stores[0].1);
         for (name, content) in world.bucket.objects.0.lock().iter() {
-            if let Some(Object::Log(log)) = Object::of_name(PREFIX, name)
+            if let Some(Object::Log(log)) = Object::of_name(&prefix, name)
                 && log.series.generation() == generation
             {
                 complete_backup::uploaded(ledger, name, content)?;
@@ -130,6 +132,11 @@ impl Simulation {
         self.counts.insert("chunks", ledger.uploads);
         Ok(())
     }
+}
+
+fn prefix(store: &Store) -> String {
+    let settings = rows::settings(&store.state).expect("a row that the archive wrote");
+    settings.unwrap_or_default().prefix
 }
 
 fn check_read(ledger: &Ledger, world: &World, read: &Read) -> Check {

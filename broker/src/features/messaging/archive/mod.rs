@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftmq_archive::backup::{Backup, Progress};
-use raftmq_archive::marker::{self, Marker};
-use raftmq_archive::{Archiver, Detach, Error, Failures, Options, Reader, rows};
+use raftmq_archive::marker::Marker;
+use raftmq_archive::{Archiver, Detach, Error, Failures, Options, Reader, check_bucket, rows};
 use raftmq_proto::archive::{ArchiveStatus, BackupStatus};
 use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
@@ -116,7 +116,7 @@ impl Archive {
         }
         let (url, seconds) = (storage.bucket.url(), within.as_secs());
         Some(
-            match timeout(within, marker::check(&storage.bucket, &settings)).await {
+            match timeout(within, check_bucket(storage, &settings)).await {
                 Ok(checked) => checked.map_err(|error| error.to_string()),
                 Err(_elapsed) => Err(format!("{url} has not responded within {seconds} s")),
             },
@@ -150,10 +150,7 @@ impl Archive {
             return Ok(RemotingCommand::success());
         };
         // During an outage too: once the bucket is back, a new archive would replace the old one.
-        let check = timeout(
-            DETACH_CHECK_WITHIN,
-            marker::check(&storage.bucket, &settings),
-        );
+        let check = timeout(DETACH_CHECK_WITHIN, check_bucket(storage, &settings));
         if !matches!(check.await, Ok(Err(Error::Unusable(_)))) {
             return Err(Refusal::invalid(
                 "the leader's archiveUrl may still point to this archive, so the leader would \
