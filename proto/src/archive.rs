@@ -349,7 +349,7 @@ pub struct ArchiveStatus {
     pub bucket_error: Option<String>,
     /// Why the leader's last upload, deletion or listing failed. Only the leader reports it.
     pub upload_error: Option<String>,
-    /// Objects that a read has found missing or corrupt, each with the reason.
+    /// Objects that a read or the leader has found missing or corrupt, each with the reason.
     pub bad_objects: Vec<String>,
     /// See [`Totals`].
     pub packs: u64,

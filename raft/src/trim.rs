@@ -18,7 +18,7 @@ pub(crate) async fn trim(
     // before this position.
     let applied = state.applied_position();
     let needed = move || -> raftmq_store::Result<_> {
-        Ok((state.oldest_needed()?, state.archive_barrier()?))
+        Ok((state.oldest_needed()?, state.first_to_upload()?))
     };
     let (needed, unarchived) = match crate::blocking::spawn_blocking(needed).await {
         Ok(Ok(needed)) => needed,
@@ -37,6 +37,10 @@ pub(crate) async fn trim(
             .log
             .update_budget(|budget| budget.deferred_trim = budget.deferred_trim.max(wanted));
     }
+    // The next attempt finds the bucket's copies confirmed. The request includes deferred segments,
+    // or the relocation would have to wait for each.
+    let confirmed = store.state.request_trim(wanted);
+    let position = position.min(store.log.segment_start(confirmed));
     // Repeated requests must not use up the reserve.
     if position <= store.state.log_start() {
         return proposer.accepts();

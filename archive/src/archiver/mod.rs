@@ -7,13 +7,16 @@
 //! - A pack's rows are one step, which is proposed after the bucket has acknowledged the object.
 //! - An object is deleted only if no row names it or ever will, or if it has had no live chunk for
 //!   the deletion delay.
+//! - A trim waits until its segment's packs were found in the bucket, or uploaded again.
 //! - No other history uses the group's prefix; see [`crate::claim`].
 
 mod expiry;
 mod objects;
 mod prefix;
+mod repair;
 mod upload;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
@@ -22,10 +25,11 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use raftmq_proto::archive::{self, BackupRow, QueueKey, Settings};
+use raftmq_proto::archive::{self, BackupRow, PackId, QueueKey, Settings};
 use raftmq_proto::body::DataVersion;
 use raftmq_proto::command::Write;
 use raftmq_proto::table;
+use raftmq_store::State;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -48,11 +52,16 @@ pub type Detach = oneshot::Sender<Result<()>>;
 
 /// The last failure of each of the leader's jobs; empty while all is well.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<[Option<Error>; 3]>);
+pub struct Failures {
+    errors: Mutex<[Option<Error>; 5]>,
+    lost: Mutex<Vec<String>>,
+}
 
 #[derive(Clone, Copy)]
 enum Job {
     Upload,
+    Confirmation,
+    Repair,
     Expiry,
     Listing,
 }
@@ -60,13 +69,26 @@ enum Job {
 impl Failures {
     /// The most urgent one.
     pub fn first(&self) -> Option<Error> {
-        self.0.lock().iter().flatten().next().cloned()
+        self.errors.lock().iter().flatten().next().cloned()
+    }
+
+    /// What is wrong with some packs whose messages the log no longer has.
+    pub fn lost(&self) -> Vec<String> {
+        self.lost.lock().clone()
+    }
+
+    fn note_lost(&self, lost: Vec<String>) {
+        let mut known = self.lost.lock();
+        for defect in lost.iter().filter(|it| !known.contains(it)) {
+            tracing::error!(defect, "a pack is lost, and its segment is trimmed");
+        }
+        *known = lost;
     }
 
     fn note(&self, job: Job, outcome: &Result<()>) {
         let error = outcome.as_ref().err();
-        let before = std::mem::replace(&mut self.0.lock()[job as usize], error.cloned());
-        let job = ["upload", "expiry", "listing"][job as usize];
+        let before = std::mem::replace(&mut self.errors.lock()[job as usize], error.cloned());
+        let job = ["upload", "confirmation", "repair", "expiry", "listing"][job as usize];
         match (before, error) {
             (None, Some(error)) => tracing::warn!(%error, "archive {job} failed; retrying"),
             (Some(_), None) => tracing::info!("archive {job} succeeded again"),
@@ -85,6 +107,8 @@ pub struct Archiver<H> {
     number: AtomicU64,
     /// Packs of this term below this number have their row, or never get one.
     settled: AtomicU64,
+    /// Packs with a row that a listing or a copy has not found. At most one entry per row.
+    suspects: Mutex<BTreeSet<PackId>>,
 }
 
 /// What the task remembers between rounds.
@@ -121,7 +145,8 @@ impl Progress {
 impl<H: Host> Archiver<H> {
     /// `marker` is what a new archive says about its group.
     pub fn new(storage: Storage, host: Arc<H>, marker: Marker, failures: Arc<Failures>) -> Self {
-        *failures.0.lock() = Default::default();
+        *failures.errors.lock() = Default::default();
+        failures.lost.lock().clear();
         Archiver {
             storage,
             host,
@@ -129,6 +154,7 @@ impl<H: Host> Archiver<H> {
             failures,
             number: AtomicU64::new(0),
             settled: AtomicU64::new(0),
+            suspects: Mutex::default(),
         }
     }
 
@@ -184,6 +210,12 @@ impl<H: Host> Archiver<H> {
         if !is_on || state.feature_level() < table::FEATURE_LEVEL_ARCHIVE {
             return Ok(false);
         }
+        let confirmed = self.confirm(progress).await;
+        if confirmed == Err(Error::Deposed) {
+            return confirmed;
+        }
+        self.failures
+            .note(Job::Confirmation, &confirmed.clone().map(drop));
         let uploaded = self.archive(progress).await;
         if uploaded == Err(Error::Deposed) {
             return uploaded;
@@ -199,6 +231,11 @@ impl<H: Host> Archiver<H> {
                 return Err(Error::Deposed);
             }
             self.failures.note(Job::Expiry, &expired);
+            let mended = self.mend(progress).await;
+            if mended == Err(Error::Deposed) {
+                return Err(Error::Deposed);
+            }
+            self.failures.note(Job::Repair, &mended);
             progress.next_expiry = Some(Instant::now() + self.expiry_period());
             // An idle group also has to notice a rival.
             progress.idle = None;
@@ -206,7 +243,7 @@ impl<H: Host> Archiver<H> {
                 progress.adopt_from = Some(0);
             }
         }
-        uploaded
+        Ok(uploaded? | confirmed?)
     }
 
     async fn archive(&self, progress: &mut Progress) -> Result<bool> {
@@ -241,7 +278,12 @@ impl<H: Host> Archiver<H> {
             return self.adopt(&settings, progress).await;
         };
         // The budget reserves the rows of one segment, so the next waits for that one's trim.
-        if self.is_full() && self.blocked_segment().await?.is_none() {
+        if self.is_full()
+            && self
+                .blocked_segment(State::first_to_upload)
+                .await?
+                .is_none()
+        {
             return Ok(false);
         }
         self.upload(pass, &settings, progress).await?;
@@ -316,24 +358,38 @@ impl<H: Host> Archiver<H> {
         progress: &'a mut Progress,
     ) -> BoxStream<'a, Result<Pack>> {
         let build = move |(mut pass, progress): (Pass, &'a mut Progress)| async move {
-            let (term, number) = (self.host.term(), self.number.fetch_add(1, SeqCst));
-            let own = prefix.to_owned();
-            let next = move |it: &Storage| Ok((pass.next(&it.state, &own, term, number), pass));
+            let (id, own) = (self.pack_id(pass.end), prefix.to_owned());
+            let next = move |it: &Storage| Ok((pass.next(&it.state, &own, id), pass));
             let (pack, mut pass) = self.storage.blocking(next).await?;
             progress.skipped.append(&mut pass.unreadable);
             let Some(pack) = pack else {
                 return Ok(None);
             };
-            let now = Instant::now();
-            let start = progress.next_upload.map_or(now, |at| at.max(now));
-            if let rate @ 1.. = self.host.options().rate_max {
-                let seconds = f64::from(pack.row.bytes) / rate as f64;
-                progress.next_upload = Some(start + Duration::from_secs_f64(seconds));
-            }
+            let start = self.pace(&pack, progress);
             Ok(Some((self.put(pack, prefix, start), (pass, progress))))
         };
         let puts = stream::try_unfold((pass, progress), build);
         puts.try_buffered(UPLOADS).boxed()
+    }
+
+    /// A name that no pack has had.
+    fn pack_id(&self, segment: u64) -> PackId {
+        PackId {
+            segment,
+            term: self.host.term(),
+            number: self.number.fetch_add(1, SeqCst),
+        }
+    }
+
+    /// When `archiveRateMax` allows a pack's upload.
+    fn pace(&self, pack: &Pack, progress: &mut Progress) -> Instant {
+        let now = Instant::now();
+        let start = progress.next_upload.map_or(now, |at| at.max(now));
+        if let rate @ 1.. = self.host.options().rate_max {
+            let seconds = f64::from(pack.row.bytes) / rate as f64;
+            progress.next_upload = Some(start + Duration::from_secs_f64(seconds));
+        }
+        start
     }
 
     async fn put(&self, mut pack: Pack, prefix: &str, start: Instant) -> Result<Pack> {
@@ -348,16 +404,19 @@ impl<H: Host> Archiver<H> {
         log.full().is_some() || log.quorum_full()
     }
 
-    /// The end of the oldest segment, if that is sealed and waits for the bucket.
-    async fn blocked_segment(&self) -> Result<Option<u64>> {
-        let find = |it: &Storage| {
+    /// The end of the oldest segment, if that is sealed and a barrier is within it.
+    async fn blocked_segment(
+        &self,
+        barrier: fn(&State) -> raftmq_store::Result<Option<u64>>,
+    ) -> Result<Option<u64>> {
+        let find = move |it: &Storage| {
             let start = it.state.log_start();
             // A trim is about to free space.
             if it.log.min_position() < start {
                 return Ok(None);
             }
             let end = sealed_end(&it.log, &it.state, start.max(it.log.min_position()))?;
-            let barrier = it.state.archive_barrier()?;
+            let barrier = barrier(&it.state)?;
             Ok(end.filter(|end| barrier.is_some_and(|at| at < *end)))
         };
         self.storage.blocking(find).await
@@ -367,7 +426,7 @@ impl<H: Host> Archiver<H> {
     async fn segment_to_give_up(&self) -> Result<Option<u64>> {
         let is_tight = || self.storage.log.budget().near_warning || self.is_full();
         match self.host.options().drop_when_full && is_tight() {
-            true => self.blocked_segment().await,
+            true => self.blocked_segment(State::archive_barrier).await,
             false => Ok(None),
         }
     }
@@ -391,6 +450,19 @@ impl<H: Host> Archiver<H> {
     }
 
     async fn give_up(&self, end: u64) -> Result<()> {
+        let is_uploaded = self
+            .blocked_segment(State::first_to_upload)
+            .await?
+            .is_none();
+        self.storage.state.waive_confirmation(end);
+        if is_uploaded {
+            tracing::warn!(
+                position = end,
+                "the disk is nearly full, so a segment is trimmed without a check of its objects \
+                 (archiveDropWhenFull)"
+            );
+            return Ok(());
+        }
         let mut messages = 0;
         loop {
             let decide = move |it: &Storage| upload::give_up(&it.state, end, STEP_ROWS);

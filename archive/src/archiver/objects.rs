@@ -1,6 +1,7 @@
 //! Deletes objects that nothing needs, and copies the packs of a prefix that the group has left.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 
 use super::{Archiver, EXPIRY_PERIOD_MAX, Job, Progress, RETRY_PAUSE, UPLOADS};
 use crate::host::millis;
-use crate::{Error, Host, Result, Storage, claim, marker, pack, rows};
+use crate::{Error, Host, Listed, Result, Storage, claim, marker, pack, rows};
 
 /// Objects that are deleted concurrently, and whose rows are one step.
 const BATCH: usize = 16;
@@ -39,28 +40,26 @@ pub(super) fn generation(term: u64) -> u64 {
 }
 
 impl<H: Host> Archiver<H> {
-    /// Fails unless this leader may delete packs.
+    /// Fails unless the prefix is this leader's. Returns a pin that forbids deleting packs, if any.
     ///
     /// Both sides of a takeover without claims have one prefix, so the new side records it in the
     /// bucket. The old side may reach the bucket for long without hearing of the new one.
-    async fn claim_deletions(&self, settings: &Settings) -> Result<()> {
+    async fn claim_deletions(&self, settings: &Settings) -> Result<Option<String>> {
         let (bucket, own) = (&self.storage.bucket, generation(self.host.term()));
         self.require_claim(settings).await?;
         if let Some(pin) = self.unpin(settings).await? {
-            return Err(Error::Unusable(format!(
-                "nothing is deleted while a restore, a takeover or a copy of this broker group \
-                 copies its packs; if that group is gone, delete {pin}"
-            )));
+            return Ok(Some(pin));
         }
         let directory = format!("{}/generation", settings.prefix);
         let listed: Vec<_> = bucket.list(&directory).try_collect().await?;
         let numbers = listed.iter().filter_map(|it| it.name.rsplit('/').next());
         let latest = numbers.filter_map(|it| it.parse().ok()).max().unwrap_or(0);
         match own.cmp(&latest) {
-            Ordering::Equal => Ok(()),
+            Ordering::Equal => Ok(None),
             Ordering::Greater => {
                 let content = vec![Bytes::from_static(b"takeover\n")];
-                bucket.put(&format!("{directory}/{own}"), content).await
+                bucket.put(&format!("{directory}/{own}"), content).await?;
+                Ok(None)
             }
             Ordering::Less => Err(Error::Unusable(format!(
                 "nothing is deleted, because {directory}/{latest} shows that a takeover has \
@@ -101,7 +100,12 @@ impl<H: Host> Archiver<H> {
                 let objects: Vec<_> = due.iter().map(|it| it.1.object(&settings.prefix)).collect();
                 let deletions: Vec<_> = objects.iter().map(|it| bucket.delete(it)).collect();
                 let delete = async {
-                    self.claim_deletions(settings).await?;
+                    if let Some(pin) = self.claim_deletions(settings).await? {
+                        return Err(Error::Unusable(format!(
+                            "no pack is deleted while a restore, a takeover or a copy of this \
+                             broker group copies them; if that group is gone, delete {pin}"
+                        )));
+                    }
                     try_join_all(deletions).await
                 };
                 self.unless_urgent(delete).await?;
@@ -166,6 +170,7 @@ impl<H: Host> Archiver<H> {
                     Ok(()) => writes.push(rows::put_pack(*id, &pack)),
                     Err(bad @ (Error::Missing(_) | Error::Corrupt { .. })) => {
                         progress.not_adopted = Some(bad);
+                        self.suspects.lock().insert(*id);
                     }
                     Err(error) => return Err(error),
                 }
@@ -202,7 +207,7 @@ impl<H: Host> Archiver<H> {
         bucket.put(&id.object(&settings.prefix), vec![bytes]).await
     }
 
-    /// Lists the bucket regularly, for uploads that failed or whose leader was deposed.
+    /// Lists the bucket regularly, for lost packs, and for uploads that were never committed.
     pub(super) async fn collect_orphans(&self) {
         let period = || self.host.options().delete_delay.max(RETRY_PAUSE);
         let mut pause = period().min(EXPIRY_PERIOD_MAX);
@@ -228,28 +233,32 @@ impl<H: Host> Archiver<H> {
         if !self.has_own_prefix(&settings)? {
             return Ok(());
         }
-        self.claim_deletions(&settings).await?;
+        let is_pinned = self.claim_deletions(&settings).await?.is_some();
+        let mut found = BTreeSet::new();
         let directory = format!("{}/pack", settings.prefix);
         let mut pages = bucket.list(&directory).chunks(LISTED);
         while let Some(page) = pages.next().await {
             let prefix = settings.prefix.clone();
             let select = move |it: &Storage| {
-                let mut orphans = Vec::new();
+                let (mut orphans, mut intact) = (Vec::new(), Vec::new());
                 for listed in page {
-                    let name = listed?.name;
-                    if let Some(id) = PackId::of_object(&name)
-                        && id.object(&prefix) == name
+                    let Listed { name, bytes } = listed?;
+                    let id = PackId::of_object(&name).filter(|id| id.object(&prefix) == name);
+                    let Some(id) = id else { continue };
+                    if let Some(row) = rows::pack(&it.state, id)? {
+                        intact.extend((bytes == u64::from(row.bytes)).then_some(id));
+                    } else if !is_pinned
                         && !may_be_committed(id, term, settled, all_follow)
                         // Only another history has sealed a later segment.
                         && id.segment <= it.state.applied_position()
-                        && rows::pack(&it.state, id)?.is_none()
                     {
                         orphans.push(name);
                     }
                 }
-                Ok(orphans)
+                Ok((orphans, intact))
             };
-            let orphans = self.storage.blocking(select).await?;
+            let (orphans, intact) = self.storage.blocking(select).await?;
+            found.extend(intact);
             // A detached archive loses its rows, and keeps its objects.
             if rows::settings(state)?.is_none_or(|now| now.marker != settings.marker) {
                 return Ok(());
@@ -259,6 +268,19 @@ impl<H: Host> Archiver<H> {
                 bucket.delete(&object).await?;
             }
         }
+        // These may also be newer than the listing, which their check will show.
+        let prefix = settings.prefix.clone();
+        let unlisted = move |it: &Storage| {
+            let mut unlisted = Vec::new();
+            rows::packs(&it.state, 0, |id, row| {
+                let is_expected = row.live > 0 && row.prefix == prefix;
+                unlisted.extend((is_expected && !found.contains(&id)).then_some(id));
+                true
+            })?;
+            Ok(unlisted)
+        };
+        let unlisted = self.storage.blocking(unlisted).await?;
+        self.suspects.lock().extend(unlisted);
         let directory = marker::directory(&settings.prefix);
         let markers: Vec<_> = bucket.list(&directory).try_collect().await?;
         let is_over = |of: u64| all_follow && of < term && generation(of) == generation(term);

@@ -1,6 +1,7 @@
 //! Turns the oldest segment that the archive lacks into packs, and each pack into its rows.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use raftmq_proto::archive::{self, PackId, QueueKey, QueueRow, Row, Settings};
 use raftmq_proto::command::Write;
@@ -33,7 +34,7 @@ struct Cursor {
 
 /// The queues that have unarchived messages in one segment.
 pub(super) struct Pass {
-    end: u64,
+    pub(super) end: u64,
     cursors: VecDeque<Cursor>,
     /// Queues that the log cannot serve, such as one that waits for a repair, and why.
     pub(super) unreadable: Vec<(QueueKey, Error)>,
@@ -76,18 +77,8 @@ impl Pass {
     }
 
     /// Reads the next pack from the log.
-    pub(super) fn next(
-        &mut self,
-        state: &State,
-        prefix: &str,
-        term: u64,
-        number: u64,
-    ) -> Option<Pack> {
-        let mut builder = Builder::new(PackId {
-            segment: self.end,
-            term,
-            number,
-        });
+    pub(super) fn next(&mut self, state: &State, prefix: &str, id: PackId) -> Option<Pack> {
+        let mut builder = Builder::new(id);
         let (mut class, mut records) = (0, Vec::with_capacity(CHUNK_BYTES));
         while let Some(cursor) = self.cursors.front_mut() {
             if builder.is_full() || (!builder.is_empty() && cursor.class != class) {
@@ -95,7 +86,9 @@ impl Pass {
             }
             class = cursor.class;
             let Cursor { head, key, .. } = cursor;
-            let added = read_chunk(state, head, self.end, &mut records).and_then(|count| {
+            let queue = (head.topic.topic_name.as_str(), head.queue_id);
+            let read = read_chunk(state, queue, head.offset..u64::MAX, self.end, &mut records);
+            let added = read.and_then(|count| {
                 if count > 0 {
                     let topic = &head.topic.topic_name;
                     let added = builder.add(topic, *key, head.offset, &records);
@@ -121,12 +114,21 @@ impl Pass {
     }
 }
 
-/// Copies a queue's next records below the position `end`, and returns their number.
-fn read_chunk(state: &State, head: &Unarchived, end: u64, out: &mut Vec<u8>) -> Result<u64> {
+/// Copies the first records of some offsets that are below the position `end`, and returns their
+/// number.
+pub(super) fn read_chunk(
+    state: &State,
+    (topic, queue_id): (&str, i32),
+    offsets: Range<u64>,
+    end: u64,
+    out: &mut Vec<u8>,
+) -> Result<u64> {
     out.clear();
-    let (topic, mut count) = (&head.topic.topic_name, 0);
+    let mut count = 0;
     loop {
-        let mut units = state.units(topic, head.queue_id, head.offset + count, UNITS)?;
+        let from = offsets.start + count;
+        let mut units = state.units(topic, queue_id, from, UNITS)?;
+        units.truncate(offsets.end.saturating_sub(from).min(UNITS as u64) as usize);
         let mut bytes = out.len();
         let fitting = units.iter().take_while(|unit| {
             let is_first = bytes == 0;

@@ -5,8 +5,7 @@ use std::io::{self, BufWriter, Read, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures::TryStreamExt;
-use futures::future::{self, try_join_all};
+use futures::future::try_join_all;
 use raftmq_proto::archive::{BackupRow, Settings};
 use raftmq_store::StateCheckpoint;
 use tokio::time::{Instant, sleep};
@@ -115,14 +114,8 @@ impl<H: Host> Backup<H> {
         if is_listing_due || memory.listed != Some((series, skips)) {
             let catalog = self.directory(&settings).await?.catalog().await?;
             // After a give-up that no trim has followed yet, or if somebody has deleted objects.
-            let mut from = self.log_start();
-            if catalog.hole(series, from..uploaded).is_some() {
-                while let Some(hole) = catalog.hole(series, from..uploaded) {
-                    tracing::warn!(?hole, "the backup lacks a range of the log; uploading it");
-                    from = hole.end;
-                    let objects = self.upload_range(&settings, row, hole);
-                    objects.try_for_each(|_| future::ok(())).await?;
-                }
+            let local = self.log_start()..uploaded;
+            if self.fill_holes(&settings, row, &catalog, local).await? {
                 return Ok(());
             }
             let live = catalog.live(series, uploaded);
@@ -159,7 +152,7 @@ impl<H: Host> Backup<H> {
         deleted
     }
 
-    async fn directory(&self, settings: &Settings) -> Result<Directory> {
+    pub(super) async fn directory(&self, settings: &Settings) -> Result<Directory> {
         self.require_claim(settings).await?;
         Ok(Directory {
             bucket: self.storage.bucket.clone(),

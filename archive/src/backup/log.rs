@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use raftmq_proto::archive::{self, BackupRow, Settings};
 use raftmq_proto::command::Write;
 use raftmq_proto::table;
+use raftmq_store::state::Remote;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::catalog::UPLOADS;
+use super::catalog::{Catalog, UPLOADS};
 use super::format::{self, LogObject, Object, Series};
 use super::{Backup, Job, RETRY_PAUSE, TICK};
 use crate::{Error, Host, Result, Storage, rows};
@@ -181,6 +182,56 @@ impl<H: Host> Backup<H> {
             tracing::info!(window_seconds, row.position, "continuous backup configured");
         }
         Ok(Some((settings, row)))
+    }
+
+    pub(super) async fn confirm_trims(&self) {
+        loop {
+            let error = self.confirm_round().await.err();
+            let pause = error.as_ref().map_or(TICK, |_| RETRY_PAUSE);
+            self.note(Job::Confirmation, error);
+            sleep(pause).await;
+        }
+    }
+
+    /// Confirms the log that a trim waits for.
+    async fn confirm_round(&self) -> Result<()> {
+        let Storage { state, log, .. } = &self.storage;
+        let Some(wanted) = state.unconfirmed(Remote::Backup) else {
+            return Ok(());
+        };
+        let (Some(settings), Some(row)) = (self.own_settings()?, self.row()?) else {
+            return Ok(());
+        };
+        let wanted = wanted.start..wanted.end.min(log.segment_start(row.position));
+        if wanted.is_empty() || !self.may_upload(&settings, Some(row)) {
+            return Ok(());
+        }
+        // An object may begin with the blank end of the segment before.
+        let starts = wanted.start.saturating_sub(log.options().segment_bytes)..wanted.end;
+        let directory = self.directory(&settings).await?;
+        let catalog = directory.log_within(Series::of(&row), starts).await?;
+        self.fill_holes(&settings, row, &catalog, wanted.clone())
+            .await?;
+        state.confirm_trim(Remote::Backup, wanted.end);
+        Ok(())
+    }
+
+    /// Uploads what a catalog lacks of a range. False if it lacks nothing.
+    pub(super) async fn fill_holes(
+        &self,
+        settings: &Settings,
+        row: BackupRow,
+        catalog: &Catalog,
+        range: Range<u64>,
+    ) -> Result<bool> {
+        let mut from = range.start;
+        while let Some(hole) = catalog.hole(Series::of(&row), from..range.end) {
+            tracing::warn!(?hole, "the backup lacks a range of the log; uploading it");
+            from = hole.end;
+            let objects = self.upload_range(settings, row, hole);
+            objects.try_for_each(|_| future::ok(())).await?;
+        }
+        Ok(from > range.start)
     }
 
     /// Uploads applied entries, and yields their objects in order.

@@ -6,6 +6,7 @@
 //!   history. So an upload is harmless however late it arrives, and needs no fencing.
 //! - A series never spans a takeover or two prefixes, and never continues once its row is deleted.
 //! - The row's position has been uploaded, unless the archiver has given it up for a full disk.
+//! - A trim waits until a listing has shown its segment's log, or that was uploaded again.
 //! - A restore needs no row: a listing names everything.
 
 mod catalog;
@@ -71,7 +72,7 @@ struct Shared {
     known: Mutex<Known>,
 }
 
-/// What the two jobs tell each other and the operator.
+/// What the jobs tell each other and the operator.
 #[derive(Debug, Default)]
 struct Known {
     /// Where the log's upload continues; `None` while the backup is off.
@@ -84,13 +85,14 @@ struct Known {
     first_checkpoint: Option<Checkpoint>,
     /// When `archiveRateMax` allows the next upload.
     next_put: Option<Instant>,
-    errors: [Option<Error>; 2],
+    errors: [Option<Error>; 3],
 }
 
 #[derive(Clone, Copy)]
 enum Job {
     Log,
     Checkpoints,
+    Confirmation,
 }
 
 /// The continuous backup's service in one leadership.
@@ -117,11 +119,12 @@ impl<H: Host> Backup<H> {
 
     /// Runs until the leadership ends.
     pub async fn run(self) {
-        // Two jobs, so that neither a long listing nor a large checkpoint delays the log.
+        // Separate jobs, so that neither a long listing nor a large checkpoint delays the log.
         tokio::select! {
             biased;
             () = self.upload_log() => {}
             () = self.keep_checkpoints() => {}
+            () = self.confirm_trims() => {}
         }
     }
 
@@ -173,7 +176,7 @@ impl<H: Host> Backup<H> {
     fn note(&self, job: Job, error: Option<Error>) {
         let errors = &mut self.shared.known.lock().errors;
         let before = std::mem::replace(&mut errors[job as usize], error.clone());
-        let job = ["log upload", "checkpoint or cleanup"][job as usize];
+        let job = ["log upload", "checkpoint or cleanup", "confirmation"][job as usize];
         match (before, error) {
             (None, Some(error)) => tracing::warn!(%error, "backup {job} failed; retrying"),
             (Some(_), None) => tracing::info!("backup {job} succeeded again"),

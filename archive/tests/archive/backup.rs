@@ -14,6 +14,7 @@ use raftmq_archive::{
 };
 use raftmq_proto::archive::{self, BackupRow, BackupStatus};
 use raftmq_proto::command::Write;
+use raftmq_store::state::Remote;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -357,4 +358,21 @@ async fn a_restore_to_a_time_passes_entries_from_a_clock_that_was_ahead() {
     assert_eq!(span.to_ms, at_ms + 1000);
     let stop = group.directory.stop_at_time(&span, at_ms).await;
     assert_eq!(stop, Ok(Stop::BesideLeap(end)));
+}
+
+#[tokio::test]
+async fn a_trim_waits_until_a_lost_log_is_uploaded_again() {
+    let mut group = Group::new().await;
+    // No further listing would find the loss.
+    group.member.options.lock().delete_delay = Duration::from_secs(3600);
+    group.elect(1).await;
+    let (member, state) = (&group.member, group.member.state());
+    member.fill("T", 3);
+    group.pass(1).await;
+    let lost = Object::Log(group.catalog().await.spans()[0].log[0]).name("first");
+    member.objects.0.lock().remove(&lost).unwrap();
+    assert_eq!(state.request_trim(member.last_segment()), 0);
+    let is_confirmed = |_: &Catalog, _| state.unconfirmed(Remote::Backup).is_none();
+    group.until("the confirmation", is_confirmed).await;
+    assert_eq!(group.assert_restorable().await, 1);
 }

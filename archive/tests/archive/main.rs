@@ -6,4 +6,5 @@ mod format;
 mod histories;
 mod lifecycle;
 mod member;
+mod repair;
 mod search;

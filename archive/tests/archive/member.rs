@@ -250,6 +250,8 @@ impl Member {
     /// Begins a term.
     pub(crate) fn lead(self: &Arc<Self>, bucket: Bucket) -> Leader {
         self.term.fetch_add(1, SeqCst);
+        // A leader's first entry.
+        self.write(Vec::new());
         let (failures, (detaches, requests)) = (Arc::<Failures>::default(), mpsc::channel(1));
         let (storage, marker) = (self.storage(bucket), Marker::default());
         let archiver = Archiver::new(storage, self.clone(), marker, failures.clone());

@@ -1,7 +1,7 @@
 //! What the state knows of the archive ([`raftmq_proto::archive`]). Every pull and trim consults
 //! the table `ARCHIVE`, so all its rows are also in memory.
 //!
-//! Invariant: no trim passes [`State::archive_barrier`]. It follows from the replicated state
+//! Invariant: no trim passes [`State::first_to_upload`]. It follows from the replicated state
 //! alone, so it also holds under a leader that has no bucket.
 
 use std::collections::BTreeMap;
@@ -202,11 +202,11 @@ impl State {
         }
     }
 
-    /// The first position that the archive or the continuous backup still needs.
+    /// The first position that the archive or the continuous backup has not uploaded.
     ///
     /// # Errors
     /// As [`units`](Self::units).
-    pub fn archive_barrier(&self) -> Result<Option<u64>> {
+    pub fn first_to_upload(&self) -> Result<Option<u64>> {
         let backup = self.archive_row::<BackupRow>(archive::BACKUP)?;
         let first = self.unarchived()?.into_iter().map(|it| it.position);
         Ok(first.chain(backup.map(|it| it.position)).min())

@@ -12,6 +12,7 @@
 
 mod apply;
 mod archive;
+mod archive_trim;
 mod block;
 mod checkpoint;
 mod database;
@@ -56,6 +57,7 @@ use trim::Sweep;
 
 pub use apply::{Applied, ApplyObserver, Arrival};
 pub use archive::{Archived, Unarchived};
+pub use archive_trim::Remote;
 pub use checkpoint::StateCheckpoint;
 pub use dedup::{DEDUP_KEY_BYTES, DedupUsage};
 pub use digest::StateDigest;
@@ -137,6 +139,7 @@ struct Inner {
     durations: Durations,
     persister: Mutex<Persister>,
     sweep: Mutex<Sweep>,
+    trim_request: Mutex<archive_trim::TrimRequest>,
     keys: KeyIndex,
     recent: recent::RecentBlocks,
     /// The first damage that was found in the database.
@@ -215,6 +218,7 @@ impl State {
             wake: Condvar::new(),
             room: Condvar::new(),
             room_lock: Mutex::new(()),
+            trim_request: Mutex::default(),
         });
         let state = State {
             inner,

@@ -32,9 +32,10 @@ pub(super) fn downloads() -> Result<()> {
         dense.send(broker, 999)?;
     }
     evict(broker)?;
+    let confirmations = s3.proxy.counts().downloaded;
     sparse.require_from(broker, 0)?;
     let own = (sparse.positions.len() * BODY_BYTES) as u64;
-    let downloaded = s3.proxy.counts().downloaded;
+    let downloaded = s3.proxy.counts().downloaded - confirmations;
     ensure!(
         (own..2 * own).contains(&downloaded),
         "{downloaded} bytes for {own}"

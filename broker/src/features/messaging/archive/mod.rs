@@ -77,6 +77,9 @@ impl Archive {
         status.bucket_error.clone_from(&self.bucket_error.lock());
         if self.group.serves() {
             status.upload_error = self.failures.first().map(|it| it.to_string());
+            status.bad_objects.extend(self.failures.lost());
+            status.bad_objects.sort_unstable();
+            status.bad_objects.dedup();
             if let Some(backup) = &mut status.backup {
                 self.backup.report(backup);
             }
