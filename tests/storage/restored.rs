@@ -206,6 +206,13 @@ pub(crate) fn to_the_end_and_to_a_time() -> Result<()> {
     require_state(&mut broker, &pending, &release)?;
 
     let options = ["--log-id", original, "--at", &before_deletion];
+    let packs = prefix.join("pack");
+    std::fs::rename(&packs, prefix.join("aside"))?;
+    let error = restore(&mut cluster, &url, &options).err();
+    let error = error.context("a restore without its pack succeeded")?;
+    let words = "3 retained and 0 expired message(s); put the objects back";
+    ensure!(error.to_string().contains(words), "{error}");
+    std::fs::rename(prefix.join("aside"), &packs)?;
     let restored = restore(&mut cluster, &url, &options)?;
     let mut broker = replace(&mut cluster, &restored)?;
     ensure!(calls::max_offset(&mut broker, FLOW, 0)? == flow_end - 1);
@@ -303,7 +310,8 @@ pub(crate) fn frozen_backup() -> Result<()> {
     ensure!(storetool(&cluster, &["verify-backup", &url])?["packs"] == 1);
     std::fs::remove_dir_all(bucket.path().join("1e6775ee407e91b0/pack"))?;
     let verified = storetool(&cluster, &["verify-backup", &url]).err();
-    for error in [verified, restore(&mut cluster, &url, &[]).err()] {
+    let restored = restore(&mut cluster, &url, &["--log-id", "1e6775ee407e91b0"]).err();
+    for error in [verified, restored] {
         let error = error.context("no finding")?.to_string();
         ensure!(error.contains("pack/00000000000004194304-1-0") && error.contains("missing"));
     }

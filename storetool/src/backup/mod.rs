@@ -93,6 +93,10 @@ pub(crate) fn commands() -> [Command; 4] {
             number("position", "POSITION").conflicts_with("at").help(
                 "Restore up to this log position instead, as printed by the first member's restore",
             ),
+            Arg::new("skip-damaged")
+                .long("skip-damaged")
+                .action(ArgAction::SetTrue)
+                .help("Give up messages whose objects are missing from the bucket"),
         ])
         .args(bucket::group_args());
     let list = Command::new("list-backups")
@@ -126,7 +130,8 @@ pub(crate) fn restore(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()
         return bucket::restore(url, given, out);
     }
     reject_for_directory(given, &from, &["at", "position", "broker-name", "log-id"])?;
-    restore::restore(&from, &crate::path(given, "conf"), out)
+    let skip_damaged = given.get_flag("skip-damaged");
+    restore::restore(&from, &crate::path(given, "conf"), skip_damaged, out)
 }
 
 /// Checks a backup without changing it; true if it is intact.

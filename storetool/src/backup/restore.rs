@@ -26,10 +26,11 @@ use raftmq_raft::offline::{erase_addresses, first_membership};
 use raftmq_store::entry::{HEADER, Header};
 use raftmq_store::identity::FORMAT_NEWEST;
 use raftmq_store::{
-    CommitLog, EntryKind, FlushMode, LogBase, LogId, NewEntry, NewStore, StoreOptions,
+    CommitLog, EntryKind, FlushMode, LogBase, LogId, NewEntry, NewStore, State, StoreOptions,
 };
 use serde_json::{Value, json};
 
+use super::bucket::packs;
 use super::manifest::{Manifest, sync_dir};
 use crate::output::Output;
 use crate::progress::Progress;
@@ -38,7 +39,12 @@ use crate::{read_conf, require_space, warn};
 /// Bytes of entries per append.
 const BATCH_BYTES: usize = 1 << 20;
 
-pub(crate) fn restore(dir: &Path, conf: &Path, out: &mut Output) -> anyhow::Result<()> {
+pub(crate) fn restore(
+    dir: &Path,
+    conf: &Path,
+    skip_damaged: bool,
+    out: &mut Output,
+) -> anyhow::Result<()> {
     let conf = read_conf(conf)?;
     let manifest = Manifest::read(dir)?;
     let target = Target::new(&conf, &manifest.id)?;
@@ -48,6 +54,7 @@ pub(crate) fn restore(dir: &Path, conf: &Path, out: &mut Output) -> anyhow::Resu
         copy_state(dir, &manifest, state)?;
         copy_log(dir, &manifest, target.salt, log)
     })?;
+    packs::check_in(&conf.node.archive.bucket, &store.state, skip_damaged)?;
     let shown = (manifest.to_string(), manifest.summary());
     target.finish(store, manifest.started_ms, shown, out)?;
     out.flush()
@@ -175,15 +182,40 @@ impl Target {
         store
             .committed
             .save(store.log.last().context("the log is empty")?)?;
+        let (local, archived) = count_messages(&store.state);
         store.finish()?;
 
         let root = &self.options.root;
         out.text(format!("{}: restored {}", root.display(), shown.0))?;
+        out.text(format!(
+            "{local} message(s) are in the log, and {archived} more in the archive"
+        ))?;
         if let Some(log_id) = &log_id {
             out.text(format!("log ID, the same on all members: {log_id}"))?;
         }
-        out.value(&json!({"backup": shown.1, "store": root, "logId": log_id}))
+        out.value(&json!({
+            "backup": shown.1,
+            "store": root,
+            "logId": log_id,
+            "messages": local,
+            "archivedMessages": archived,
+        }))
     }
+}
+
+/// The messages in the queues, and the earlier offsets that the archive spans.
+fn count_messages(state: &State) -> (u64, u64) {
+    let (mut local, mut archived) = (0, 0);
+    for topic in state.topics() {
+        let name = &topic.topic_name;
+        for queue_id in 0..=state.last_queue_id(name).unwrap_or(-1) {
+            let bounds = state.queue_bounds(name, queue_id);
+            local += bounds.max.saturating_sub(bounds.min);
+            let offsets = state.archived(name, queue_id).map_or(0..0, |it| it.offsets);
+            archived += offsets.end.min(bounds.min).saturating_sub(offsets.start);
+        }
+    }
+    (local, archived)
 }
 
 /// The checks that need not read the files. Checksums are verified while copying.

@@ -1,5 +1,6 @@
 //! Continuous backups in a bucket: finds a broker group's, and lists its restorable times.
 
+pub(super) mod packs;
 mod restore;
 mod verify;
 

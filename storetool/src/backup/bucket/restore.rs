@@ -1,6 +1,5 @@
 //! `storetool restore --from URL`: a checkpoint, and a replay of the log up to the chosen time.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
@@ -8,12 +7,11 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use clap::ArgMatches;
 use raftmq_archive::backup::{Checkpoint, Manifest, Object, PACKS, Span, Stop, time_of};
-use raftmq_archive::rows;
 use raftmq_client::local_time::now_ms;
-use raftmq_store::{CommitLog, LogId, NewStore, State, StoredEntry};
+use raftmq_store::{CommitLog, LogId, NewStore, StoredEntry};
 use serde_json::json;
 
-use super::{Group, Remote, joined, read_files, time};
+use super::{Group, Remote, joined, packs, read_files, time};
 use crate::backup::manifest::sync_dir;
 use crate::backup::restore::{Target, copy_batch};
 use crate::output::Output;
@@ -33,7 +31,8 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
     let groups = remote.selected(given, Some(&conf.group.broker_name))?;
     let group = only(&groups, given.contains_id("log-id"))?;
     let directory = &group.directory;
-    let span = choose(group, at_ms, position)?;
+    let skip_damaged = given.get_flag("skip-damaged");
+    let span = choose(group, at_ms, position, skip_damaged)?;
     let stop = match at_ms {
         Some(at_ms) => position_of(remote.wait(directory.stop_at_time(&span, at_ms))?, at_ms)?,
         None => remote.wait(directory.stop_at_position(&span, position.unwrap_or(u64::MAX)))?,
@@ -94,11 +93,15 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
         "the log ends at position {end} instead of {stop}"
     );
 
-    warn(pack_warnings(
-        &remote,
-        &store.state,
-        conf.node.archive.bucket.url(),
-    )?);
+    packs::check(&remote, &store.state, skip_damaged)?;
+    let own_url = conf.node.archive.bucket.url();
+    if own_url.trim_end_matches('/') != remote.bucket.url().trim_end_matches('/') {
+        warn([format!(
+            "the config file's archiveUrl is not {}; unless it leads to the same objects, the new \
+             group can neither read nor extend its archive until mqadmin detachArchive",
+            remote.bucket.url()
+        )]);
+    }
     let (original, last) = (&directory.prefix, store.log.last().unwrap_or(last));
     let name = &group.marker.broker_name;
     let text = format!(
@@ -162,7 +165,12 @@ fn position_of(stop: Stop, at_ms: i64) -> anyhow::Result<u64> {
 }
 
 /// The newest span that has the time or the position.
-fn choose(group: &Group, at_ms: Option<i64>, position: Option<u64>) -> anyhow::Result<Span<'_>> {
+fn choose(
+    group: &Group,
+    at_ms: Option<i64>,
+    position: Option<u64>,
+    skip_damaged: bool,
+) -> anyhow::Result<Span<'_>> {
     let spans = group.catalog.spans();
     let Some(newest) = spans.last() else {
         bail!("{group}");
@@ -203,10 +211,19 @@ fn choose(group: &Group, at_ms: Option<i64>, position: Option<u64>) -> anyhow::R
              entries that the standby never received",
         )]),
         Some(latest) if latest > (series, span.end()) && at_ms.is_none() && position.is_none() => {
-            warn([format!(
+            let text = format!(
                 "the bucket has entries after {}, but not all that a restore of them needs",
                 time(span.to_ms)
-            )]);
+            );
+            // Otherwise the last uploads were still in flight, which is the usual loss.
+            let missing = group.catalog.missing(&group.directory.prefix);
+            if let Some(first) = missing.first().filter(|_| !skip_damaged) {
+                bail!(
+                    "{text}: {first} is missing; put it back, or give up those entries with \
+                     --skip-damaged"
+                );
+            }
+            warn([text]);
         }
         _ => {}
     }
@@ -247,34 +264,4 @@ fn apply(store: &NewStore, first: u64) -> anyhow::Result<()> {
         log.purge(last.index)?;
     }
     Ok(())
-}
-
-/// What would keep the new group from reading its archived messages. The rest is worth restoring.
-fn pack_warnings(remote: &Remote, state: &State, own_url: &str) -> anyhow::Result<Vec<String>> {
-    let settings = rows::settings(state)?.unwrap_or_default();
-    let mut listed = BTreeSet::new();
-    for prefix in settings.origins.iter().chain([&settings.prefix]) {
-        listed.append(&mut remote.names(&format!("{prefix}/pack"))?);
-    }
-    let (mut first, mut count) = (None, 0);
-    rows::packs(state, 0, |id, pack| {
-        let is_there = |prefix: &&str| listed.contains(&id.object(prefix));
-        if pack.live > 0 && !settings.prefixes(&pack).iter().any(is_there) {
-            first.get_or_insert_with(|| id.object(&pack.prefix));
-            count += 1;
-        }
-        true
-    })?;
-    let mut warnings = Vec::from_iter(first.map(|first| {
-        let more = count - 1;
-        format!("archive object {first} and {more} more are missing; their messages are lost")
-    }));
-    let url = remote.bucket.url();
-    if own_url.trim_end_matches('/') != url.trim_end_matches('/') {
-        warnings.push(format!(
-            "the config file's archiveUrl is not {url}; unless it leads to the same objects, the \
-             new group can neither read nor extend its archive until mqadmin detachArchive"
-        ));
-    }
-    Ok(warnings)
 }
