@@ -41,11 +41,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         let request = RemotingCommand::request(RAFT_DETACH_ARCHIVE);
         admin.invoke(&address, request, DETACHED_WITHIN).await?;
     }
+    let messages: u64 = status.topics.iter().map(|it| it.messages).sum();
     let as_json = || {
         json!({
             "detached": is_detached,
             "objects": place,
             "bytes": status.bytes,
+            "messages": messages,
             "backup": status.backup.is_some(),
             "topics": status.topics,
         })
@@ -63,15 +65,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         let size = size(status.bytes);
         writeln!(
             call.out,
-            "the broker group {verb} {size} of history{backup}"
+            "the broker group {verb} {size} of history with {messages} message(s){backup}"
         )?;
         write_topics(call.out, &status.topics)?;
         let place = visible(place);
         writeln!(call.out, "messages that are still local stay readable")?;
-        writeln!(
-            call.out,
-            "the objects below {place} stay, unless the group is given this URL again"
-        )?;
+        writeln!(call.out, "the objects below {place} stay")?;
     }
     ensure!(
         is_confirmed || place.is_none(),

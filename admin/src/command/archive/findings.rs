@@ -19,13 +19,22 @@ const QUEUES_MAX: u64 = 10_000;
 const CHECK_BUCKET: &str = "check the bucket, and the member's archive keys; until then the log is \
                             not trimmed, and a full disk rejects sends";
 
-/// Problems, and advice. Silent members have their own findings.
+/// Problems, and advice. A silent member has its own finding, unless its whole group is silent.
 pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>, Vec<Finding>) {
     let groups = Vec::from_iter(info.broker_addr_table.values());
-    let (groups, _silent) = survey(admin, &groups, true).await;
+    let (groups, outcome) = survey(admin, &groups, true).await;
     let problems = groups.iter().flat_map(|it| problems(it, now_ms()));
+    let unchecked = outcome.err().map(|error| {
+        finding(
+            format!(
+                "an archive was not checked: {}",
+                visible(&format!("{error:#}"))
+            ),
+            "run mqadmin archiveStatus once the broker group responds",
+        )
+    });
     (
-        problems.collect(),
+        problems.chain(unchecked).collect(),
         groups.iter().filter_map(advice).collect(),
     )
 }
@@ -36,6 +45,12 @@ fn problems(group: &Group, now_ms: i64) -> Vec<Finding> {
         found.extend(not_created(group));
     } else {
         found.extend(group.members.iter().filter_map(|it| unusable(&name, it)));
+    }
+    if !group.is_from_leader {
+        found.push(finding(
+            format!("the archive's uploads of {name} were not checked: no leader has responded"),
+            "run mqadmin archiveStatus once the broker group has a leader",
+        ));
     }
     let seconds = status.backlog_ms / 1000;
     match &status.upload_error {
@@ -168,6 +183,7 @@ mod tests {
                 address: "h:1".to_owned(),
                 status,
             }],
+            silent: Vec::new(),
         };
         Vec::from_iter(problems(&group, 1_000_000).into_iter().map(|it| it.what))
     }

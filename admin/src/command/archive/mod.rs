@@ -36,6 +36,8 @@ struct Group {
     is_from_leader: bool,
     feature_level: Option<u32>,
     members: Vec<Member>,
+    /// The addresses of the members that have not responded.
+    silent: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -72,12 +74,15 @@ impl Group {
         for address in data.broker_addrs.values() {
             requests.push(ask(admin, address, false));
         }
-        let (mut members, mut failure) = (Vec::new(), None);
+        let (mut members, mut silent, mut failure) = (Vec::new(), Vec::new(), None);
         for (address, outcome) in data.broker_addrs.values().zip(join_all(requests).await) {
             let address = address.clone();
             match outcome {
                 Ok(status) => members.push(Member { address, status }),
-                Err(error) => failure = failure.or(Some(error)),
+                Err(error) => {
+                    failure = failure.or(Some(error));
+                    silent.push(address);
+                }
             }
         }
         if let (Some(error), []) = (failure, &*members) {
@@ -89,6 +94,7 @@ impl Group {
         }
         let mut group = Group::identified(admin, members).await;
         group.name.clone_from(&data.broker_name);
+        group.silent = silent;
         if let Some(member) = group.members.first().filter(|_| topics) {
             group.status.topics = ask(admin, &member.address, true).await?.topics;
         }

@@ -70,6 +70,8 @@ fn as_json(
         name,
         status,
         members,
+        silent,
+        is_from_leader,
         ..
     }: &Group,
 ) -> Value {
@@ -95,6 +97,8 @@ fn as_json(
         "uploadError": status.upload_error,
         "backup": status.backup,
         "topics": status.topics,
+        "fromLeader": is_from_leader,
+        "silentMembers": silent,
         "members": Vec::from_iter(members.iter().map(member)),
     })
 }
@@ -119,6 +123,8 @@ fn lines(group: &Group) -> Vec<String> {
     add("backlog", format!("{backlog} for {seconds} s"));
     if let Some(error) = &status.upload_error {
         add("error", error.clone());
+    } else if !group.is_from_leader {
+        add("uploads", "not checked: only the leader knows".to_owned());
     }
     if status.dropped_messages > 0 {
         add("dropped", format!("{} message(s)", status.dropped_messages));
@@ -148,6 +154,7 @@ fn lines(group: &Group) -> Vec<String> {
     for Member { address, status } in &group.members {
         let state = match &status.bucket_error {
             _ if status.url.is_empty() => "no archiveUrl",
+            None if status.prefix.is_empty() => "not checked",
             error => error.as_deref().unwrap_or("ok"),
         };
         add(
@@ -157,6 +164,9 @@ fn lines(group: &Group) -> Vec<String> {
         for object in &status.bad_objects {
             add("error", object.clone());
         }
+    }
+    for address in &group.silent {
+        add("member", format!("{address}: no response"));
     }
     lines
 }
@@ -189,4 +199,28 @@ pub(super) fn write_topics(out: &mut dyn Write, topics: &[ArchivedTopic]) -> io:
             &time(it.oldest_timestamp),
         ])
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_not_checked_is_not_ok() {
+        let mut member = Member::default();
+        "s3://b".clone_into(&mut member.status.url);
+        let group = Group {
+            members: vec![member],
+            silent: vec!["h:2".to_owned()],
+            ..Group::default()
+        };
+        let text = lines(&group).join("\n");
+        for words in [
+            "only the leader knows",
+            "MiB: not checked",
+            "h:2: no response",
+        ] {
+            assert!(text.contains(words), "{text}");
+        }
+    }
 }

@@ -4,6 +4,7 @@ mod handover;
 mod host;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -37,6 +38,8 @@ const RECHECK_PERIOD: Duration = Duration::from_secs(2);
 const CHECK_WITHIN: Duration = Duration::from_secs(10);
 /// The same before a detachment, whose sender waits.
 const DETACH_CHECK_WITHIN: Duration = Duration::from_secs(2);
+/// The same for a status that is requested before the first check has ended.
+const STATUS_CHECK_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Archive {
     group: Group,
@@ -47,6 +50,8 @@ pub(crate) struct Archive {
     backup: Arc<Progress>,
     /// Why this member's last check of its bucket failed.
     bucket_error: Mutex<Option<String>>,
+    /// Whether it has made such a check of the current archive.
+    is_checked: AtomicBool,
     /// Closed unless this member leads.
     detaches: Mutex<mpsc::Sender<Detach>>,
 }
@@ -66,6 +71,7 @@ impl Archive {
             failures: Arc::default(),
             backup: Arc::default(),
             bucket_error: Mutex::default(),
+            is_checked: AtomicBool::new(false),
             detaches: Mutex::new(mpsc::channel(1).0),
         }
     }
@@ -106,7 +112,12 @@ impl Archive {
         let archive = Arc::clone(self);
         let status = spawn_blocking(move || archive.status(with_topics)).await;
         let status = status.map_err(|_ended| Refusal::ending())?;
-        let status = status.map_err(|error| Refusal::error(error.to_string()))?;
+        let mut status = status.map_err(|error| Refusal::error(error.to_string()))?;
+        // No error would be taken for a successful check.
+        if !self.is_checked.load(Relaxed) {
+            let checked = self.check_bucket(STATUS_CHECK_WITHIN).await;
+            status.bucket_error = checked.and_then(Result::err);
+        }
         Ok(RemotingCommand::success().with_body(to_json(&status)))
     }
 
@@ -134,8 +145,9 @@ impl Archive {
                 Some(Ok(())) => CHECK_PERIOD.min(self.options.get().delete_delay),
                 _ => RECHECK_PERIOD,
             };
-            let error = checked.and_then(Result::err);
+            let (is_checked, error) = (checked.is_some(), checked.and_then(Result::err));
             let before = std::mem::replace(&mut *self.bucket_error.lock(), error.clone());
+            self.is_checked.store(is_checked, Relaxed);
             match (before, error) {
                 (None, Some(error)) => tracing::warn!(error, "this member cannot use the archive"),
                 (Some(_), None) => tracing::info!("this member can use the archive again"),
