@@ -105,6 +105,8 @@ impl Processor {
 
     /// Removes brokers that fell silent and closes their connections.
     pub(crate) fn expire(&self) -> Vec<Expired> {
+        let known = self.known_groups.all();
+        self.table.write().prune_departed(&known, self.now_ms());
         let expired = self.table.write().expire(self.now_ms());
         for broker in &expired {
             let connection = self.connections.lock().get(&broker.connection).cloned();

@@ -18,6 +18,7 @@
 //!   registration under a higher term is newer whatever the numbers are: the members of a group may share the address
 //!   that they advertise while they lead.
 
+mod departed;
 mod fence;
 mod limits;
 mod query;
@@ -198,6 +199,8 @@ pub struct RouteTable {
     live: BTreeMap<BrokerKey, Live>,
     /// topic → broker name → static topic (`topicQueueMappingInfoTable`).
     mappings: BTreeMap<String, BTreeMap<String, TopicQueueMappingInfo>>,
+    /// By broker name. No route or list for clients depends on them.
+    departed: BTreeMap<String, departed::Departed>,
 }
 
 #[derive(Debug, Default)]
@@ -308,6 +311,9 @@ impl RouteTable {
         group.data.broker_addrs.insert(*id, key.address.clone());
         if *id == MASTER_ID {
             group.highest_leader_term = group.highest_leader_term.max(Some(version.state_version));
+            if let Some(departed) = self.departed.get_mut(name) {
+                departed.note_return(now_ms);
+            }
         }
         let lowest = group.data.broker_addrs.keys().next() == Some(id);
         let stands_in = *id != MASTER_ID && registration.enable_acting_master.is_some() && lowest;
@@ -656,6 +662,7 @@ impl RouteTable {
                 continue;
             };
             if group.data.broker_addrs.is_empty() {
+                self.keep_routes_of(&name);
                 gone.insert(name);
             } else if group.data.enable_acting_master
                 && !group.data.broker_addrs.contains_key(&MASTER_ID)

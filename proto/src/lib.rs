@@ -12,6 +12,7 @@
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing))]
 
+pub mod absent;
 pub mod address;
 pub mod archive;
 pub mod body;

@@ -1,6 +1,7 @@
 //! Routes (105) and lists of topics (206, 224, 304, 311, 312, 313).
 
-use raftmq_proto::body::TopicList;
+use raftmq_proto::absent;
+use raftmq_proto::body::{TopicList, TopicRouteData, to_json};
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{GetRouteInfoRequestHeader, GetTopicsByClusterRequestHeader, Header};
@@ -43,7 +44,15 @@ impl Processor {
             acting_master,
             zone,
         };
-        let Some(mut route) = self.table.read().route(query) else {
+        let known = request.ext_fields.get(absent::FIELD);
+        let known = known.map(|_| self.known_groups.all()).unwrap_or_default();
+        // Under one lock, so that a group that leaves or returns is in one of the two.
+        let (route, absent) = self.read_routes(|table| {
+            let absent = table.absent(known, &header.topic, self.now_ms());
+            (table.route(query), absent)
+        });
+        let Some(mut route) = route.or_else(|| (!absent.is_empty()).then(TopicRouteData::default))
+        else {
             return Err(Failure::new(
                 response::TOPIC_NOT_EXIST,
                 format!(
@@ -56,7 +65,12 @@ impl Processor {
             route.order_topic_conf = self.admin.order_topic_conf(&header.topic);
         }
         let standard_only = header.accept_standard_json_only == Some(true);
-        Ok(RemotingCommand::success().with_body(route.to_json_for(request.version, standard_only)))
+        let mut response = RemotingCommand::success();
+        if !absent.is_empty() {
+            response =
+                response.with_field(absent::FIELD, String::from_utf8_lossy(&to_json(&absent)));
+        }
+        Ok(response.with_body(route.to_json_for(request.version, standard_only)))
     }
 
     pub(super) fn all_topics(&self) -> Answer {

@@ -1,5 +1,7 @@
 //! The broker groups that a nameserver remembers.
 
+use raftmq_proto::absent::Listing;
+
 use super::*;
 
 const NAMESPACE: (&str, &str) = ("namespace", "KNOWN_BROKER_GROUPS");
@@ -47,4 +49,24 @@ async fn only_an_absent_group_is_forgotten_and_it_can_come_back() {
     assert_eq!(response.code, response::SUCCESS);
     assert_eq!(cluster_of_b(&ns).await, None);
     register_and_wait(&ns).await;
+}
+
+#[tokio::test]
+async fn a_listing_tells_whether_an_absent_group_has_the_topic() {
+    let listed = async |ns: &Fixture, topic: &str| {
+        let response = ns.ask_by(&ns.client, Listing::request(topic)).await;
+        let Listing { route, absent } = Listing::of([response]).unwrap();
+        let absent = absent.get("b").map(|it| (it.is_known, it.queues.is_some()));
+        (route.queue_datas.len(), absent)
+    };
+    let mut ns = start("");
+    register_and_wait(&ns).await;
+    assert_eq!(listed(&ns, "orders").await, (1, None));
+    ns.ask_by(&ns.client, unregistration("a:1", "0")).await;
+    assert_eq!(listed(&ns, "orders").await, (0, Some((true, true))));
+    assert_eq!(listed(&ns, "elsewhere").await, (0, Some((true, false))));
+    ns.server = start_in(ns.folder.path(), "");
+    assert_eq!(listed(&ns, "orders").await, (0, Some((false, false))));
+    ns.ask(code::DELETE_KV_CONFIG, &ENTRY).await;
+    assert_eq!(listed(&ns, "orders").await, (0, None));
 }
