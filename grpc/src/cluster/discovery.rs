@@ -1,22 +1,25 @@
 //! Builds a route from what the nameservers and the broker groups say, and creates missing topics.
 //!
 //! Invariant: only a send creates a topic. Otherwise an idle client would undo its deletion.
+//!
+//! Invariant: a broker group that is down keeps its place in a route. If nobody knows whether it
+//! has the topic, the route says so, and neither keys nor a new topic are placed.
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_proto::body::{TopicConfig, TopicRouteData};
-use raftmq_proto::code::{request, response};
+use raftmq_proto::absent::{self, Listing};
+use raftmq_proto::body::TopicConfig;
+use raftmq_proto::code::request;
 use raftmq_proto::dedup;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{
-    EnsureTopicRequestHeader, GetRouteInfoRequestHeader, GetTopicConfigRequestHeader,
-};
+use raftmq_proto::header::{EnsureTopicRequestHeader, GetTopicConfigRequestHeader};
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 use raftmq_scaling::layout::Layout;
 use tokio::time::{Instant, sleep};
 
+use super::routes::STALE_AFTER;
 use super::{Cluster, Route, Share, first_success};
 use crate::caller::Caller;
 use crate::status::{self, Result, malformed};
@@ -25,10 +28,19 @@ use crate::v2::{Code, MessageType, Status};
 pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
 /// For a broker group that is down. Every route query waits for it.
 const DOWN_RESPONSE_WITHIN: Duration = Duration::from_millis(100);
-/// How long a broker group that is down keeps its message groups.
+/// How long a broker group that is down keeps its message groups if no nameserver remembers it.
 const KEEP_DOWN_GROUP: Duration = Duration::from_secs(3600);
 /// About the time that another front needs to create a topic in all broker groups.
 const CREATION_TIME: Duration = Duration::from_millis(250);
+
+/// What the nameservers say about a topic.
+#[derive(Default)]
+struct Listed {
+    /// Including those of broker groups that are down.
+    shares: Vec<Share>,
+    /// Broker groups that are down, and whose topics no nameserver knows.
+    unknown: Vec<String>,
+}
 
 impl Cluster {
     pub(super) async fn discover(
@@ -40,13 +52,10 @@ impl Cluster {
         let mut listed = self.listed(topic).await;
         let mut template = Vec::new();
         if previous.is_none() && listed.is_some() {
-            template = self
-                .listed(name::AUTO_CREATE_TOPIC)
-                .await
-                .unwrap_or_default();
-            let is_in_part = |shares: &Vec<Share>| shares.len() < template.len();
-            let is_being_created = |shares: &Vec<Share>| {
-                is_in_part(shares) && (!shares.is_empty() || self.local_topic(topic).is_some())
+            template = self.template().await;
+            let is_being_created = |Listed { shares, .. }: &Listed| {
+                shares.len() < template.len()
+                    && (!shares.is_empty() || self.local_topic(topic).is_some())
             };
             // Message groups would move if the route grew after the first send.
             if listed.as_ref().is_some_and(is_being_created) {
@@ -55,9 +64,15 @@ impl Cluster {
             }
         }
         let is_complete = listed.is_some() || previous.is_some_and(|route| route.is_complete);
-        let mut shares = match listed {
+        let Listed {
+            mut shares,
+            unknown,
+        } = match listed {
             Some(listed) => self.with_unlisted(topic, listed, previous).await,
-            None => previous.map_or_else(Vec::new, |route| route.shares.clone()),
+            None => previous.map_or_else(Listed::default, |route| Listed {
+                shares: route.shares.clone(),
+                unknown: route.unknown.clone(),
+            }),
         };
         for member in self.members() {
             let broker = member.broker_name();
@@ -72,20 +87,22 @@ impl Cluster {
         }
         if shares.is_empty() && name::group_of(topic).is_none() {
             if previous.is_some() {
-                template = self
-                    .listed(name::AUTO_CREATE_TOPIC)
-                    .await
-                    .unwrap_or_default();
+                template = self.template().await;
             }
             let members = self.members();
             let remote = template.iter().map(|share| &*share.broker);
             let mut brokers = Vec::from_iter(remote.filter(|it| self.member(it).is_none()));
             let local = members.iter().filter(|member| member.creates_topics());
             brokers.extend(local.map(|member| member.broker_name()));
-            match creator {
-                Some(creator) => shares = self.create(topic, &brokers, creator).await?,
-                None if brokers.is_empty() => {}
-                None => return Ok(Route::provisional(&brokers)),
+            match (creator, unknown.first()) {
+                (None, _) if !brokers.is_empty() => return Ok(Route::provisional(&brokers)),
+                (_, Some(broker)) => {
+                    let why = absent::explain(broker);
+                    let text = format!("the route of topic {topic} is unknown, because {why}");
+                    return Err(Code::InternalServerError.because(text));
+                }
+                (Some(creator), None) => shares = self.create(topic, &brokers, creator).await?,
+                (None, None) => {}
             }
         }
         if shares.is_empty() {
@@ -97,48 +114,62 @@ impl Cluster {
             None => previous.map_or((None, true), |it| (it.message_type, it.deduplicates)),
         };
         let mut route = Route::new(shares, message_type, is_complete, previous);
-        route.deduplicates = deduplicates;
+        (route.deduplicates, route.unknown) = (deduplicates, unknown);
         route.layout = config.map_or_else(|| previous?.layout.clone(), |it| Layout::of(&it));
         Ok(route)
     }
 
-    /// The broker groups that a nameserver lists for a topic; `None` if no nameserver responds.
-    async fn listed(&self, topic: &str) -> Option<Vec<Share>> {
+    /// The registered broker groups that create topics.
+    async fn template(&self) -> Vec<Share> {
+        let listed = self.listed(name::AUTO_CREATE_TOPIC).await;
+        let mut shares = listed.unwrap_or_default().shares;
+        shares.retain(|share| share.down_since.is_none());
+        shares
+    }
+
+    /// `None` if no nameserver responds.
+    async fn listed(&self, topic: &str) -> Option<Listed> {
         let nameservers = self.members().first()?.nameservers();
-        let request = RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC).with_header(
-            &GetRouteInfoRequestHeader {
-                topic: topic.to_owned(),
-                accept_standard_json_only: Some(true),
-            },
-        );
-        let mut outcome = nameservers.is_empty().then(Vec::new);
+        if nameservers.is_empty() {
+            return Some(Listed::default());
+        }
         // A nameserver that has just restarted knows no topic, so the others are asked too.
-        let is_listed = |response: &RemotingCommand| response.code == response::SUCCESS;
-        let outcomes = self
-            .own
-            .invoke_any(&nameservers, &request, RESPONSE_WITHIN, is_listed);
-        for response in outcomes.await.into_iter().flat_map(|(_, it)| it) {
-            if response.code == response::TOPIC_NOT_EXIST {
-                outcome = Some(Vec::new());
-            } else if response.code == response::SUCCESS
-                && let Ok(route) = TopicRouteData::from_json(&response.body.into_bytes())
-            {
-                self.directory.update(&route.broker_datas);
-                return Some(route.queue_datas.iter().map(Share::listed).collect());
+        let request = Listing::request(topic);
+        let outcomes =
+            self.own
+                .invoke_any(&nameservers, &request, RESPONSE_WITHIN, Listing::is_final);
+        let listing = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it))?;
+        self.directory.update(&listing.route.broker_datas);
+        let mut listed = Listed {
+            shares: listing
+                .route
+                .queue_datas
+                .iter()
+                .map(Share::listed)
+                .collect(),
+            unknown: Vec::new(),
+        };
+        for (broker, group) in listing.absent {
+            match &group.queues {
+                // A member of this process knows its topics better.
+                _ if self.member(&broker).is_some() => {}
+                Some(queues) => listed.shares.push(Share::absent(queues)),
+                None if group.is_known => {}
+                None => listed.unknown.push(broker),
             }
         }
-        outcome
+        Some(listed)
     }
 
     /// Adds the broker groups that have left the route, unless they confirm that the topic is gone.
-    async fn with_unlisted(
-        &self,
-        topic: &str,
-        mut listed: Vec<Share>,
-        previous: Option<&Route>,
-    ) -> Vec<Share> {
+    async fn with_unlisted(&self, topic: &str, listed: Listed, previous: Option<&Route>) -> Listed {
+        let Listed {
+            mut shares,
+            mut unknown,
+        } = listed;
+        let remembered = &unknown;
         let unlisted = previous.iter().flat_map(|route| &route.shares);
-        let unlisted = unlisted.filter(|old| listed.iter().all(|new| new.broker != old.broker));
+        let unlisted = unlisted.filter(|old| shares.iter().all(|new| new.broker != old.broker));
         let members = self.members();
         let unlisted = unlisted.filter(|old| {
             members
@@ -156,11 +187,18 @@ impl Cluster {
                 Err(_) => {}
             }
             let since = share.down_since.get_or_insert_with(Instant::now);
-            (since.elapsed() < KEEP_DOWN_GROUP).then_some(share)
+            let is_remembered = remembered.iter().any(|it| **it == *old.broker);
+            (is_remembered || since.elapsed() < KEEP_DOWN_GROUP).then_some(share)
         });
         let kept = join_all(checks.collect::<Vec<_>>()).await;
-        listed.extend(kept.into_iter().flatten());
-        listed
+        shares.extend(kept.into_iter().flatten());
+        // A recent route knows what a nameserver has lost in its restart.
+        let recent = previous.filter(|it| it.is_complete && it.built.elapsed() < STALE_AFTER);
+        unknown.retain(|broker| {
+            shares.iter().all(|share| *share.broker != **broker)
+                && recent.is_none_or(|it| it.unknown.contains(broker))
+        });
+        Listed { shares, unknown }
     }
 
     /// Creates a topic in those of the broker groups that allow it.

@@ -225,7 +225,7 @@ impl Call {
             if route.share(broker).is_none() {
                 route = cluster.route(topic, Lookup::Fresh).await?;
             }
-            if route.share(broker).is_none() && route.is_complete {
+            if route.share(broker).is_none() && route.has_all_groups() {
                 let broker = status::quoted(broker);
                 return Err(invalid.because(format!(
                     "broker group {broker} is not in the route of topic {topic}"

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raftmq_proto::absent;
 use raftmq_proto::body::{QueueData, SubscriptionGroupConfig, TopicConfig, perm};
 use raftmq_proto::message::tags_code;
 use raftmq_scaling::layout::Layout;
@@ -28,7 +29,10 @@ pub(crate) struct Route {
     /// Set once the topic was resized. It then decides the queues of message groups.
     pub(crate) layout: Option<Layout>,
     /// False if no nameserver has responded yet, so that broker groups may be missing.
-    pub(crate) is_complete: bool,
+    pub(super) is_complete: bool,
+    /// Broker groups that are down, and may have queues that are not among the shares.
+    pub(super) unknown: Vec<String>,
+    pub(super) built: Instant,
     /// The topic does not exist. Its first send would create it in these broker groups.
     pub(crate) is_provisional: bool,
     /// Consumer groups that no local member has. They expire with the route.
@@ -68,6 +72,13 @@ impl Share {
         Self::new(&data.broker_name, data.perm, read, write)
     }
 
+    pub(super) fn absent(data: &QueueData) -> Self {
+        Self {
+            down_since: Some(Instant::now()),
+            ..Self::listed(data)
+        }
+    }
+
     pub(super) fn configured(broker: &str, topic: &TopicConfig) -> Self {
         let (read, write) = (topic.read_queue_nums, topic.write_queue_nums);
         Self::new(broker, topic.perm, read, write)
@@ -102,6 +113,8 @@ impl Route {
             deduplicates: false,
             layout: None,
             is_complete,
+            unknown: Vec::new(),
+            built: Instant::now(),
             is_provisional: false,
             remote_groups: Mutex::default(),
             turn: AtomicUsize::new(previous.map_or(0, |route| route.turn.load(Relaxed))),
@@ -118,6 +131,11 @@ impl Route {
         }
     }
 
+    /// Whether no other broker group can have queues of the topic.
+    pub(crate) fn has_all_groups(&self) -> bool {
+        self.is_complete && self.unknown.is_empty()
+    }
+
     pub(crate) fn share(&self, broker: &str) -> Option<&Share> {
         self.shares.iter().find(|share| *share.broker == *broker)
     }
@@ -125,9 +143,14 @@ impl Route {
     /// The broker group and queue for a message. All messages with one `key` get the same.
     pub(crate) fn select(&self, key: Option<&str>) -> Result<(&Share, i32)> {
         let selected = match key {
-            Some(_) if !self.is_complete => {
-                return Err(Code::InternalServerError
-                    .because("no nameserver responds, so the queue of this message is unknown"));
+            Some(_) if !self.has_all_groups() => {
+                let text = match self.unknown.first().map(|it| absent::explain(it)) {
+                    Some(why) => format!("the queue of this message is unknown, because {why}"),
+                    None => {
+                        "no nameserver responds, so the queue of this message is unknown".into()
+                    }
+                };
+                return Err(Code::InternalServerError.because(text));
             }
             // A broker group that is down stays in the list: its keys fail and are not reordered.
             Some(key) => self.queue(|_| true, |queues| consistent_hash(key, queues)),
@@ -233,5 +256,14 @@ mod tests {
         assert!(before.contains(&"b1".to_owned()));
         route.shares[1].mark_failed();
         assert_eq!(all(), before);
+    }
+
+    #[test]
+    fn a_group_whose_topics_are_unknown_stops_only_keyed_sends() {
+        let mut route = route(&["a"]);
+        route.unknown.push("b".to_owned());
+        let rejection = route.select(Some("key")).unwrap_err().message;
+        assert!(rejection.contains("broker group b"), "{rejection}");
+        assert_eq!(select(&route, None), "a0");
     }
 }

@@ -15,7 +15,7 @@ use crate::v2::Code;
 /// An older route is refreshed in the background.
 const REFRESH_AFTER: Duration = Duration::from_secs(5);
 /// An older route is refreshed before it is used.
-const STALE_AFTER: Duration = Duration::from_secs(60);
+pub(super) const STALE_AFTER: Duration = Duration::from_secs(60);
 /// How long a call waits for a refresh if it has a route to fall back on.
 const REFRESH_WITHIN: Duration = Duration::from_secs(1);
 /// How often a missing topic is looked up, however many receives wait for it.
@@ -99,7 +99,7 @@ impl Cluster {
         if let (Some((route, at)), Lookup::Cached | Lookup::CachedOrCreate(_)) = (&current, lookup)
         {
             let age = at.elapsed();
-            if age > REFRESH_AFTER || !route.is_complete && age > REFRESH_WITHIN {
+            if age > REFRESH_AFTER || !route.has_all_groups() && age > REFRESH_WITHIN {
                 self.refresh_in_background(topic, &entry);
             }
             if age < STALE_AFTER {

@@ -160,7 +160,7 @@ fn routing_key<'a>(message: &'a Inbound, route: &Route) -> Option<&'a str> {
         key.filter(|it| !it.trim().is_empty())
             .unwrap_or(&message.id)
     };
-    let is_spread = route.shares.len() > 1 || !route.is_complete;
+    let is_spread = route.shares.len() > 1 || !route.has_all_groups();
     let key = message.order_key.as_deref();
     key.or_else(|| (route.deduplicates && is_spread).then(identity))
 }

@@ -236,6 +236,43 @@ async fn message_groups_of_a_group_that_is_down_fail_and_plain_sends_avoid_it() 
 }
 
 #[tokio::test]
+async fn a_front_that_never_used_a_topic_keeps_the_place_of_a_group_that_is_down() {
+    let mut cluster = Cluster::start(1, "").await;
+    let other = cluster.b[0].client("c").await;
+    for key in 0..16 {
+        other.send(keyed(key)).await;
+    }
+    let received = other.receive_all(16).await;
+    cluster.nameserver.until_listed("T", 2).await;
+    cluster.b.remove(0).stop().await;
+    cluster.nameserver.until_listed("T", 1).await;
+    let client = cluster.a.client("c").await;
+    assert!(received.iter().any(|it| broker_of(it) == "b"));
+    for first in &received {
+        let key = system(first).message_group().parse().unwrap();
+        let sent = client.try_send(vec![keyed(key)]).await;
+        assert_eq!(
+            code(&sent.status) == Code::Ok,
+            broker_of(first) == "a",
+            "{key}"
+        );
+        client.send(plain("any")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_topic_whose_only_group_is_down_is_not_created_elsewhere() {
+    let mut cluster = Cluster::start(1, "").await;
+    cluster.b[0].create_topic("T", "+message.type=FIFO").await;
+    cluster.nameserver.until_listed("T", 1).await;
+    cluster.b.remove(0).stop().await;
+    cluster.nameserver.until_listed("TBW102", 1).await;
+    let sent = cluster.a.client("c").await.try_send(vec![keyed(1)]).await;
+    assert_eq!(code(&sent.status), Code::InternalServerError);
+    assert!(cluster.a.broker.group().store().state.topic("T").is_none());
+}
+
+#[tokio::test]
 async fn handles_and_ids_work_through_any_front_after_a_change_of_leader() {
     let mut cluster = Cluster::start(3, "recallMessageEnable=true").await;
     cluster.b[0].create_topic("T", "").await;
