@@ -7,8 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use raftmq_client::{Admin, Error};
+use raftmq_proto::absent::{AbsentGroups, Listing};
 use raftmq_proto::body::{ClusterInfo, JsonError, KvTable};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -110,4 +113,28 @@ fn unreadable(address: &str, error: &JsonError) -> Error {
         address: address.to_owned(),
         reason: error.to_string(),
     }
+}
+
+/// The broker groups that are missing from the routes, with their queues of a topic. Once a
+/// nameserver has responded, a silent one delays this only briefly.
+pub(crate) async fn unlisted(admin: &Admin, topic: &str) -> Result<AbsentGroups, Error> {
+    const GRACE: Duration = Duration::from_millis(250);
+    let mut pending = FuturesUnordered::new();
+    for address in admin.instance().name_servers().addresses() {
+        pending.push(admin.invoke(address, Listing::request(topic), TIMEOUT));
+    }
+    let (mut responses, mut outcome, mut patience) = (Vec::new(), Ok(()), 2 * TIMEOUT);
+    while let Ok(Some(result)) = tokio::time::timeout(patience, pending.next()).await {
+        match result {
+            Ok(response) => responses.push(response),
+            Err(error) if error.code() == Some(response::TOPIC_NOT_EXIST) => {}
+            Err(_) if patience == GRACE => {}
+            Err(error) => {
+                outcome = Err(error);
+                continue;
+            }
+        }
+        (outcome, patience) = (Ok(()), GRACE);
+    }
+    outcome.map(|()| Listing::of(responses).unwrap_or_default().absent)
 }

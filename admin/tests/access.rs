@@ -42,6 +42,11 @@ impl Handler for Fake {
         if request.code == request::GET_BROKER_CLUSTER_INFO {
             return responder.reply(response);
         }
+        // A command for a cluster asks the nameserver for absent broker groups this way.
+        if request.code == request::GET_ROUTEINFO_BY_TOPIC {
+            let no_route = RemotingCommand::failure(response::TOPIC_NOT_EXIST, "no route");
+            return responder.reply(no_route);
+        }
         if !signature::verify(&request, &self.secret) {
             let remark = "check signature failed.";
             return responder.reply(RemotingCommand::failure(response::NO_PERMISSION, remark));

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use raftmq_admin::{command, options};
 use raftmq_client::Admin;
+use raftmq_proto::absent;
 use raftmq_proto::body::{
     BrokerData, ClusterInfo, GroupList, GroupMembers, KvTable, TopicConfig,
     TopicConfigSerializeWrapper, TopicList, TopicRouteData, to_json,
@@ -33,6 +34,8 @@ struct HalfCluster {
     changes: Mutex<Vec<i32>>,
     /// Whether the next response shows the first group without its leader.
     electing: Mutex<bool>,
+    /// Whether the nameserver remembers a group of the cluster `Whole` that has no member.
+    has_absent: Mutex<bool>,
     /// Requests with these codes are rejected with these remarks.
     rejected: Mutex<BTreeMap<i32, &'static str>>,
 }
@@ -125,7 +128,11 @@ impl HalfCluster {
             }
             other => panic!("unexpected request {other}"),
         };
-        RemotingCommand::success().with_body(body)
+        let response = RemotingCommand::success().with_body(body);
+        match *self.has_absent.lock().unwrap() {
+            true => response.with_field(absent::FIELD, r#"{"gone":{"cluster":"Whole"}}"#),
+            false => response,
+        }
     }
 }
 
@@ -456,4 +463,22 @@ async fn doctor_asks_all_members_at_once() {
     barrier.addresses.set(addresses).unwrap();
     let (said, _) = Tools { admin, ..tools() }.run("doctor").await;
     assert_eq!(said.matches("no space").count(), 3, "{said}");
+}
+
+#[tokio::test]
+async fn a_group_without_any_member_is_not_skipped_silently() {
+    let tools = tools();
+    *tools.cluster.has_absent.lock().unwrap() = true;
+    for line in [
+        "updateTopic -c Whole -t T",
+        "deleteTopic -c Whole -t T",
+        "updateLink -c Whole -l east -f 127.0.0.1:1 -t T",
+    ] {
+        let error = tools.run(line).await.1.unwrap();
+        assert!(
+            error.contains("broker group gone is not registered"),
+            "{line}: {error}"
+        );
+    }
+    assert!(tools.changes().contains(&request::UPDATE_AND_CREATE_TOPIC));
 }

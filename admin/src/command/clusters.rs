@@ -5,12 +5,15 @@ use std::time::{Duration, Instant};
 
 use futures::future::select_ok;
 use raftmq_client::{Admin, Error};
+use raftmq_proto::absent;
 use raftmq_proto::body::{BrokerData, ClusterInfo};
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name::AUTO_CREATE_TOPIC;
 use serde_json::json;
 
 use super::rollout::{Rollout, invoke, servers};
 use super::{Call, one_line};
+use crate::known_groups;
 use crate::options::{Given, Need, Opt};
 
 /// RocketMQ's words for a cluster that is not there.
@@ -38,11 +41,48 @@ pub(crate) fn groups<'a>(
     }
 }
 
+/// The broker groups of a cluster, or of all, that are remembered and not registered. To be called
+/// before the cluster info is requested: a group that registers in between is then in both.
+async fn absent_groups(admin: &Admin, cluster: Option<&str>) -> anyhow::Result<Vec<String>> {
+    let mut groups = known_groups::unlisted(admin, AUTO_CREATE_TOPIC).await?;
+    groups.retain(|_, it| cluster.is_none_or(|cluster| it.cluster == cluster));
+    Ok(groups.into_keys().collect())
+}
+
+fn none_skipped(names: &[String]) -> anyhow::Result<()> {
+    let why = Vec::from_iter(names.iter().map(|name| absent::explain(name)));
+    anyhow::ensure!(
+        why.is_empty(),
+        "the result is incomplete, because {}",
+        why.join("; ")
+    );
+    Ok(())
+}
+
+/// Fails if a broker group of the cluster, or of any, is missing from the cluster info.
+pub(crate) async fn require_all(admin: &Admin, cluster: Option<&str>) -> anyhow::Result<()> {
+    let mut names = absent_groups(admin, cluster).await?;
+    if !names.is_empty() {
+        let info = admin.cluster_info().await?;
+        names.retain(|name| !info.broker_addr_table.contains_key(name));
+    }
+    none_skipped(&names)
+}
+
+/// Fails if a broker group that may have the topic is missing from its route.
+pub(crate) async fn require_all_of_topic(admin: &Admin, topic: &str) -> anyhow::Result<()> {
+    let mut groups = known_groups::unlisted(admin, topic).await?;
+    groups.retain(|_, it| it.may_have_topic());
+    none_skipped(&Vec::from_iter(groups.into_keys()))
+}
+
 /// The leaders of a cluster's groups.
 pub(crate) struct Leaders {
     pub(crate) addresses: BTreeSet<String>,
     /// Names of the groups that have no leader right now.
     without: Vec<String>,
+    /// Names of the groups that have no registered member.
+    pub(crate) absent: Vec<String>,
 }
 
 impl Leaders {
@@ -55,7 +95,7 @@ impl Leaders {
              has one",
             self.without.join(" and ")
         );
-        Ok(())
+        none_skipped(&self.absent)
     }
 }
 
@@ -74,7 +114,9 @@ pub(crate) async fn leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Lead
 }
 
 async fn registered_leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Leaders> {
+    let mut absent = absent_groups(admin, Some(cluster)).await?;
     let info = admin.cluster_info().await?;
+    absent.retain(|name| !info.broker_addr_table.contains_key(name));
     let (mut addresses, mut without) = (BTreeSet::new(), Vec::new());
     for group in groups(&info, cluster)? {
         match group.broker_addrs.get(&0) {
@@ -82,7 +124,11 @@ async fn registered_leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Lead
             None => without.push(group.broker_name.clone()),
         }
     }
-    Ok(Leaders { addresses, without })
+    Ok(Leaders {
+        addresses,
+        without,
+        absent,
+    })
 }
 
 /// Addresses of all members of a cluster's groups.
@@ -226,7 +272,12 @@ pub(crate) async fn on_brokers(mut call: Call<'_>, code: i32) -> anyhow::Result<
     let mut rollout = Rollout::begin(admin, &brokers, &requests, &[]).await?;
     let clean = |address| invoke(admin, address, requests[0].clone());
     let done = servers(rollout.each("cleanup", &brokers, clean).await);
-    if !call.json(|| json!({"brokers": done}))? && done.len() == brokers.len() {
+    let complete = match call.given.value("b") {
+        Some(_) => Ok(()),
+        None => require_all(admin, call.given.value("c").filter(|it| !it.is_empty())).await,
+    };
+    let is_done = done.len() == brokers.len() && complete.is_ok();
+    if !call.json(|| json!({"brokers": done}))? && is_done {
         let text = if brokers.is_empty() {
             "false"
         } else {
@@ -234,7 +285,7 @@ pub(crate) async fn on_brokers(mut call: Call<'_>, code: i32) -> anyhow::Result<
         };
         writeln!(call.out, "{text}")?;
     }
-    rollout.finish()
+    rollout.finish().and(complete)
 }
 
 /// The broker given by `-b`, or the leaders of the cluster given by `-c`.
@@ -243,6 +294,7 @@ pub(crate) async fn chosen(admin: &Admin, given: &Given) -> anyhow::Result<Leade
         Some(address) => Ok(Leaders {
             addresses: [address.to_owned()].into(),
             without: Vec::new(),
+            absent: Vec::new(),
         }),
         None => leaders(admin, given.required("c")).await,
     }

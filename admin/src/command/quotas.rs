@@ -192,5 +192,6 @@ async fn list(mut call: Call<'_>) -> anyhow::Result<()> {
             )?;
         }
     }
-    outcome
+    outcome?;
+    clusters::require_all(call.admin, call.given.value("c")).await
 }

@@ -66,10 +66,12 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             None => {
                 let info = admin.cluster_info().await?;
                 let groups = clusters::groups(&info, &cluster)?;
-                groups
-                    .into_iter()
-                    .map(|group| group.broker_name.clone())
-                    .collect()
+                let names = groups.into_iter().map(|group| group.broker_name.clone());
+                // Without a group that is down, producers would move its keys to the others.
+                let mut names = Vec::from_iter(names.chain(leaders.absent.iter().cloned()));
+                names.sort();
+                names.dedup();
+                names
             }
         };
         let parts: Vec<String> = names

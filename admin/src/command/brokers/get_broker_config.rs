@@ -56,5 +56,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         all.insert(address, settings);
     }
     call.json(|| json!(all))?;
-    done.everywhere()
+    done.everywhere()?;
+    match call.given.value("b") {
+        Some(_) => Ok(()),
+        None => clusters::require_all(call.admin, call.given.value("c")).await,
+    }
 }

@@ -50,6 +50,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .send(admin, &what, &Vec::from_iter(brokers), &changes[0])
         .await;
     rollout.finish()?;
+    clusters::require_all_of_topic(admin, topic).await?;
     if !call.json(|| json!({"srcGroup": from, "destGroup": to, "topic": topic}))? {
         writeln!(
             call.out,

@@ -155,6 +155,7 @@ async fn reset_all(
     let reset = |address| admin.reset_offsets_at(address, &header);
     let done = rollout.each(&what, &brokers, reset).await;
     rollout.finish()?;
+    clusters::require_all_of_topic(admin, topic).await?;
     Ok(done.into_iter().flat_map(|(_, offsets)| offsets).collect())
 }
 

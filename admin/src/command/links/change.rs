@@ -18,7 +18,7 @@ use super::Survey;
 use crate::command::access::password;
 use crate::command::message_text::visible;
 use crate::command::rollout::{Rollout, naming};
-use crate::command::{Call, Command, Running};
+use crate::command::{Call, Command, Running, clusters};
 use crate::moment;
 use crate::options::{Given, Need, Opt};
 
@@ -179,6 +179,7 @@ fn with_rest_of(change: LinkChange, link: LinkConfig) -> LinkChange {
 /// All groups have to respond: one that is left out may have the link, and its queues would then be
 /// copied twice.
 async fn survey(call: &mut Call<'_>) -> anyhow::Result<Survey> {
+    clusters::require_all(call.admin, call.given.value("c")).await?;
     let (info, given) = (call.admin.cluster_info().await?, call.given);
     let mut survey = Survey::of(call.admin, &info, given.value("c"), given.value("l")).await?;
     survey.failure.take().map_or(Ok(survey), Err)

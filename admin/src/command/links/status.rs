@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Survey;
 use crate::command::message_text::visible;
-use crate::command::{Call, Command, Running};
+use crate::command::{Call, Command, Running, clusters};
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -47,7 +47,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             )?;
         }
     }
-    survey.failure.map_or(Ok(()), Err)
+    survey.failure.map_or(Ok(()), Err)?;
+    clusters::require_all(call.admin, call.given.value("c")).await
 }
 
 /// A link's settings in one line.

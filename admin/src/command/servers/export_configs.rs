@@ -46,6 +46,7 @@ const EXPORTED: [&str; 16] = [
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let cluster = call.given.value("c").unwrap_or_default();
+    clusters::require_all(call.admin, Some(cluster)).await?;
     let info = call.admin.cluster_info().await?;
     let mut configs: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     let mut followers = 0;

@@ -101,6 +101,7 @@ fn of_a_day(stats: &BrokerStatsData) -> i64 {
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let admin = call.admin;
+    clusters::require_all(admin, call.given.value("c")).await?;
     let info = admin.cluster_info().await?;
     let mut reports: BTreeMap<&str, Value> = BTreeMap::new();
     let mut total = Load::default();

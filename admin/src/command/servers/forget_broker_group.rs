@@ -1,13 +1,19 @@
 //! `forgetBrokerGroup`: stops the nameservers from reporting a retired broker group as absent.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use raftmq_client::{Admin, Error};
+use raftmq_proto::code::{request, response};
 use serde_json::json;
 
 use super::message_text::visible;
 use super::{Call, Command, Running, name_server_settings, one_line};
+use crate::command::rollout::naming;
 use crate::known_groups::{self, Survey, View};
 use crate::options::{Need, Opt};
+
+const MEMBER_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) const COMMAND: Command = Command {
     name: "forgetBrokerGroup",
@@ -45,6 +51,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             }
         }
     }
+    tell_members(admin, name).await;
     let as_json = || {
         let rows = results.iter().map(|(address, result, error)| {
             json!({"nameServer": address, "result": result, "error": error})
@@ -64,6 +71,24 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let context = "not every nameserver has forgotten the group, so repeat the command";
     failure.map_or(Ok(()), |error| Err(error.context(context)))
+}
+
+/// A member that kept the group in its gRPC routes would place keys differently from the others.
+async fn tell_members(admin: &Admin, name: &str) {
+    let (info, mut requests) = (admin.cluster_info().await.unwrap_or_default(), Vec::new());
+    for group in info.broker_addr_table.values() {
+        for address in group.broker_addrs.values() {
+            let request = naming(request::RAFT_FORGET_GROUP, "brokerName", name);
+            requests.push(admin.invoke(address, request, MEMBER_WITHIN));
+        }
+    }
+    for error in join_all(requests).await.into_iter().filter_map(Result::err) {
+        if error.code() != Some(response::REQUEST_CODE_NOT_SUPPORTED) {
+            eprintln!(
+                "warning: a member may keep the broker group in its gRPC routes for an hour: {error}"
+            );
+        }
+    }
 }
 
 /// Rejects a group that runs, and a name that all nameservers say they do not know.
