@@ -11,6 +11,17 @@ use raftmq_proto::message::{id, sys_flag};
 /// RocketMQ's checksum of a whole record, which would be wrong in the copy.
 const RECORD_CRC: &str = "__CRC32#";
 
+/// What becomes of a wanted message that is itself a link's copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Marked {
+    /// It is copied again.
+    Copied,
+    /// It is left out, as it came from the destination or reaches it by another link.
+    Omitted,
+    /// It is left out, and the destination probably lacks it.
+    Skipped,
+}
+
 /// Where copies go, and which messages are wanted.
 pub struct Target<'a> {
     /// The destination topic.
@@ -28,17 +39,14 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Appends the copy, and tells whether the message is wanted. The record is stored in its queue
-    /// directly, so its properties do not delay it or begin a transaction again.
+    /// Appends the copy. The record is stored in its queue directly, so its properties do not delay
+    /// it or begin a transaction again.
     pub(crate) fn copy(
         &self,
         record: RecordRef<'_>,
         queue_id: i32,
         out: &mut BytesMut,
-    ) -> Result<bool, String> {
-        if record.property(p::LINK_SOURCE).is_some() || !(self.filter)(record.properties()) {
-            return Ok(false);
-        }
+    ) -> Result<(), String> {
         let (size, limit) = (record.body().len(), self.body_max);
         if size > limit {
             return Err(format!(
@@ -75,7 +83,7 @@ impl Target<'_> {
             properties: properties.as_str(),
         };
         copy.encode(out).map_err(|it| it.to_string())?;
-        Ok(true)
+        Ok(())
     }
 }
 

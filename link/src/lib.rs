@@ -10,15 +10,16 @@
 //! 2. A cursor passes no offset without having read it or counted it as skipped.
 //! 3. Records are accepted only after the record before them was compared with the cursor's hash,
 //!    so a source that was rewound and has grown again is noticed.
-//! 4. A copy is marked, and marked messages are not copied, so no message travels in a loop.
+//! 4. A copy is marked, and marked messages are counted instead of copied, so no message travels in
+//!    a loop. Only an operator lifts that: see [`Marked`].
 
 mod copy;
 mod reader;
 mod rules;
 
-pub use copy::{Target, without_mark};
+pub use copy::{Marked, Target, without_mark};
 pub use reader::{Batch, Pull, Pulled, Reader, Reading, reset};
-pub use rules::{Rules, consumer_group, owner, updated};
+pub use rules::{Rules, consumer_group, is_consumer_group, own_consumer_group, owner, updated};
 
 #[cfg(test)]
 mod tests;

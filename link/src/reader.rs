@@ -9,11 +9,11 @@ use std::hash::Hasher;
 use bytes::{Bytes, BytesMut};
 use raftmq_proto::code::response::PULL_OFFSET_MOVED;
 use raftmq_proto::link::Cursor;
-use raftmq_proto::message::properties::UNIQ_KEY;
+use raftmq_proto::message::properties::{LINK_SOURCE, UNIQ_KEY};
 use raftmq_proto::message::record::RecordRef;
 use siphasher::sip::SipHasher13;
 
-use crate::copy::Target;
+use crate::copy::{Marked, Target};
 
 /// The next request to the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +71,8 @@ pub struct Reader {
     max: u64,
     /// An earlier maximum that the cursor has not reached, and when it was seen.
     goal: Option<(u64, i64)>,
+    /// Applies to the next batches.
+    pub marked: Marked,
 }
 
 /// Tells apart the records that one offset may have had. Cursors store it, so it must not change.
@@ -102,7 +104,10 @@ fn skip_to(cursor: &mut Cursor, offset: u64) {
 /// The cursor after an operator's reset to a store time, or else past its next message.
 pub fn reset(mut cursor: Cursor, time_ms: Option<i64>) -> Cursor {
     match (time_ms, cursor.next) {
-        (Some(_), _) => (cursor.seek_ms, cursor.anchor, cursor.diverged) = (time_ms, None, false),
+        (Some(_), _) => {
+            cursor.seek_skips |= cursor.seek_ms.is_none() && !cursor.diverged;
+            (cursor.seek_ms, cursor.anchor, cursor.diverged) = (time_ms, None, false);
+        }
         (None, next) => skip_to(&mut cursor, next.saturating_add(1)),
     }
     cursor
@@ -115,6 +120,7 @@ impl Reader {
             pull: Pull::Fetch(cursor.next.saturating_sub(1)),
             max: cursor.next,
             goal: None,
+            marked: Marked::Omitted,
             cursor,
         }
     }
@@ -131,10 +137,32 @@ impl Reader {
 
     /// The cursor to store once [`Cursor::seek_ms`] was looked up.
     pub fn sought(&self, offset: u64) -> Cursor {
+        let mut cursor = self.cursor.clone();
+        if std::mem::take(&mut cursor.seek_skips) {
+            skip_to(&mut cursor, offset);
+        }
+        (cursor.next, cursor.seek_ms) = (offset, None);
+        cursor
+    }
+
+    /// The cursor to store once the source has deleted the topic. It keeps its place, so that a
+    /// topic which is created again shows as a rewind. `was_in_contact` tells whether the backlog
+    /// is recent.
+    pub fn deleted(&self, was_in_contact: bool) -> Cursor {
         Cursor {
-            next: offset,
-            seek_ms: None,
+            deleted: true,
+            unchecked: self.cursor.unchecked || self.cursor.diverged || !was_in_contact,
+            skipped: self.cursor.skipped.saturating_add(self.backlog()),
             ..self.cursor.clone()
+        }
+    }
+
+    /// Notes the maximum offset of a queue that cannot be pulled, as of `now_ms`.
+    pub fn observed(&mut self, max: u64, now_ms: i64) {
+        // A deleted topic's queues look empty, and their backlog has yet to be counted.
+        self.max = self.max.max(max);
+        if self.backlog() == 0 {
+            self.cursor.complete_ms = now_ms;
         }
     }
 
@@ -286,7 +314,7 @@ impl Reader {
         let queue_id = kept.unwrap_or_else(|| source_queue_id.rem_euclid(target.queues));
         let mut used = 0;
         while used < records.len() && batch.records.len() < bytes_max {
-            match batch.add(&records[used..], target, queue_id) {
+            match batch.add(&records[used..], target, queue_id, self.marked) {
                 Ok(size) => used += size,
                 Err(why) if used == 0 => return Err(why),
                 Err(_) => break,
@@ -299,7 +327,13 @@ impl Reader {
 
 impl Batch {
     /// Returns the size of the first record. An error changes nothing.
-    fn add(&mut self, records: &[u8], target: &Target<'_>, queue_id: i32) -> Result<usize, String> {
+    fn add(
+        &mut self,
+        records: &[u8],
+        target: &Target<'_>,
+        queue_id: i32,
+        marked: Marked,
+    ) -> Result<usize, String> {
         let (record, cursor) = (parse(records)?, &mut self.cursor);
         let offset = record.queue_offset();
         if !(cursor.next..i64::MAX.cast_unsigned()).contains(&offset) {
@@ -308,11 +342,23 @@ impl Batch {
                 cursor.next
             ));
         }
-        let is_copied = target.copy(record, queue_id, &mut self.records);
-        if is_copied.map_err(|why| format!("the message at offset {offset} is rejected: {why}"))? {
-            self.count += 1;
-            cursor.copied += 1;
-            cursor.target_queue_id = Some(queue_id);
+        let is_omitted = marked != Marked::Copied && record.property(LINK_SOURCE).is_some();
+        match (target.filter)(record.properties()) {
+            false => {}
+            true if is_omitted => {
+                cursor.omitted += 1;
+                cursor.skipped = cursor
+                    .skipped
+                    .saturating_add((marked == Marked::Skipped).into());
+            }
+            true => {
+                let copied = target.copy(record, queue_id, &mut self.records);
+                copied
+                    .map_err(|why| format!("the message at offset {offset} is rejected: {why}"))?;
+                self.count += 1;
+                cursor.copied += 1;
+                cursor.target_queue_id = Some(queue_id);
+            }
         }
         skip_to(cursor, offset);
         (cursor.next, cursor.anchor) = (offset + 1, Some(hash(record)));

@@ -8,6 +8,8 @@ use raftmq_proto::message::name;
 use siphasher::sip::SipHasher13;
 
 const NAME_MAX: usize = 64;
+const ID_MAX: usize = 16;
+const GROUP_PREFIX: &str = "link-";
 /// Most topic rules, nameservers and broker groups of a link.
 const LIST_MAX: usize = 256;
 /// Most bytes of a nameserver's address, a user's name or the tags.
@@ -124,7 +126,18 @@ impl Rules {
 
 /// The consumer group as which a link pulls and commits its offsets.
 pub fn consumer_group(link: &str) -> String {
-    format!("link-{link}")
+    format!("{GROUP_PREFIX}{link}")
+}
+
+/// The consumer group that has the offsets of this link alone. Links of several clusters may have
+/// one name, and [`consumer_group`] then shows the progress of any of them.
+pub fn own_consumer_group(link: &LinkConfig) -> Option<String> {
+    (!link.id.is_empty()).then(|| format!("{}-{}", consumer_group(&link.name), link.id))
+}
+
+/// Whether a consumer group is named like that of a link.
+pub fn is_consumer_group(group: &str) -> bool {
+    group.starts_with(GROUP_PREFIX)
 }
 
 /// The one of [`LinkConfig::groups`] that copies a queue. Each group decides this by itself, also
@@ -159,6 +172,11 @@ pub fn updated(old: LinkConfig, change: LinkChange, own: &str) -> Result<LinkCon
         groups: Some(old.groups)
             .filter(|it| !it.is_empty())
             .unwrap_or(groups),
+        id: Some(old.id)
+            .filter(|it| !it.is_empty())
+            .or(change.id)
+            .unwrap_or_default(),
+        copies: change.copies.or(old.copies),
         ..old
     };
     check(&new, own).map(|()| new)
@@ -170,6 +188,12 @@ fn check(link: &LinkConfig, own: &str) -> Result<(), String> {
         return Err(format!(
             "the link name {:?} must have 1 to {NAME_MAX} letters, digits, - or _",
             link.name
+        ));
+    }
+    if link.id.len() > ID_MAX || !link.id.chars().all(is_allowed) {
+        return Err(format!(
+            "the link ID {:?} must have at most {ID_MAX} letters, digits, - or _",
+            link.id
         ));
     }
     for (what, list) in [

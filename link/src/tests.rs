@@ -233,6 +233,46 @@ fn a_message_that_cannot_be_stored_waits_until_it_is_skipped() {
 }
 
 #[test]
+fn a_copy_in_the_source_is_copied_or_counted() {
+    for (marked, expected) in [
+        (Marked::Copied, (1, 0, 0)),
+        (Marked::Omitted, (0, 1, 0)),
+        (Marked::Skipped, (0, 1, 1)),
+    ] {
+        let (mut records, mut reader) = (BytesMut::new(), Reader::new(Cursor::default()));
+        encode(0, 5, &mut records);
+        reader.marked = marked;
+        let batch = reader.batch(&mut records.freeze(), (0, &target(4)), 99);
+        let cursor = batch.unwrap().cursor;
+        assert_eq!((cursor.copied, cursor.omitted, cursor.skipped), expected);
+    }
+}
+
+#[test]
+fn a_reset_and_a_deletion_count_the_messages_that_they_give_up() {
+    let at = |next| Cursor {
+        next,
+        ..Cursor::default()
+    };
+    let skipped = |cursor| Reader::new(reset(cursor, Some(1))).sought(9).skipped;
+    assert_eq!((skipped(at(5)), skipped(at(12))), (4, 0));
+    let new = Cursor {
+        seek_ms: Some(0),
+        ..at(0)
+    };
+    assert_eq!(skipped(new), 0);
+
+    let mut reader = Reader::new(at(5));
+    reader.observed(8, 0);
+    let cursor = reader.deleted(true);
+    assert_eq!(
+        (cursor.next, cursor.skipped, cursor.unchecked),
+        (5, 3, false)
+    );
+    assert!(reader.deleted(false).unchecked);
+}
+
+#[test]
 fn a_queue_is_complete_as_of_the_response_whose_end_it_has_reached() {
     let (mut world, mut reader) = (World::default(), Reader::new(Cursor::default()));
     let mut complete = Vec::new();

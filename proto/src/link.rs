@@ -48,6 +48,12 @@ pub struct LinkConfig {
     pub groups: Vec<String>,
     /// When it was created.
     pub created_ms: i64,
+    /// Tells it from the links of other clusters that have its name. The same in all its broker
+    /// groups, and never changed once it is set; empty in a link of 0.9.0.
+    pub id: String,
+    /// Whether it copies messages that are themselves copies. Without a choice they are left out,
+    /// and count as skipped unless the destination topic is a link's source too.
+    pub copies: Option<bool>,
 }
 
 /// Body of `RAFT_UPDATE_LINK` (41014). Fields are those of [`LinkConfig`]; absent ones stay.
@@ -64,6 +70,8 @@ pub struct LinkChange {
     pub tls: Option<bool>,
     pub paused: Option<bool>,
     pub groups: Option<Vec<String>>,
+    pub id: Option<String>,
+    pub copies: Option<bool>,
 }
 
 /// Body of `RAFT_RESET_LINK` (41016). The response has a list of the [`SourceQueue`]s that moved.
@@ -110,7 +118,8 @@ pub struct Cursor {
     /// Messages that were stored.
     #[prost(uint64, tag = "5")]
     pub copied: u64,
-    /// Messages that the source had deleted, or that the operator has skipped.
+    /// Messages that the source had deleted, that the operator has skipped, or that were omitted
+    /// without a reason to expect them by another link.
     #[prost(uint64, tag = "6")]
     pub skipped: u64,
     /// The first offset of the last skipped range.
@@ -125,6 +134,19 @@ pub struct Cursor {
     /// Everything that the source had at this time, by the destination's clock, was copied.
     #[prost(int64, tag = "10")]
     pub complete_ms: i64,
+    /// Messages that were left out because they are copies themselves.
+    #[prost(uint64, tag = "11")]
+    pub omitted: u64,
+    /// `next` was valid when `seek_ms` was set, so the offsets that the lookup passes are skipped.
+    #[prost(bool, tag = "12")]
+    #[serde(skip)]
+    pub seek_skips: bool,
+    /// The source has deleted the topic, and what the link knew to be left is counted as skipped.
+    #[prost(bool, tag = "13")]
+    pub deleted: bool,
+    /// The link was out of contact at such a deletion, so it may have missed uncounted messages.
+    #[prost(bool, tag = "14")]
+    pub unchecked: bool,
 }
 
 /// One element of the response to `RAFT_LINK_STATUS` (41015).
@@ -143,10 +165,14 @@ pub struct LinkStatus {
     pub copied: u64,
     /// The sum over the queues.
     pub skipped: u64,
+    /// The sum over the queues.
+    pub omitted: u64,
     /// The number of queues that have diverged.
     pub diverged_queues: u64,
     /// Why the link or one of its queues makes no progress.
     pub error: Option<String>,
+    /// What the link could not check or keep, although it makes progress.
+    pub warnings: Vec<String>,
     /// This group's queues; empty unless the request names the link.
     pub queues: Vec<QueueStatus>,
 }

@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use raftmq_proto::body::TopicConfig;
+use raftmq_proto::retention;
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::figures::say;
@@ -189,6 +191,7 @@ fn a_mesh_of_three_has_every_message_once() -> Result<()> {
         let mut found = bodies(cluster, TOPIC, 0)?;
         found.sort();
         ensure!(found == ["0", "1", "2", "forwarded"], "{found:?}");
+        status(cluster, "omitted", |omitted| omitted > 0)?;
     }
     mesh.iter_mut().try_for_each(Cluster::passed)
 }
@@ -267,5 +270,123 @@ fn a_recreated_topic_and_a_rejected_message_wait_for_a_reset() -> Result<()> {
     admin(&to, "deleteLink -l east")?;
     ensure!(admin(&to, "linkStatus --json")?.trim() == "[]");
     has(&to, &["old", "a", "b", "c"])?;
+    from.passed().and_then(|()| to.passed())
+}
+
+/// The status of the link `east`, once it has a text.
+fn status_says(to: &Cluster, text: &str) -> Result<()> {
+    until(text, || {
+        let printed = admin(to, "linkStatus -l east")?;
+        ensure!(printed.contains(text), "{printed}");
+        Ok(())
+    })
+}
+
+#[test]
+fn copies_in_the_source_are_counted_or_copied() -> Result<()> {
+    let (mut from, mut to) = (single(Options::default())?, single(Options::default())?);
+    link(&from, &from, "-l own -t Orders=Filled")?;
+    send(&from, "", "copy")?;
+    link(&from, &to, "-l east -t Filled=Orders")?;
+    let counted = status(&to, "skipped", |skipped| skipped == 1)?;
+    ensure!(counted["omitted"] == 1, "{counted}");
+    doctor_says(&to, "updateLink --copies")?;
+    admin(&to, "updateLink -l east --copies true")?;
+    admin(&to, "resetLink -l east -t Filled -s first")?;
+    has(&to, &["copy"])?;
+    from.passed().and_then(|()| to.passed())
+}
+
+#[test]
+fn links_of_one_name_have_their_own_offsets_in_the_source() -> Result<()> {
+    let start = || single(Options::default());
+    let mut all = [start()?, start()?, start()?];
+    let [from, fast, slow] = &all;
+    let is_at = |to: &Cluster, expected| {
+        let id = status(to, "copied", |_| true)?["config"]["id"].take();
+        let group = format!("link-east-{}", id.as_str().context("no ID")?);
+        until("the link's own offset", || {
+            let offset = calls::query_offset(&mut connect(from)?, &group, TOPIC, 0)?;
+            ensure!(offset == Some(expected), "{group} is at {offset:?}");
+            Ok(())
+        })
+    };
+    send(from, "", "first")?;
+    for to in [fast, slow] {
+        link(from, to, "-l east -t Orders")?;
+    }
+    is_at(slow, 1)?;
+    admin(slow, "updateLink -l east --paused true")?;
+    send(from, "", "second")?;
+    is_at(fast, 2)?;
+    is_at(slow, 1)?;
+    all.iter_mut().try_for_each(Cluster::passed)
+}
+
+#[test]
+fn hidden_and_deleted_source_queues_are_accounted_for() -> Result<()> {
+    let (mut from, mut to) = (single(Options::default())?, single(Options::default())?);
+    from.create_topic(TOPIC, 2)?;
+    let send = |body: &str| {
+        let request = calls::send_request(TOPIC, 1, "", body.as_bytes());
+        calls::send(&mut connect(&from)?, &request).map(drop)
+    };
+    link(&from, &to, "-l east -t Ord*")?;
+    send("copied")?;
+    status(&to, "copied", |copied| copied == 1)?;
+    admin(&to, "updateLink -l east --paused true")?;
+    send("hidden")?;
+    admin(&from, "updateTopic -t Orders -r 1 -w 1")?;
+    admin(&to, "updateLink -l east --paused false")?;
+    status_says(&to, "1 message(s) are in a queue beyond")?;
+    admin(&to, "resetLink -l east -s last")?;
+    status(&to, "skipped", |skipped| skipped == 1)?;
+
+    admin(&to, "updateLink -l east --paused true")?;
+    admin(&from, "deleteTopic -t Orders")?;
+    admin(&to, "updateLink -l east --paused false")?;
+    status_says(&to, "the source deleted 2 queue(s)")?;
+
+    // The new topic fits only without the deleted one, whose counts stay.
+    admin(&from, "updateTopic -t Ordinary -r 4096 -w 4096")?;
+    until("room for the last queue", || {
+        let found = status(&to, "copied", |_| true)?;
+        let last = &found["queues"][4095]["source"];
+        ensure!(
+            last["topic"] == "Ordinary" && last["queueId"] == 4095,
+            "{last}"
+        );
+        ensure!(
+            found["copied"] == 1 && found["skipped"] == 1,
+            "the counts have changed"
+        );
+        Ok(())
+    })?;
+    from.passed().and_then(|()| to.passed())
+}
+
+#[test]
+fn a_new_topic_gets_a_longer_retention_of_its_source_and_no_shorter_one() -> Result<()> {
+    let bucket = tempfile::tempdir()?;
+    let url = format!("file://{}", bucket.path().display());
+    let start = || Cluster::start(Options::single().with("archiveUrl", &url));
+    let (mut from, mut to) = (start()?, start()?);
+    for (cluster, topic) in [(&from, TOPIC), (&to, "Archived")] {
+        let line = format!("updateTopic -t {topic} -r 1 -w 1 -a +reserve.time=90d");
+        until("the archive", || admin(cluster, &line))?;
+    }
+    admin(&from, "updateTopic -t Brief -r 1 -w 1 -a +reserve.time=1h")?;
+    link(&from, &to, "-l east -t Orders,Brief")?;
+    let retention = |topic: &str| {
+        until("the topic", || {
+            let reply = calls::call(&mut connect(&to)?, &calls::topic_settings_request(topic))?;
+            Ok(retention::of(&TopicConfig::from_json(&reply.body)?))
+        })
+    };
+    ensure!(retention(TOPIC)? == Some(Duration::from_secs(90 * 86_400)));
+    ensure!(retention("Brief")?.is_none());
+    admin(&to, "updateTopic -t Orders -r 1 -w 1 -a -reserve.time")?;
+    send(&from, "", "kept for less")?;
+    status_says(&to, "topic Orders lacks the reserve.time")?;
     from.passed().and_then(|()| to.passed())
 }

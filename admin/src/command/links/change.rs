@@ -12,6 +12,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::link::{
     LinkChange, LinkConfig, LinkReset, NAME_FIELD, SECRET_FIELD, SourceQueue,
 };
+use raftmq_proto::random::random;
 use serde_json::json;
 
 use super::Survey;
@@ -82,6 +83,11 @@ pub(super) const UPDATE: Command = Command {
             "true or false (default: the brokers' tls.enable)",
         ),
         optional("", "paused", "true or false"),
+        optional(
+            "",
+            "copies",
+            "true also copies what another link has copied, which may loop; false does not",
+        ),
     ],
     run: |call| -> Running<'_> { Box::pin(update(call)) },
 };
@@ -158,6 +164,8 @@ fn change_of(given: &Given) -> anyhow::Result<LinkChange> {
         tls: flag("tls")?,
         paused: flag("paused")?,
         groups: list(given, "g"),
+        id: None,
+        copies: flag("copies")?,
     })
 }
 
@@ -173,6 +181,8 @@ fn with_rest_of(change: LinkChange, link: LinkConfig) -> LinkChange {
         tls: change.tls.or(Some(link.tls)),
         paused: change.paused.or(Some(link.paused)),
         groups: Some(link.groups),
+        id: change.id,
+        copies: change.copies.or(link.copies),
     }
 }
 
@@ -204,6 +214,9 @@ async fn send(
 async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
     let (mut change, secret) = (change_of(call.given)?, password(call.given, "p")?);
     let mut survey = survey(&mut call).await?;
+    let id = survey.links.iter().map(|it| it.config.id.clone()).max();
+    let id = id.filter(|it| !it.is_empty());
+    change.id = Some(id.unwrap_or_else(|| format!("{:08x}", random() >> 32)));
     match survey.links.pop().map(|it| it.config) {
         Some(link) => {
             let given = change.groups.iter().flatten().collect::<BTreeSet<_>>();
@@ -245,6 +258,10 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
         .await?
         .pop();
     let link: LinkConfig = from_json(&response.context("option -g is empty")?.body.to_bytes())?;
+    ensure!(
+        change.copies != Some(true) || link.copies == Some(true),
+        "the brokers have ignored --copies, and leave copies out; upgrade them"
+    );
     if !call.json(|| json!(link))? {
         writeln!(call.out, "{}", super::status::summary(&link))?;
     }

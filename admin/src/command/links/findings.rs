@@ -23,6 +23,10 @@ impl Survey {
                     format!("see linkStatus -l {name}; keep messages in the source for longer"),
                 ));
             }
+            for warning in &link.warnings {
+                let what = format!("{place}: {}", visible(warning));
+                advice.push(finding(what, format!("see linkStatus -l {name}")));
+            }
             if link.config.paused {
                 let what = format!("{place} is paused");
                 advice.push(finding(what, "resume it with updateLink --paused false"));
@@ -38,6 +42,8 @@ impl Survey {
     fn disagreement(&self, parts: &[LinkStatus]) -> Option<Finding> {
         let settings = |it: &LinkStatus| LinkConfig {
             created_ms: 0,
+            // A group that lacks it has a warning of its own.
+            id: String::new(),
             ..it.config.clone()
         };
         parts.iter().find_map(|part| {

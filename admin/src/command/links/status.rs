@@ -60,12 +60,18 @@ pub(super) fn summary(link: &LinkConfig) -> String {
         ("tags", &link.tags),
         ("sql", &link.sql),
         ("user", &link.access_key),
+        ("ID", &link.id),
     ] {
         if !value.is_empty() {
             text += &format!("; {label}: {value}");
         }
     }
     text += if link.tls { "; TLS" } else { "" };
+    text += if link.copies == Some(true) {
+        "; with copies"
+    } else {
+        ""
+    };
     text += if link.paused { "; paused" } else { "" };
     visible(&text).into_owned()
 }
@@ -101,7 +107,8 @@ fn write_links(out: &mut dyn Write, links: &[LinkStatus]) -> std::io::Result<()>
         let state = match &it.error {
             _ if it.config.paused => "paused",
             Some(error) => error,
-            None => "ok",
+            None if it.warnings.is_empty() => "ok",
+            None => "warning",
         };
         let (name, broker) = (&it.config.name, &it.broker_name);
         write_row(
@@ -117,6 +124,12 @@ fn write_links(out: &mut dyn Write, links: &[LinkStatus]) -> std::io::Result<()>
             ],
         )?;
     }
+    for it in links {
+        for warning in &it.warnings {
+            let text = format!("link {} in {}: {warning}", it.config.name, it.broker_name);
+            writeln!(out, "warning: {}", visible(&text))?;
+        }
+    }
     Ok(())
 }
 
@@ -131,8 +144,15 @@ fn write_queues(out: &mut dyn Write, mut queues: Vec<&QueueStatus>) -> std::io::
         error,
     } in queues
     {
-        let mut state = error.clone().unwrap_or_else(|| "ok".to_owned());
-        if cursor.skipped > 0 {
+        let mut state = match error {
+            Some(error) => error.clone(),
+            None if cursor.deleted => "deleted in the source".to_owned(),
+            None => "ok".to_owned(),
+        };
+        if cursor.omitted > 0 {
+            state += &format!("; left out {} copies of other links", cursor.omitted);
+        }
+        if cursor.skipped_to > 0 {
             let (from, last) = (cursor.skipped_from, cursor.skipped_to.saturating_sub(1));
             state += &format!("; last skipped: offsets {from} to {last}");
         }

@@ -1,4 +1,4 @@
-//! `updateLink`, `resetLink` and `deleteLink`.
+//! `updateLink`, `resetLink` and `deleteLink`, and making room in a full link.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,11 @@ enum Change {
     Update(LinkChange, Option<String>),
     Reset(LinkReset),
     Delete,
+    MakeRoom,
+}
+
+fn name_in(request: &RemotingCommand) -> &str {
+    request.ext_fields.get(NAME_FIELD).unwrap_or_default()
 }
 
 fn body<T: DeserializeOwned>(request: &RemotingCommand) -> Result<T, Refusal> {
@@ -38,22 +43,27 @@ impl Links {
     /// Handles `RAFT_UPDATE_LINK` (41014). The response has the new [`LinkConfig`].
     pub(crate) async fn update(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let secret = request.ext_fields.get(SECRET_FIELD).map(str::to_owned);
-        self.change(request, Change::Update(body(request)?, secret))
+        self.change(name_in(request), Change::Update(body(request)?, secret))
             .await
     }
 
     /// Handles `RAFT_RESET_LINK` (41016).
     pub(crate) async fn reset(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        self.change(request, Change::Reset(body(request)?)).await
+        self.change(name_in(request), Change::Reset(body(request)?))
+            .await
     }
 
     /// Handles `RAFT_DELETE_LINK` (41017).
     pub(crate) async fn delete(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        self.change(request, Change::Delete).await
+        self.change(name_in(request), Change::Delete).await
     }
 
-    async fn change(self: &Arc<Self>, request: &RemotingCommand, change: Change) -> Outcome {
-        let name = request.ext_fields.get(NAME_FIELD).unwrap_or_default();
+    /// Drops the cursors of queues that are gone, and restarts the link if it had any.
+    pub(super) async fn make_room(self: &Arc<Self>, name: &str) -> Outcome {
+        self.change(name, Change::MakeRoom).await
+    }
+
+    async fn change(self: &Arc<Self>, name: &str, change: Change) -> Outcome {
         let (links, term, name) = (Arc::clone(self), self.term()?, name.to_owned());
         // On a task, which holds the gate until the step has an outcome, however late.
         let done = spawn(async move {
@@ -112,6 +122,19 @@ impl Links {
                 let writes = cursors.chain([Write::delete(table::LINKS, name)]);
                 Ok((writes.collect(), Vec::new()))
             }
+            (Change::MakeRoom, Some(mut stored)) => {
+                let running = term.running.lock();
+                let link = &running.get(name).ok_or_else(|| self.unknown(name))?.link;
+                let mut writes = Vec::new();
+                for (queue, cursor) in link.droppable() {
+                    stored.dropped.add(&cursor);
+                    writes.push(Write::delete(table::LINK_CURSORS, queue.key(name)));
+                }
+                if !writes.is_empty() {
+                    writes.push(stored.write());
+                }
+                Ok((writes, Vec::new()))
+            }
             (Change::Reset(reset), Some(_)) => {
                 let running = term.running.lock();
                 let link = &running.get(name).ok_or_else(|| self.unknown(name))?.link;
@@ -142,10 +165,12 @@ impl Links {
         change: LinkChange,
         secret: Option<String>,
     ) -> Result<StoredLink, Refusal> {
-        let (level, needed) = (
-            self.group.store().state.feature_level(),
-            table::FEATURE_LEVEL_LINKS,
-        );
+        let level = self.group.store().state.feature_level();
+        // An earlier leader would pass the copies without counting them.
+        let needed = match change.copies {
+            Some(true) => table::FEATURE_LEVEL_SAFEGUARDS,
+            _ => table::FEATURE_LEVEL_LINKS,
+        };
         if level < needed {
             return Err(refusal_of(&ProposeError::FeatureLevel { level, needed }));
         }
@@ -156,7 +181,7 @@ impl Links {
                 created_ms: self.group.clock().now_ms(),
                 ..LinkConfig::default()
             },
-            secret_key: String::new(),
+            ..StoredLink::default()
         });
         let config = raftmq_link::updated(old.config, change, &self.names.broker);
         let config = config.map_err(Refusal::invalid)?;
@@ -177,7 +202,11 @@ impl Links {
         } else if rules.keeps_a_name() && config.source.iter().any(|it| own.contains(it)) {
             "the source is this cluster, so each topic needs a new name: TOPIC=NEW".to_owned()
         } else {
-            return Ok(StoredLink { config, secret_key });
+            return Ok(StoredLink {
+                config,
+                secret_key,
+                dropped: old.dropped,
+            });
         };
         Err(Refusal::invalid(why))
     }

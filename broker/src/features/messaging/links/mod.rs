@@ -4,12 +4,15 @@
 //! rows ─▶ a task for each link: routes ─▶ a task for each queue: pull ─▶ step: copies + cursor
 //! ```
 //!
-//! Invariant: a cursor's row has one writer. That is its queue's task, or an operator's change,
+//! Invariant: a cursor's row has one writer. That is its queue's task, or a change of the link,
 //! which first waits for the outcome of all steps in flight and then restarts the link.
 
 mod changes;
+mod destination;
+mod discovery;
 mod link;
 mod queue;
+mod report;
 mod rows;
 mod source;
 mod status;

@@ -13,7 +13,10 @@ use raftmq_remoting::log_limited;
 use tokio::time::{Instant, sleep};
 
 use super::IN_FLIGHT_BYTES_MAX;
-use super::link::{Destination, Link, Progress};
+use super::destination::Destination;
+use super::link::{Link, Presence, Progress};
+use super::report::Report;
+use super::source::HOLD;
 use crate::queues;
 
 /// Bytes of copies in one step. Larger ones would delay the sends that share their entry.
@@ -27,12 +30,20 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// More responses in a row without progress are not normal, and are slowed down.
 const FRUITLESS_MAX: u32 = 3;
+/// An older backlog says nothing about what a deleted topic had. It takes some time to notice a
+/// deletion.
+const CONTACT_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) struct QueueTask {
     link: Arc<Link>,
     queue: SourceQueue,
-    to: Destination,
+    /// `None` if the task only has to account for a deletion.
+    to: Option<Destination>,
     reader: Reader,
+    own_offset: Report,
+    /// When the source last told the queue's maximum offset.
+    contact: Option<Instant>,
+    has_safeguards: bool,
     fetch_bytes: u32,
 }
 
@@ -40,7 +51,7 @@ impl QueueTask {
     pub(super) fn new(
         link: Arc<Link>,
         queue: SourceQueue,
-        to: Destination,
+        to: Option<Destination>,
         cursor: Cursor,
     ) -> Self {
         QueueTask {
@@ -48,6 +59,9 @@ impl QueueTask {
             queue,
             to,
             reader: Reader::new(cursor),
+            own_offset: Report::default(),
+            contact: None,
+            has_safeguards: false,
             fetch_bytes: FETCH_BYTES_MIN,
         }
     }
@@ -57,16 +71,17 @@ impl QueueTask {
         let (mut pause, mut fruitless) = (PAUSE_MIN, 0);
         loop {
             let is_idle = matches!(self.reader.plan(), Pull::Poll(_)) && self.reader.backlog() == 0;
-            let is_gone = self.report(|progress| {
+            let presence = self.report(|progress| {
                 progress.idle_since = (is_idle && fruitless <= FRUITLESS_MAX).then(Instant::now);
-                progress.has_task = !progress.is_gone;
-                progress.is_gone
+                progress.has_task =
+                    progress.needs_task() && (self.to.is_some() || progress.is_gone());
+                progress.has_task.then_some(progress.presence)
             });
-            if is_gone != Some(false) {
+            let Some(presence) = presence.flatten() else {
                 return;
-            }
+            };
             let (before, began) = (self.reader.cursor().next, Instant::now());
-            let error = self.turn().await.err();
+            let error = self.turn(presence).await.err();
             let is_useful = self.reader.cursor().next != before || began.elapsed() >= PAUSE_MAX;
             fruitless = if is_useful { 0 } else { fruitless + 1 };
             if let Some(cause) = &error {
@@ -100,13 +115,32 @@ impl QueueTask {
     }
 
     /// One request to the source, and the steps for its response.
-    async fn turn(&mut self) -> Result<(), String> {
+    async fn turn(&mut self, presence: Presence) -> Result<(), String> {
         let (link, cursor) = (Arc::clone(&self.link), self.reader.cursor());
+        if presence == Presence::Deleted {
+            let was_in_contact = self.contact.is_some_and(|at| at.elapsed() < CONTACT_WITHIN);
+            let cursor = self.reader.deleted(was_in_contact);
+            self.store(cursor.clone(), None).await?;
+            self.reader = Reader::new(cursor);
+            return Ok(());
+        }
+        if cursor.deleted {
+            let returned = Cursor {
+                deleted: false,
+                ..cursor.clone()
+            };
+            self.store(returned, None).await?;
+            self.reader.failed();
+            return Ok(());
+        }
         if let Some(time_ms) = cursor.seek_ms {
             let offset = link.source.seek(&self.queue, time_ms).await?;
             self.store(self.reader.sought(offset), None).await?;
             self.reader.failed();
             return Ok(());
+        }
+        if presence == Presence::Hidden {
+            return self.watch().await;
         }
         let pull = self.reader.plan();
         let bytes = if matches!(pull, Pull::Fetch(_)) {
@@ -119,7 +153,11 @@ impl QueueTask {
         let pulled = link
             .source
             .pull(&self.queue, pull, (copied_to, self.fetch_bytes));
+        let pulled = self
+            .own_offset
+            .during((&link, &self.queue), copied_to, pulled);
         let (pulled, cluster) = pulled.await?;
+        self.contact = Some(Instant::now());
         let mut excess = 0;
         if bytes > 0 {
             self.adapt(pulled.records.len(), pulled.max.saturating_sub(pulled.next));
@@ -140,6 +178,28 @@ impl QueueTask {
         }
     }
 
+    /// Checks that a queue which cannot be pulled has nothing left to copy.
+    async fn watch(&mut self) -> Result<(), String> {
+        let max = self.link.source.max_offset(&self.queue).await?;
+        self.contact = Some(Instant::now());
+        self.reader
+            .observed(max, self.link.links.group.clock().now_ms());
+        self.reader.failed();
+        let left = self.reader.backlog();
+        self.report(|progress| {
+            progress.is_rejected = left > 0;
+            progress.error.take_if(|_| left == 0);
+        });
+        if left > 0 {
+            return Err(format!(
+                "{left} message(s) are in a queue beyond the source topic's readQueueNums; raise \
+                 it there with updateTopic -r, or skip them with resetLink -s last"
+            ));
+        }
+        sleep(HOLD).await;
+        Ok(())
+    }
+
     /// A busy queue needs large fetches to cover the round trip, and many quiet ones need small
     /// fetches to share the memory.
     fn adapt(&mut self, received: usize, left: u64) {
@@ -150,12 +210,15 @@ impl QueueTask {
 
     async fn copy(&mut self, mut records: Bytes, source_cluster: &str) -> Result<(), String> {
         let link = Arc::clone(&self.link);
-        let (links, topic) = (&link.links, Arc::clone(&self.to.topic));
+        let to = self.to.clone().ok_or("the source has deleted the topic")?;
+        let (links, topic) = (&link.links, Arc::clone(&to.topic));
+        if !std::mem::replace(&mut self.has_safeguards, true) {
+            link.note_safeguards(&self.queue).await;
+        }
+        self.reader.marked = link.marked(&to);
         while !records.is_empty() {
             let config = links.group.store().state.topic(&topic);
-            let queues = config
-                .as_ref()
-                .map_or(self.to.queues, |it| it.write_queue_nums);
+            let queues = config.as_ref().map_or(to.queues, |it| it.write_queue_nums);
             let (mut rest, settings) = (records.clone(), links.send.get());
             let batch = {
                 let target = Target {
@@ -175,7 +238,7 @@ impl QueueTask {
             match (queue_id, config) {
                 (None, _) => {}
                 (_, None) => {
-                    link.create_topic(&self.queue, &self.to).await?;
+                    link.create_topic(&self.queue, &to).await?;
                     continue;
                 }
                 (_, Some(it)) if queues > 0 && perm::is_writable(it.perm & settings.permission) => {
@@ -212,7 +275,7 @@ impl QueueTask {
             .await
             .map_err(|it| it.to_string())?;
         let old = self.reader.cursor();
-        if cursor.skipped > old.skipped {
+        if cursor.skipped > old.skipped && cursor.skipped_to != old.skipped_to && !old.seek_skips {
             let (from, to) = (cursor.skipped_from, cursor.skipped_to);
             tracing::warn!(
                 link = name,

@@ -21,6 +21,27 @@ pub(super) const QUEUES_MAX: usize = 4096;
 pub(super) struct StoredLink {
     pub(super) config: LinkConfig,
     pub(super) secret_key: String,
+    pub(super) dropped: Totals,
+}
+
+/// The sums over cursors. Those of dropped cursors are stored, so that no count ever falls.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Totals {
+    pub(super) copied: u64,
+    pub(super) skipped: u64,
+    pub(super) omitted: u64,
+    /// The number of cursors with [`Cursor::unchecked`].
+    pub(super) unchecked: u64,
+}
+
+impl Totals {
+    pub(super) fn add(&mut self, cursor: &Cursor) {
+        self.copied += cursor.copied;
+        self.skipped = self.skipped.saturating_add(cursor.skipped);
+        self.omitted += cursor.omitted;
+        self.unchecked += u64::from(cursor.unchecked);
+    }
 }
 
 impl StoredLink {

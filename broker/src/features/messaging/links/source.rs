@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftmq_link::{Pull, Pulled};
+use raftmq_proto::absent::Listing;
 use raftmq_proto::body::{
-    ClusterInfo, EXPRESSION_TAG, MASTER_ID, TopicConfig, TopicList, TopicRouteData, from_json,
+    ClusterInfo, EXPRESSION_TAG, MASTER_ID, TopicConfig, TopicList, from_json,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -66,9 +67,44 @@ pub(super) fn no_leader(broker: &str) -> String {
     format!("the source's nameservers know no leader of {broker}")
 }
 
+fn pull_request(
+    group: &str,
+    queue: &SourceQueue,
+    (from, count, suspend): (u64, i32, i32),
+    (copied_to, bytes_max): (Option<u64>, u32),
+) -> RemotingCommand {
+    let header = PullMessageRequestHeader {
+        consumer_group: group.to_owned(),
+        topic: queue.topic.clone(),
+        queue_id: queue.queue_id,
+        queue_offset: wire(from),
+        max_msg_nums: count,
+        sys_flag: SUBSCRIPTION | suspend | copied_to.map_or(0, |_| COMMIT_OFFSET),
+        commit_offset: wire(copied_to.unwrap_or(0)),
+        suspend_timeout_millis: wire(HOLD.as_secs() * 1000),
+        subscription: Some("*".to_owned()),
+        expression_type: Some(EXPRESSION_TAG.to_owned()),
+        max_msg_bytes: i32::try_from(bytes_max).ok(),
+        ..PullMessageRequestHeader::default()
+    };
+    RemotingCommand::request(request::PULL_MESSAGE).with_header(&header)
+}
+
+fn is_served(code: i32) -> bool {
+    matches!(
+        code,
+        response::SUCCESS
+            | response::PULL_NOT_FOUND
+            | response::PULL_RETRY_IMMEDIATELY
+            | response::PULL_OFFSET_MOVED
+    )
+}
+
 impl Source {
     pub(super) fn new(link: &StoredLink, tls: Option<&Connector>) -> Source {
-        let StoredLink { config, secret_key } = link;
+        let StoredLink {
+            config, secret_key, ..
+        } = link;
         let user = Some(&config.access_key).filter(|it| !it.is_empty());
         let options = ClientOptions {
             credentials: user.map(|user| Credentials::new(user, secret_key)),
@@ -139,10 +175,16 @@ impl Source {
         Ok(topics.into_iter().collect())
     }
 
-    pub(super) async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, String> {
-        let request = RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC);
-        self.ask_nameservers(request.with_field("topic", topic))
-            .await
+    pub(super) async fn route(&self, topic: &str) -> Result<Listing, String> {
+        let (client, request) = (self.client()?, Listing::request(topic));
+        let outcomes = client.invoke_any(
+            &self.nameservers,
+            &request,
+            RESPONSE_WITHIN,
+            Listing::is_final,
+        );
+        Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it))
+            .ok_or_else(|| format!("no nameserver of the source tells the route of {topic}"))
     }
 
     /// Gives up as soon as another leader is known, as the old one may hang.
@@ -182,15 +224,29 @@ impl Source {
 
     /// The offset of the first message that was stored at or after a time.
     pub(super) async fn seek(&self, queue: &SourceQueue, time_ms: i64) -> Result<u64, String> {
+        let code = match time_ms {
+            ..=0 => request::GET_MIN_OFFSET,
+            _ => request::SEARCH_OFFSET_BY_TIMESTAMP,
+        };
+        self.ask_offset(code, queue, time_ms).await
+    }
+
+    /// Also works for a queue beyond the topic's `readQueueNums`.
+    pub(super) async fn max_offset(&self, queue: &SourceQueue) -> Result<u64, String> {
+        self.ask_offset(request::GET_MAX_OFFSET, queue, 0).await
+    }
+
+    async fn ask_offset(
+        &self,
+        code: i32,
+        queue: &SourceQueue,
+        time_ms: i64,
+    ) -> Result<u64, String> {
         let header = SearchOffsetRequestHeader {
             topic: queue.topic.clone(),
             queue_id: queue.queue_id,
             timestamp: time_ms,
             boundary_type: None,
-        };
-        let code = match time_ms {
-            ..=0 => request::GET_MIN_OFFSET,
-            _ => request::SEARCH_OFFSET_BY_TIMESTAMP,
         };
         let request = RemotingCommand::request(code).with_header(&header);
         let (leader, it) = self
@@ -205,6 +261,36 @@ impl Source {
         )
     }
 
+    /// Whether the leader itself says that it lacks the topic. A route does not tell: a nameserver
+    /// that has just restarted has none. Only for a pull do all versions of RocketMQ say so.
+    pub(super) async fn lacks_topic(&self, queue: &SourceQueue) -> bool {
+        let request = pull_request(&self.consumer_group, queue, (0, 1, 0), (None, 1));
+        let asked = self.ask_leader(&queue.broker_name, request, RESPONSE_WITHIN);
+        asked
+            .await
+            .is_ok_and(|(_, it)| it.code == response::TOPIC_NOT_EXIST)
+    }
+
+    /// Commits an offset of another consumer group; the inner error is the source's rejection. It
+    /// takes a pull, which also creates the group, and may move its offset back after a reset.
+    pub(super) async fn commit(
+        &self,
+        group: &str,
+        queue: &SourceQueue,
+        next: u64,
+    ) -> Result<Result<(), String>, String> {
+        let request = pull_request(group, queue, (next, 1, 0), (Some(next), 1));
+        let asked = self.ask_leader(&queue.broker_name, request, RESPONSE_WITHIN);
+        let (leader, it) = asked.await?;
+        match it.code {
+            code if is_served(code) => Ok(Ok(())),
+            response::NO_PERMISSION | response::SUBSCRIPTION_GROUP_NOT_EXIST => {
+                Ok(Err(rejection(&leader.address, &it)))
+            }
+            _ => Err(rejection(&leader.address, &it)),
+        }
+    }
+
     /// Also commits `copied_to` as the offset of the link's consumer group. Returns the name of the
     /// source's cluster with the response.
     pub(super) async fn pull(
@@ -213,38 +299,17 @@ impl Source {
         pull: Pull,
         (copied_to, bytes_max): (Option<u64>, u32),
     ) -> Result<(Pulled, String), String> {
-        let (from, count, suspend) = match pull {
+        let range = match pull {
             Pull::Fetch(from) => (from, PULL_MESSAGES_MAX as i32, 0),
             Pull::Poll(from) => (from, 1, SUSPEND),
         };
-        let header = PullMessageRequestHeader {
-            consumer_group: self.consumer_group.clone(),
-            topic: queue.topic.clone(),
-            queue_id: queue.queue_id,
-            queue_offset: wire(from),
-            max_msg_nums: count,
-            sys_flag: SUBSCRIPTION | suspend | copied_to.map_or(0, |_| COMMIT_OFFSET),
-            commit_offset: wire(copied_to.unwrap_or(0)),
-            suspend_timeout_millis: wire(HOLD.as_secs() * 1000),
-            subscription: Some("*".to_owned()),
-            expression_type: Some(EXPRESSION_TAG.to_owned()),
-            max_msg_bytes: i32::try_from(bytes_max).ok(),
-            ..PullMessageRequestHeader::default()
-        };
-        let request = RemotingCommand::request(request::PULL_MESSAGE).with_header(&header);
+        let request = pull_request(&self.consumer_group, queue, range, (copied_to, bytes_max));
         let request = request.with_field(PULL_FIELD, "true");
         let (leader, it) = self
             .ask_leader(&queue.broker_name, request, PULL_WITHIN)
             .await?;
-        let is_served = matches!(
-            it.code,
-            response::SUCCESS
-                | response::PULL_NOT_FOUND
-                | response::PULL_RETRY_IMMEDIATELY
-                | response::PULL_OFFSET_MOVED
-        );
         let header = PullMessageResponseHeader::decode(&it.ext_fields).ok();
-        let header = header.filter(|_| is_served);
+        let header = header.filter(|_| is_served(it.code));
         let header = header.ok_or_else(|| rejection(&leader.address, &it))?;
         let pulled = Pulled {
             code: it.code,

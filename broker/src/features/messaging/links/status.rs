@@ -1,11 +1,15 @@
 //! What operators see of links.
 
+use std::sync::atomic::Ordering;
+
+use raftmq_link::own_consumer_group;
 use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::link::{LinkStatus, NAME_FIELD, QueueStatus};
 
 use super::Links;
 use super::link::{Link, Progress};
+use super::rows::Totals;
 use super::source::{HOLD, RESPONSE_WITHIN};
 use crate::base::request::Outcome;
 
@@ -21,7 +25,7 @@ impl Progress {
         let is_idle = self
             .idle_since
             .is_some_and(|it| it.elapsed() < HOLD + RESPONSE_WITHIN);
-        match self.is_gone || is_idle {
+        match self.is_gone() || is_idle {
             true => 0,
             false => seconds_since(self.cursor.complete_ms, now_ms),
         }
@@ -29,7 +33,9 @@ impl Progress {
 
     fn error(&self) -> Option<&str> {
         let diverged = self.cursor.diverged.then_some(DIVERGED);
-        diverged.or(self.error.as_deref()).filter(|_| !self.is_gone)
+        diverged
+            .or(self.error.as_deref())
+            .filter(|_| !self.is_gone())
     }
 }
 
@@ -42,22 +48,21 @@ impl Link {
             error: self.error.lock().clone(),
             ..LinkStatus::default()
         };
-        let queues = self.queues.lock();
+        let (queues, mut totals) = (self.queues.lock(), self.dropped);
         if queues.is_empty() && status.error.is_some() {
             status.lag_seconds = seconds_since(self.config.created_ms, now_ms);
         }
         for (queue, progress) in queues.iter() {
             let (lag_seconds, error) = (progress.lag_seconds(now_ms), progress.error());
-            let lag_messages = if progress.is_gone {
+            let lag_messages = if progress.is_gone() {
                 0
             } else {
                 progress.backlog
             };
             status.lag_seconds = status.lag_seconds.max(lag_seconds);
             status.lag_messages = status.lag_messages.saturating_add(lag_messages);
-            status.copied += progress.cursor.copied;
-            status.skipped = status.skipped.saturating_add(progress.cursor.skipped);
-            status.diverged_queues += u64::from(progress.cursor.diverged && !progress.is_gone);
+            totals.add(&progress.cursor);
+            status.diverged_queues += u64::from(progress.cursor.diverged && !progress.is_gone());
             if status.error.is_none() {
                 status.error = error.map(|error| format!("{queue}: {error}"));
             }
@@ -69,7 +74,47 @@ impl Link {
                 error: error.map(str::to_owned),
             }));
         }
-        status
+        drop(queues);
+        LinkStatus {
+            copied: totals.copied,
+            skipped: totals.skipped,
+            omitted: totals.omitted,
+            warnings: self.warnings(totals),
+            ..status
+        }
+    }
+
+    fn warnings(&self, totals: Totals) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.lost_safeguard());
+        if !self.config.paused && !self.has_looked.load(Ordering::Relaxed) {
+            warnings.push("the source has not been checked yet".to_owned());
+        }
+        if totals.unchecked > 0 {
+            warnings.push(format!(
+                "the source deleted {} queue(s) while the link was paused, stopped or out of \
+                 contact; their last messages may be missing",
+                totals.unchecked
+            ));
+        }
+        if totals.omitted > 0 && totals.skipped > 0 && self.config.copies.is_none() {
+            warnings.push(format!(
+                "{} message(s) were left out because another link had copied them; choose with \
+                 updateLink --copies whether such messages are wanted",
+                totals.omitted
+            ));
+        }
+        let remedy = match (own_consumer_group(&self.config), &*self.unreported.lock()) {
+            (None, _) => "run updateLink, which gives it an ID".to_owned(),
+            (Some(group), Some((_, why))) => {
+                format!("create or allow consumer group {group} there ({why})")
+            }
+            (Some(_), None) => return warnings,
+        };
+        warnings.push(format!(
+            "the source cannot tell this link from others of its name, and may retire a broker \
+             group too early; {remedy}"
+        ));
+        warnings
     }
 }
 
