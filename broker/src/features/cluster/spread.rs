@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use raftmq_proto::absent::{self, Listing};
 use raftmq_proto::body::{ClusterInfo, MessageQueue, TopicConfig, TopicRouteData, perm};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -16,7 +17,7 @@ use raftmq_proto::message::name;
 use raftmq_remoting::{Client, ClientOptions, log_limited};
 use raftmq_store::State;
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::base::names::Names;
 use crate::base::request::Refusal;
@@ -33,6 +34,9 @@ const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Leaves time for a response before a client gives up.
 const ROUTE_WITHIN: Duration = Duration::from_secs(2);
+/// For each step of the check before a topic is created, which a send waits for.
+const CHECK_WITHIN: Duration = Duration::from_secs(1);
+const REGISTERED_POLL: Duration = Duration::from_millis(20);
 
 /// Makes topics in other groups.
 pub(crate) struct TopicPropagation {
@@ -100,6 +104,66 @@ impl TopicPropagation {
     pub(crate) fn with_client(self, options: ClientOptions) -> TopicPropagation {
         let client = Client::new(options);
         TopicPropagation { client, ..self }
+    }
+
+    /// Rejects the auto-creation of a topic unless the result is the same as with all broker groups
+    /// up and the client's route current. A client falls back on the default topic whenever it has
+    /// no route, also because the topic's only group is down.
+    pub(crate) async fn check_creatable(&self, topic: &str) -> Result<(), Refusal> {
+        if !self.has_nameservers || name::group_of(topic).is_some() {
+            return Ok(());
+        }
+        let rejection =
+            |why: &str| Refusal::busy(format!("topic {topic} is not auto-created, because {why}"));
+        // A member that has just started may get a send before it has registered.
+        let began = Instant::now();
+        while self.registered.nameservers().is_empty() && began.elapsed() < CHECK_WITHIN {
+            sleep(REGISTERED_POLL).await;
+        }
+        let (addresses, request) = (self.registered.nameservers(), Listing::request(topic));
+        let outcomes =
+            self.client
+                .invoke_any(&addresses, &request, CHECK_WITHIN, Listing::is_final);
+        let listing = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it));
+        let listing = listing.ok_or_else(|| rejection("no nameserver responds"))?;
+        for (broker, group) in &listing.absent {
+            let matters = group.may_have_topic() || group.cluster == self.names.cluster;
+            if matters && *broker != self.names.broker {
+                return Err(rejection(&absent::explain(broker)));
+            }
+        }
+        let mut groups = listing.route.broker_datas.iter();
+        let Some(other) = groups.find(|it| it.broker_name != self.names.broker) else {
+            return Ok(());
+        };
+        let addresses = Vec::from_iter(other.broker_addrs.values().cloned());
+        match self.is_plain_at(&addresses, topic).await {
+            true => Ok(()),
+            false => Err(rejection(&format!(
+                "broker group {} has it already; refresh the route, or use mqadmin updateTopic",
+                other.broker_name
+            ))),
+        }
+    }
+
+    /// Whether a group's topic may be an auto-created one that has not arrived here yet.
+    async fn is_plain_at(&self, members: &[String], topic: &str) -> bool {
+        let request =
+            RemotingCommand::request(request::GET_TOPIC_CONFIG).with_field("topic", topic);
+        let outcomes = self
+            .client
+            .invoke_any(members, &request, CHECK_WITHIN, |_| true);
+        let mut responses = outcomes.await.into_iter().flat_map(|(_, it)| it);
+        responses.any(|it| match it.code {
+            response::SUCCESS => TopicConfig::from_json(&it.body.to_bytes())
+                .is_ok_and(|config| config.attributes.is_empty() && !config.order),
+            // The route is outdated, or the broker is of a version that has no attributes.
+            code => [
+                response::TOPIC_NOT_EXIST,
+                response::REQUEST_CODE_NOT_SUPPORTED,
+            ]
+            .contains(&code),
+        })
     }
 
     /// Makes the topic in all other groups, in the background, unless it is a retry or dead-letter topic:

@@ -8,12 +8,13 @@ use raftmq_grpc::v2::telemetry_command::Command;
 use raftmq_grpc::v2::*;
 use raftmq_proto::body::{ConsumerConnection, SubscriptionGroupConfig};
 use raftmq_proto::code::request;
+use raftmq_proto::header::SendMessageRequestHeader;
 
 use super::client::{
     code, consumer_settings, mapped_endpoints, message, plain, poll, resource, system,
 };
 use super::nodes::{Cluster, Node, until};
-use crate::calls::command;
+use crate::calls::{command, send_header};
 use crate::support::{silent_port, within};
 
 fn keyed(key: u32) -> Message {
@@ -265,8 +266,22 @@ async fn a_topic_whose_only_group_is_down_is_not_created_elsewhere() {
     let mut cluster = Cluster::start(1, "").await;
     cluster.b[0].create_topic("T", "+message.type=FIFO").await;
     cluster.nameserver.until_listed("T", 1).await;
+    let remoting_send_says = async |node: &Node, text: &str| {
+        let header = SendMessageRequestHeader {
+            default_topic: "TBW102".to_owned(),
+            ..send_header("T", 0)
+        };
+        let send = command(request::SEND_MESSAGE, &[]).with_header(&header);
+        let remark = node.remoting(send.with_body("m")).await.remark;
+        assert!(
+            remark.as_ref().is_some_and(|it| it.contains(text)),
+            "{remark:?}"
+        );
+    };
+    remoting_send_says(&cluster.a, "broker group b has it already").await;
     cluster.b.remove(0).stop().await;
     cluster.nameserver.until_listed("TBW102", 1).await;
+    remoting_send_says(&cluster.a, "broker group b is not registered").await;
     let sent = cluster.a.client("c").await.try_send(vec![keyed(1)]).await;
     assert_eq!(code(&sent.status), Code::InternalServerError);
     assert!(cluster.a.broker.group().store().state.topic("T").is_none());

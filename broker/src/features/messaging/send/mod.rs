@@ -259,6 +259,7 @@ impl SendProcessor {
     /// Returns once the nameservers know the topic, or after a second: the application may start a
     /// consumer next, and Go consumers do not start without a route.
     async fn create_topic(&self, topic: &TopicConfig) -> Result<(), Refusal> {
+        self.spread.check_creatable(&topic.topic_name).await?;
         self.metadata
             .apply(vec![Change::MissingTopic(topic.clone())])
             .await?;
