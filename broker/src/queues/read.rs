@@ -98,6 +98,11 @@ pub(crate) fn copy_of_record(state: &State, physical_offset: u64) -> Result<Byte
     waiting(|| state.copy_of_record(physical_offset))
 }
 
+/// See [`State::copy_of_unit`].
+pub(crate) fn copy_of_unit(state: &State, unit: &Unit) -> Result<Bytes> {
+    waiting(|| state.copy_of_unit(unit))
+}
+
 /// See [`PendingRow::record`].
 pub(crate) fn pending_record(state: &State, row: &PendingRow) -> Result<Bytes> {
     waiting(|| row.record(state))

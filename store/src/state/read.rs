@@ -12,7 +12,7 @@ use raftmq_proto::message::record;
 use crate::cached;
 use crate::entry::{LogId, u32_at, u64_at};
 use crate::error::{Error, Result};
-use crate::log::checked::Records;
+use crate::log::checked::{Records, checksum};
 
 use super::queue::{BLOCK_UNITS, QueueBounds, Unit};
 use super::{Boundary, State, block, rows};
@@ -246,6 +246,22 @@ impl State {
         self.inner
             .log
             .copied(physical_offset, || self.record_at(physical_offset))
+    }
+
+    /// As [`record`](Self::record), but a copy that is itself verified against the unit's checksum.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn copy_of_unit(&self, unit: &Unit) -> Result<Bytes> {
+        let offset = unit.physical_offset;
+        let copy = self.inner.log.copied(offset, || self.record(unit))?;
+        match unit.checksum == 0 || checksum(&copy) == unit.checksum {
+            true => Ok(copy),
+            false => Err(Error::NoRecord {
+                offset,
+                what: "its checksum does not match",
+            }),
+        }
     }
 
     /// When the message at a queue offset was stored, in ms; `None` when there is none.

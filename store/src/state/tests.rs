@@ -214,6 +214,42 @@ fn observer_is_told_what_is_visible() {
 }
 
 /// Boundaries of the search by time, also with equal times and in an empty queue.
+/// Recent records are read without a check, and a copy would give the damage a valid checksum.
+#[test]
+fn a_copy_of_a_damaged_record_is_rejected() {
+    use raftmq_proto::command::{Step, Write};
+    use raftmq_proto::table::{FEATURE_LEVEL, FEATURE_LEVEL_CHECKSUMS, GROUP};
+
+    let disk = MemoryDisk::new();
+    let options = LogOptions {
+        segment_bytes: 1 << 20,
+        prepare_ahead: 0,
+        ..LogOptions::new("/log")
+    };
+    let log = CommitLog::open(Arc::new(disk.clone()), options).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let state = State::open(dir.path(), log.clone(), by_hand()).unwrap();
+    let level = Write::put(GROUP, FEATURE_LEVEL, FEATURE_LEVEL_CHECKSUMS.to_be_bytes());
+    let command = Command {
+        time_ms: 1,
+        ops: vec![Op::Step(Step {
+            records: 0,
+            writes: vec![level],
+        })],
+    };
+    let entries = [
+        append(&log, EntryKind::Data, &command.encode(), &[]),
+        append(&log, EntryKind::Data, &[], &message("A", 0, 0, "t", 0, 1)),
+    ];
+    state.apply(&entries).unwrap();
+    let unit = state.units("A", 0, 0, 1).unwrap()[0];
+    let intact = state.copy_of_unit(&unit).unwrap();
+    let body = intact.windows(4).position(|it| it == b"body").unwrap();
+    let file = std::path::Path::new("/log/00000000000000000000");
+    disk.damage(file, unit.physical_offset + body as u64, b"B");
+    assert!(state.copy_of_unit(&unit).is_err());
+}
+
 #[test]
 fn offset_by_time_has_both_boundaries() {
     let log = CommitLog::memory();

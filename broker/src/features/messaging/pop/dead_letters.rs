@@ -21,7 +21,7 @@ use super::owner::{Owner, failure};
 use crate::base::request::Refusal;
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::messaging::subscriptions::Subscriptions;
-use crate::queues::{self, MessageCopy};
+use crate::queues::MessageCopy;
 
 /// A step takes no further message after this many, or this many bytes.
 const STEP_MESSAGES_MAX: usize = 64;
@@ -113,11 +113,7 @@ impl Owner {
     }
 
     fn copy(&self, queue: i32, offset: u64, topic: &Arc<str>) -> Result<Messages, Refusal> {
-        let position = self.stored().position(queue, offset);
-        let bytes = match position {
-            Some(at) => queues::copy_of_record(self.pops.state(), at).ok(),
-            None => self.stored().read(queue, offset),
-        };
+        let bytes = self.stored().copy(queue, offset);
         dead_letter(bytes, &self.topic, topic, self.pops.addresses.leader())
     }
 }

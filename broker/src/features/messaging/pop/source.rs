@@ -102,6 +102,15 @@ impl<'a> Stored<'a> {
         Some(self.units(queue, offset, 1).ok()?.first()?.physical_offset)
     }
 
+    /// A verified copy of the record at an offset, for a message that is stored again.
+    pub(crate) fn copy(&self, queue: i32, offset: u64) -> Option<Bytes> {
+        match self.units(queue, offset, 1).ok()?.first() {
+            Some(unit) => queues::copy_of_unit(self.state, unit).ok(),
+            // A chunk of the archive is verified when it is loaded.
+            None => self.read(queue, offset),
+        }
+    }
+
     /// The key and record of a message, if it is wanted. `next` are the units after it.
     fn select(
         &self,
