@@ -8,8 +8,8 @@ use raftmq_store::disk::RealDisk;
 use raftmq_store::store::{FENCE, GENERATION, VOTE};
 use raftmq_store::{Error, LogId, Poison, Result, Store, VoteFile};
 
-use super::Lineage;
-use super::rules::{contains, generation_of};
+use super::rules::{contains, generation_of, is_other_log};
+use super::{Lineage, Tail, log_id};
 use crate::pb;
 use crate::vote_keeper::VoteKeeper;
 
@@ -29,11 +29,11 @@ fn file(root: &Path, name: &str) -> VoteFile {
 }
 
 /// The generation of an open store.
-pub(crate) fn lineage(store: &Store, vote: &VoteKeeper) -> Result<Lineage> {
+pub(crate) fn lineage(store: &Store, vote: &Arc<VoteKeeper>) -> Result<Lineage> {
     let standing: Option<pb::Standing> = load(&store.generation)?;
     let logged = store.log.last().or_else(|| store.log.purged());
     let voted = vote.vote().map(|vote| vote.leader_id.term);
-    let lineage = Lineage::new(store.state.clone());
+    let lineage = Lineage::new(store.state.clone(), vote.clone());
     let term = voted.max(logged.map(|id| id.term));
     lineage.load(standing.and_then(|it| it.generation), term);
     Ok(lineage)
@@ -52,31 +52,53 @@ pub(crate) fn lineage_at(root: &Path) -> Lineage {
 
 /// The later generation that has fenced a store.
 #[derive(Debug, Clone)]
-pub struct Fence(pub(super) pb::Generation);
+pub struct Fence {
+    later: pb::Generation,
+    is_other_log: bool,
+}
 
 impl Fence {
-    /// `None` unless the member of this store has learned of a takeover that it has not joined.
+    /// Whether the member of this store has learned of a takeover that it has not joined. Unlike
+    /// opening the store, this creates nothing.
     ///
     /// # Errors
     /// The files cannot be read.
-    pub fn of(root: &Path) -> Result<Option<Fence>> {
-        Fence::read(&file(root, FENCE), lineage_at(root).number())
+    pub fn exists(root: &Path) -> Result<bool> {
+        Ok(Fence::read(&file(root, FENCE), lineage_at(root).number())?.is_some())
     }
 
-    /// The same for a simulated disk.
+    /// `None` unless it [`exists`](Self::exists).
     ///
     /// # Errors
     /// The files cannot be read.
-    #[cfg(feature = "sim")]
     pub fn in_store(store: &Store) -> Result<Option<Fence>> {
-        let own = lineage(store, &VoteKeeper::open(store.vote.clone())?)?;
-        Fence::read(&store.fence, own.number())
+        let own = lineage(store, &Arc::new(VoteKeeper::open(store.vote.clone())?))?;
+        let fence = |later: pb::Generation| {
+            let logged = || Some(Tail::read(store, &[]).ok()?.log_id);
+            let id = || log_id::applied(&store.state).or_else(logged).unwrap_or(0);
+            let last = store.log.last().or_else(|| store.log.purged());
+            Fence {
+                is_other_log: later.log_id != 0 && is_other_log(&later, id(), last),
+                later,
+            }
+        };
+        Ok(Fence::read(&store.fence, own.number())?.map(fence))
     }
 
-    fn read(file: &VoteFile, own: u32) -> Result<Option<Fence>> {
+    fn read(file: &VoteFile, own: u32) -> Result<Option<pb::Generation>> {
         let later: Option<pb::Generation> = load(file)?;
-        let later = later.filter(|it| it.established && it.number > own);
-        Ok(later.map(Fence))
+        Ok(later.filter(|it| it.established && it.number > own))
+    }
+
+    /// The number of the later generation.
+    pub fn generation(&self) -> u32 {
+        self.later.number
+    }
+
+    /// Whether the store has nothing in common with the later generation's log, because its site
+    /// was installed again.
+    pub fn is_other_log(&self) -> bool {
+        self.is_other_log
     }
 
     /// Whether the later generation's log is known to have this entry, or to have replaced it with
@@ -85,7 +107,8 @@ impl Fence {
         let is_older = |first: &pb::LogId| {
             entry.term < first.term && generation_of(entry.term) == generation_of(first.term)
         };
-        contains(&self.0.ends, Some(entry)) || self.0.ends.first().is_some_and(is_older)
+        let ends = &self.later.ends;
+        !self.is_other_log && (contains(ends, Some(entry)) || ends.first().is_some_and(is_older))
     }
 
     /// Gives up the diverged log of a stopped member: its next start seeds it in the later
@@ -103,7 +126,7 @@ impl Fence {
         // Before the record: with it alone, the diverged log would run in the new generation.
         store.want_seed("its log has diverged from the log of the takeover")?;
         let standing = pb::Standing {
-            generation: Some(self.0),
+            generation: Some(self.later),
             ..load(&store.generation)?.unwrap_or_default()
         };
         store.generation.save(&standing.encode_to_vec())?;

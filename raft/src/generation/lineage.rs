@@ -1,13 +1,14 @@
 //! The generation in which a process speaks to other members.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use raftmq_store::State;
 
 use super::rules::generation_of;
 use crate::pb;
+use crate::vote_keeper::VoteKeeper;
 
 /// Invariant: it changes only while no request can reach the Raft core.
 #[derive(Default)]
@@ -15,14 +16,17 @@ pub(crate) struct Lineage {
     /// `None` for a tool, and for a member that has neither a vote nor a log yet.
     own: RwLock<Option<pb::Generation>>,
     state: Option<Arc<State>>,
+    vote: Option<Arc<VoteKeeper>>,
+    log_id: OnceLock<u32>,
     /// This member is about to restart for a takeover.
     pub(crate) is_ending: AtomicBool,
 }
 
 impl Lineage {
-    pub(crate) fn new(state: Arc<State>) -> Lineage {
+    pub(crate) fn new(state: Arc<State>, vote: Arc<VoteKeeper>) -> Lineage {
         Lineage {
             state: Some(state),
+            vote: Some(vote),
             ..Lineage::default()
         }
     }
@@ -55,6 +59,18 @@ impl Lineage {
     /// The random ID of the takeover; 0 if it is unknown.
     pub(crate) fn id(&self) -> u64 {
         self.own.read().as_ref().map_or(0, |own| own.lineage)
+    }
+
+    /// The [ID of the log](super::log_id); 0 until this member has applied an entry of its current
+    /// term. A member that replays a restored log has the ID of the original at first.
+    pub(crate) fn log_id(&self) -> u32 {
+        let applied = || {
+            let (state, vote) = self.state.as_ref().zip(self.vote.as_ref())?;
+            state.applied().filter(|id| id.term == vote.term())?;
+            super::log_id::applied(state)
+        };
+        let id = self.log_id.get().copied().or_else(applied);
+        id.map_or(0, |id| *self.log_id.get_or_init(|| id))
     }
 
     /// Whether this generation is known to have committed an entry.

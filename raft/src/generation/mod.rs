@@ -18,6 +18,7 @@
 
 mod files;
 mod lineage;
+mod log_id;
 mod plan;
 mod rules;
 mod tail;

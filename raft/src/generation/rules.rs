@@ -59,6 +59,12 @@ pub(super) fn needed(
     last.filter(|it| !is_void(it)).or(committed)
 }
 
+/// Whether a log may be another than the one that a generation continues. Its entries then have the
+/// same IDs by coincidence. Only the first entry is the same in any case.
+pub(super) fn is_other_log(later: &pb::Generation, log_id: u32, last: Option<LogId>) -> bool {
+    later.log_id != 0 && later.log_id != log_id && last.is_some_and(|last| last.index > 0)
+}
+
 /// What a member knows about itself.
 #[derive(Clone, Copy)]
 pub(super) struct Own {
@@ -69,6 +75,7 @@ pub(super) struct Own {
     pub(super) is_halted: bool,
     pub(super) last: Option<LogId>,
     pub(super) committed: Option<LogId>,
+    pub(super) log_id: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +99,7 @@ pub(super) fn judge(own: &Own, later: &pb::Generation) -> Verdict {
         true => needed(&later.ends, own.last, own.committed),
         false => own.last,
     };
-    let fits = contains(&later.ends, needed);
+    let fits = contains(&later.ends, needed) && !is_other_log(later, own.log_id, own.last);
     // An interrupted takeover that has committed nothing must never stop a working group.
     let is_called = fits && later.voters.contains(&own.id);
     if !later.established && !is_called {
@@ -117,6 +124,7 @@ mod tests {
             ends: vec![LogId::new(1, 10).into(), LogId::new(3, 20).into()],
             voters: vec![3, 4, 5],
             established,
+            log_id: 9,
         }
     }
 
@@ -128,7 +136,28 @@ mod tests {
             is_halted: false,
             last: Some(LogId::new(term, index)),
             committed: Some(LogId::new(1, 5)),
+            log_id: 9,
         }
+    }
+
+    #[test]
+    fn another_log_is_fenced_although_its_entry_ids_fit() {
+        let verdict = |log_id, index, later: &pb::Generation| {
+            let own = Own {
+                log_id,
+                ..member(4, 1, index)
+            };
+            judge(&own, later)
+        };
+        assert_eq!(verdict(8, 10, &later(true)), Verdict::Fence);
+        assert_eq!(verdict(0, 2, &later(true)), Verdict::Fence);
+        assert_eq!(verdict(8, 10, &later(false)), Verdict::Ignore);
+        assert_eq!(verdict(0, 0, &later(true)), Verdict::Follow);
+        let of_an_earlier_version = pb::Generation {
+            log_id: 0,
+            ..later(true)
+        };
+        assert_eq!(verdict(9, 10, &of_an_earlier_version), Verdict::Follow);
     }
 
     #[test]

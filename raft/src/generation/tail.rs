@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use raftmq_store::{EntryKind, Error, LogId, NewEntry, Result, Store};
 
+use super::log_id;
 use super::rules::contains;
 use crate::encoding::{decode_membership, encode_membership};
 use crate::log_storage::READ_BYTES_MAX;
@@ -20,6 +21,8 @@ pub(super) struct Tail {
     pub(super) ends: Vec<pb::LogId>,
     /// The last one in the log, committed or not.
     pub(super) membership: Option<(LogId, Membership)>,
+    /// See [`log_id`].
+    pub(super) log_id: u32,
 }
 
 fn malformed(error: impl ToString) -> Error {
@@ -37,13 +40,14 @@ impl Tail {
         let marked = store.committed.load()?.filter(|id| Some(*id) <= last);
         let mut ends = state.term_ends();
         ends.extend(applied);
-        let mut membership = state.membership();
+        let (mut membership, mut id) = (state.membership(), log_id::applied(state));
         let mut next = applied.map_or(0, |id| id.index + 1).max(log.first_index());
         while next < log.next_index() {
             for entry in log.read(next, log.next_index(), Some(READ_BYTES_MAX))? {
                 if entry.kind == EntryKind::Membership {
                     membership = Some((entry.id, entry.body().to_vec()));
                 }
+                id = id.or_else(|| log_id::written_by(&entry));
                 ends.pop_if(|end| end.term == entry.id.term);
                 ends.push(entry.id);
                 next = entry.id.index + 1;
@@ -59,6 +63,7 @@ impl Tail {
             committed: applied.max(marked),
             ends: ends[ends.len().saturating_sub(ENDS_MAX)..].to_vec(),
             membership: membership.map(decode).transpose().map_err(malformed)?,
+            log_id: id.unwrap_or(0),
         })
     }
 

@@ -9,7 +9,7 @@ use raftmq_store::{LogId, Result, VoteFile};
 use tokio::time::{Instant, timeout};
 
 use super::rules::{self, FOUNDER_MAX, Own, ROUND_MAX, Verdict, judge};
-use super::{EXCHANGE_PERIOD, Generations, State, Tail, floor};
+use super::{EXCHANGE_PERIOD, Generations, State, Tail, floor, log_id};
 use crate::pb;
 use crate::vote_keeper::spent_vote;
 
@@ -119,6 +119,10 @@ impl Generations {
             is_halted: state.standing.halts,
             last: self.last(),
             committed,
+            log_id: match &state.tail {
+                Some(tail) => tail.log_id,
+                None => log_id::applied(&self.store.state).unwrap_or(0),
+            },
         }
     }
 
@@ -208,6 +212,7 @@ impl Generations {
             ends: tail.ends.clone(),
             voters: order.voters,
             established: false,
+            log_id: tail.log_id,
         });
         state.standing.founds = true;
         self.save(&mut state).await?;

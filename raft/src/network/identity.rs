@@ -128,6 +128,7 @@ impl Identity {
             lineage: self.lineage.id(),
             any_generation: self.lineage.is_open(),
             region: self.region.clone(),
+            log_id: self.lineage.log_id(),
         }
     }
 
@@ -141,12 +142,25 @@ impl Identity {
         }
     }
 
-    /// Rejects a request from another generation.
+    /// Rejects a request from another generation, or from another log with the same first entry.
+    /// Records of takeovers pass without this check, so that they fence such a member.
     pub(crate) fn require_generation(&self, hello: &pb::Hello) -> Result<(), Status> {
-        match self.lineage.admits(hello) {
-            true => Ok(()),
-            false => Err(self.reject_generation(hello, Instant::now())),
+        if !self.lineage.admits(hello) {
+            return Err(self.reject_generation(hello, Instant::now()));
         }
+        if hello.log_id == 0 || [0, hello.log_id].contains(&self.lineage.log_id()) {
+            return Ok(());
+        }
+        let complaint = format!(
+            "the logs of member {} and of member {} have different IDs: one of them belongs to a \
+             group that was installed again with empty stores. If a standby has the original log, \
+             stop the new members and take over with the standby",
+            hello.from, self.id
+        );
+        if self.should_log(&complaint) {
+            tracing::error!(group = %self.group, member = self.id, "rejected: {complaint}");
+        }
+        Err(Status::failed_precondition(complaint))
     }
 
     fn reject_generation(&self, hello: &pb::Hello, now: Instant) -> Status {

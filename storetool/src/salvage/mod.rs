@@ -1,23 +1,22 @@
 //! `storetool salvage`: recovers what a fenced member has stored after the fork of a takeover.
 
 mod archived;
+mod changes;
 mod gaps;
 mod merge;
 mod primary;
 mod sort;
 mod tail;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use raftmq_archive::{Bucket, rows};
 use raftmq_broker::options::store_options;
 use raftmq_proto::archive::Settings;
-use raftmq_proto::command::{self, Op};
 use raftmq_proto::message::properties::UNIQ_KEY;
 use raftmq_proto::message::record::RecordRef;
-use raftmq_proto::table;
 use raftmq_raft::Fence;
 use raftmq_store::Store;
 use serde_json::json;
@@ -25,6 +24,7 @@ use serde_json::json;
 use crate::output::Output;
 use crate::{conf_arg, path, read_conf};
 use archived::Archive;
+use changes::Changes;
 use primary::Primary;
 use sort::{Fate, Outcomes, are_copies, real_topic};
 
@@ -42,22 +42,39 @@ pub(crate) fn command() -> Command {
             nameservers
                 .value_name("ADDRESSES")
                 .help("Nameservers of the new primary [default: namesrvAddr]"),
-            flag("skip-damaged").help("Skip archived messages that cannot be read"),
+            flag("skip-damaged")
+                .help("Give up messages that are corrupt, trimmed or not in the archive"),
             flag("rejoin").help("Then discard this log: the next start seeds the member again"),
         ])
 }
 
 pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
+    let acts = given.get_flag("send") || given.get_flag("rejoin");
+    // Without its source, a closed pipe does not pass for success.
+    salvage(given, out).map_err(|error| match acts {
+        true => anyhow::anyhow!("{error:#}"),
+        false => error,
+    })
+}
+
+fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     let conf = read_conf(&path(given, "conf"))?;
     let options = store_options(&conf.group, &conf.node);
-    let fence = Fence::of(&options.root)?.with_context(|| {
-        format!(
-            "{} is not fenced. Start its member once where it can reach the region that has taken \
-             over: it either rejoins automatically or logs that it is fenced",
-            options.root.display()
-        )
-    })?;
+    let not_fenced = format!(
+        "{} is not fenced. Start its member once where it can reach the region that has taken \
+         over: it either rejoins automatically or logs that it is fenced",
+        options.root.display()
+    );
+    anyhow::ensure!(Fence::exists(&options.root)?, not_fenced);
     let store = Store::open(options)?;
+    let fence = Fence::in_store(&store)?.context(not_fenced)?;
+    if fence.is_other_log() {
+        crate::warn([
+            "this member was installed again with an empty store, so the new primary \
+             lacks its whole log. Before it rejoins, add that region's members to its dLegerPeers"
+                .to_owned(),
+        ]);
+    }
     let (log, has) = (&store.log, |id| fence.has(id));
     let (sends, skips) = (given.get_flag("send"), given.get_flag("skip-damaged"));
     let from = given.get_one::<u64>("from").copied().unwrap_or(0);
@@ -68,15 +85,16 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     let primary = (sends || settings.is_some()).then(|| {
         let nameservers = given.get_one::<String>("namesrv").cloned();
         let nameservers = nameservers.unwrap_or_else(|| conf.node.nameservers.addresses.join(";"));
-        Primary::connect(&nameservers, &conf.group.broker_name)
-            .context("cannot reach the new primary; specify its nameservers with -n")
+        let primary = Primary::connect(&nameservers, &conf.group.broker_name)
+            .context("cannot reach the new primary; specify its nameservers with -n")?;
+        primary.require_generation(fence.generation())?;
+        anyhow::Ok(primary)
     });
     let primary = primary.transpose()?;
     let last = log.last().unwrap_or_default();
-    let archive = settings.zip(primary.as_ref()).map(|(settings, primary)| {
-        primary.require_later_than(last.term)?;
-        Archive::open(&store, bucket, settings, primary)
-    });
+    let archive = settings.zip(primary.as_ref());
+    let archive =
+        archive.map(|(settings, primary)| Archive::open(&store, bucket, settings, primary));
     let archive = archive.transpose()?;
     let unreadable = archive.as_ref().map(|it| it.verify(from)).transpose()?;
     let unreadable = unreadable.unwrap_or_default();
@@ -96,10 +114,14 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         )]);
         gaps = gaps::report(&store.state, archive.as_ref())?;
     }
-    let (mut outcomes, mut changes) = (Outcomes::new(trimmed), BTreeSet::new());
+    let (mut outcomes, mut changes) = (Outcomes::new(trimmed), Changes::default());
+    let mut topics = BTreeSet::new();
     let damaged = tail::read(log, has, |ops, records| {
         outcomes.read(ops, records);
-        changes.extend(ops.iter().flat_map(lost_changes));
+        for op in ops {
+            changes.read(op);
+        }
+        topics.extend(records.iter().map(|it| real_topic(*it).to_owned()));
         Ok(())
     })?;
     if damaged > 0 {
@@ -108,12 +130,32 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
              that this member never acknowledged. Compare with the other members of this region"
         )]);
     }
-    let (mut messages, mut open) = (0_u64, 0_u64);
+    if outcomes.lost_recalls > 0 {
+        changes.note(format!(
+            "{} delayed message(s) from before the fork were recalled or dropped",
+            outcomes.lost_recalls
+        ));
+    }
     let sender = primary.as_ref().filter(|_| sends);
+    if let Some(sender) = sender {
+        anyhow::ensure!(
+            skips || (damaged == 0 && gaps.is_empty()),
+            "nothing was sent, because this store may lack messages: it has {damaged} corrupt \
+             entries and {} trimmed range(s) of offsets. Use another member of this region, or \
+             send the rest with --skip-damaged",
+            gaps.len()
+        );
+        require_topics(sender, changes.configured.intersection(&topics))?;
+    }
+    let (mut messages, mut open, mut not_sent) = (0_u64, 0_u64, BTreeMap::new());
     let mut salvage = |record: RecordRef<'_>, is_copy| {
         let (at, fate) = (record.physical_offset(), outcomes.fate(record, is_copy));
         match (fate, sender) {
-            _ if at < from || fate == Fate::Skip => return Ok(()),
+            _ if at < from => return Ok(()),
+            (Fate::Skip(why), _) => {
+                *not_sent.entry(why.names()).or_insert(0_u64) += 1;
+                return Ok(());
+            }
             (Fate::Resend, Some(sender)) => sender.send(record).with_context(|| {
                 format!("{messages} messages were sent; continue with --from {at}")
             })?,
@@ -124,7 +166,7 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         } else {
             &mut messages
         } += 1;
-        list(record, fate, out)
+        list(record, fate, out).with_context(|| format!("continue with --from {}", at + 1))
     };
     if let Some(archive) = &archive {
         // The archive has no pending messages, so a delivered one stands in for its original.
@@ -134,7 +176,10 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         let mut records = records.iter().copied().zip(are_copies(ops));
         records.try_for_each(|(record, is_copy)| salvage(record, is_copy))
     })?;
-    for change in &changes {
+    for ((_, what), count) in &not_sent {
+        out.text(format!("not to be sent: {count} record(s): {what}"))?;
+    }
+    for change in &changes.lines {
         out.text(format!("not salvaged, repeat it: {change}"))?;
     }
     let verb = if sends { "sent" } else { "found" };
@@ -143,14 +188,22 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     ))?;
     let rejoins = given.get_flag("rejoin");
     if rejoins {
+        if !sends {
+            out.text(format!(
+                "discarding this member's copy of {messages} message(s)"
+            ))?;
+        }
         fence.rejoin(&store)?;
         out.text("the next start of this member replaces its log with that of the takeover")?;
     }
     store.close()?;
+    let not_sent = not_sent.iter().map(|((name, _), count)| (*name, *count));
+    let not_sent: BTreeMap<_, _> = not_sent.collect();
     out.value(&json!({
         "messages": messages, "sent": sends, "openTransactions": open,
-        "lostChanges": changes, "term": last.term, "index": last.index, "rejoins": rejoins,
+        "lostChanges": changes.lines, "term": last.term, "index": last.index, "rejoins": rejoins,
         "damagedEntries": damaged, "unreadableMessages": skipped, "trimmedOffsets": gaps,
+        "notSent": not_sent,
     }))?;
     out.flush()
 }
@@ -175,22 +228,19 @@ fn usable_archive(store: &Store, bucket: &Bucket, skips: bool) -> anyhow::Result
     Ok(None)
 }
 
-/// Changes by operators. A lost revocation would go unnoticed.
-fn lost_changes(op: &Op) -> Vec<String> {
-    let of_table = |write: &command::Write| match u16::try_from(write.table).ok()? {
-        table::USERS | table::ACCOUNTS => Some("users were changed or deleted".to_owned()),
-        table::POLICIES => Some("policies were changed or deleted".to_owned()),
-        table::LINKS => Some("topic links were changed or deleted".to_owned()),
-        _ => None,
-    };
-    match op {
-        Op::Step(step) => step.writes.iter().filter_map(of_table).collect(),
-        Op::PutTopic(_) | Op::DeleteTopic(_) => vec!["topics were changed or deleted".to_owned()],
-        Op::PutGroup(_) | Op::DeleteGroup(_) => {
-            vec!["consumer groups were changed or deleted".to_owned()]
-        }
-        _ => Vec::new(),
+/// Fails if a send would auto-create a topic without its attributes, such as its order.
+fn require_topics<'a>(
+    primary: &Primary,
+    topics: impl Iterator<Item = &'a String>,
+) -> anyhow::Result<()> {
+    for topic in topics {
+        anyhow::ensure!(
+            !primary.offsets(topic)?.is_empty(),
+            "topic {topic} got attributes after the fork, and the new primary does not have it. \
+             Nothing was sent: create it there with mqadmin updateTopic first"
+        );
     }
+    Ok(())
 }
 
 fn list(record: RecordRef<'_>, fate: Fate, out: &mut Output) -> anyhow::Result<()> {

@@ -65,13 +65,13 @@ impl Primary {
         self.runtime.block_on(request)
     }
 
-    /// Fails unless it leads a later generation than that of `term`. A leader of the old site has
-    /// every record, so a comparison with it would find nothing to salvage.
-    pub(super) fn require_later_than(&self, term: u64) -> anyhow::Result<()> {
+    /// Fails unless it leads this generation or a later one. Messages that are sent to a leader of
+    /// the old site are discarded with its log, and a comparison with it finds nothing to salvage.
+    pub(super) fn require_generation(&self, generation: u32) -> anyhow::Result<()> {
         let info = self.wait(self.admin.broker_runtime(&self.leader))?;
         let theirs = info.table.get("raftTerm").and_then(|it| it.parse().ok());
         anyhow::ensure!(
-            theirs.is_some_and(|theirs| generation_of(theirs) > generation_of(term)),
+            theirs.is_some_and(|theirs| generation_of(theirs) >= generation),
             "the leader {} is not in the region that has taken over; specify that region's \
              nameservers with -n",
             self.leader

@@ -1,9 +1,9 @@
 //! Which records after a fork are messages that the new log lacks. Pure.
 //!
-//! The broker's own copies are not: the new side delivers a timer, checks a transaction and
-//! redelivers a failed message by itself. The outcome of a pending message is in later entries, so
-//! the suffix is read twice. A copy whose source may have been trimmed after the fork stands in for
-//! it, as nothing else is left of that message.
+//! The broker's own copies are not: the new side delivers a timer and redelivers a failed message by
+//! itself. A transaction commit is, because its producer may never be asked again. The outcome of a
+//! pending message is in later entries, so the suffix is read twice. A copy whose source may have
+//! been trimmed after the fork stands in for it, as nothing else is left of that message.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -20,7 +20,36 @@ pub(super) enum Fate {
     Resend,
     /// The half message of a transaction that has not ended. Only its producer knows the outcome.
     Open,
-    Skip,
+    /// Not sent, for this reason.
+    Skip(Skipped),
+}
+
+/// Why a record is not sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Skipped {
+    /// Recalled, rolled back, or replaced by its commit.
+    Ended,
+    /// A delivery or relocation of a pending message, which is in the new log or is sent itself.
+    Copy,
+    /// A retry or dead letter. The group's offset is from before the fork too.
+    Failed,
+    /// So is the cursor of the link that has copied it.
+    Linked,
+}
+
+impl Skipped {
+    /// Its name in JSON, and its description.
+    pub(super) fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Skipped::Ended => ("ended", "recalled, or half messages of ended transactions"),
+            Skipped::Copy => ("copies", "the broker's copies of pending messages"),
+            Skipped::Failed => (
+                "failed",
+                "retries and dead letters; the originals are redelivered",
+            ),
+            Skipped::Linked => ("linked", "copies by topic links, which copy them again"),
+        }
+    }
 }
 
 /// Topic, unique key and body CRC, which a copy shares with its original.
@@ -40,6 +69,8 @@ pub(super) struct Outcomes {
     heirs: HashSet<u64>,
     /// The trimmed positions that may be after the fork.
     trimmed: Range<u64>,
+    /// Recalls of delayed messages from before the fork, which the new side still delivers.
+    pub(super) lost_recalls: u64,
 }
 
 /// The topic to which the producer has sent it.
@@ -67,6 +98,10 @@ fn is_half(record: RecordRef<'_>) -> bool {
     record.topic() == name::TRANS_HALF_TOPIC
 }
 
+fn is_commit(record: RecordRef<'_>) -> bool {
+    !is_half(record) && record.topic() != name::TRANS_CHECK_MAX_TIME_TOPIC
+}
+
 fn identity(record: RecordRef<'_>) -> Identity {
     let key = record.property(properties::UNIQ_KEY).unwrap_or_default();
     (
@@ -86,6 +121,10 @@ fn is_given_up(write: &Write) -> bool {
     write.table == u32::from(table::GIVEN_UP)
 }
 
+fn is_timer(write: &Write) -> bool {
+    write.table == u32::from(table::TIMERS)
+}
+
 fn steps(ops: &[Op]) -> impl Iterator<Item = &Step> {
     ops.iter().filter_map(|op| match op {
         Op::Step(step) => Some(step),
@@ -95,13 +134,14 @@ fn steps(ops: &[Op]) -> impl Iterator<Item = &Step> {
 
 /// For each of an entry's records, whether it is a copy of a pending message. Steps own the first.
 pub(super) fn are_copies(ops: &[Op]) -> impl Iterator<Item = bool> {
-    copies_of(ops, |_| true)
+    copies_of(ops, |_, _| true)
 }
 
-/// The same for the pending messages at certain positions.
-fn copies_of(ops: &[Op], is_source: impl Fn(u64) -> bool) -> impl Iterator<Item = bool> {
+/// The same for certain pending messages, given the deletion of their row and their position.
+fn copies_of(ops: &[Op], is_source: impl Fn(&Write, u64) -> bool) -> impl Iterator<Item = bool> {
     let of_step = move |step: &Step| {
-        let is_copy = step.writes.iter().filter_map(ended).any(&is_source);
+        let mut writes = step.writes.iter();
+        let is_copy = writes.any(|write| ended(write).is_some_and(|at| is_source(write, at)));
         std::iter::repeat_n(is_copy, step.records as usize)
     };
     steps(ops).flat_map(of_step).chain(std::iter::repeat(false))
@@ -118,9 +158,11 @@ impl Outcomes {
     /// The first pass, entry by entry.
     pub(super) fn read(&mut self, ops: &[Op], records: &[RecordRef<'_>]) {
         let trimmed = self.trimmed.clone();
-        let orphans = copies_of(ops, |source| trimmed.contains(&source));
+        let orphans = copies_of(ops, |_, source| trimmed.contains(&source));
+        let of_halves = copies_of(ops, |write, _| !is_timer(write));
         let records = records.iter().copied().zip(are_copies(ops));
-        for ((record, is_copy), is_orphan) in records.zip(orphans) {
+        for ((record, is_copy), (is_orphan, is_of_half)) in records.zip(orphans.zip(of_halves)) {
+            let inherits = is_orphan || (is_of_half && is_commit(record));
             let at = record.physical_offset();
             let original = match is_copy {
                 true => self.take(&identity(record)),
@@ -130,7 +172,7 @@ impl Outcomes {
                 self.heirs.insert(at);
                 (at, is_half(record))
             };
-            let Some((mut original, was_half)) = original.or_else(|| is_orphan.then(heir)) else {
+            let Some((mut original, was_half)) = original.or_else(|| inherits.then(heir)) else {
                 continue;
             };
             if was_half && !is_half(record) {
@@ -147,9 +189,10 @@ impl Outcomes {
             step.records == 0 && !step.writes.iter().any(gives_up)
         };
         let writes = steps(ops).filter(is_cancel).flat_map(|step| &step.writes);
-        for position in writes.filter_map(ended) {
+        for (write, position) in writes.filter_map(|write| Some((write, ended(write)?))) {
             let identity = self.by_position.get(&position).cloned();
             let original = identity.and_then(|identity| self.take(&identity));
+            self.lost_recalls += u64::from(original.is_none() && is_timer(write));
             self.void.extend(original.map(|(original, _)| original));
         }
     }
@@ -173,13 +216,19 @@ impl Outcomes {
     /// The second pass.
     pub(super) fn fate(&self, record: RecordRef<'_>, is_copy: bool) -> Fate {
         let at = record.physical_offset();
-        let is_derived = is_internal(real_topic(record))
-            // The link's cursor is from before the fork too.
-            || record.property(properties::LINK_SOURCE).is_some();
-        match is_derived || self.void.contains(&at) || (is_copy && !self.heirs.contains(&at)) {
-            true => Fate::Skip,
-            false if is_half(record) => Fate::Open,
-            false => Fate::Resend,
+        let is_heir = self.heirs.contains(&at);
+        if self.void.contains(&at) {
+            Fate::Skip(Skipped::Ended)
+        } else if is_copy && !is_heir {
+            Fate::Skip(Skipped::Copy)
+        } else if record.property(properties::LINK_SOURCE).is_some() {
+            Fate::Skip(Skipped::Linked)
+        } else if is_half(record) || record.topic() == name::TRANS_CHECK_MAX_TIME_TOPIC {
+            Fate::Open
+        } else if is_internal(real_topic(record)) {
+            Fate::Skip(Skipped::Failed)
+        } else {
+            Fate::Resend
         }
     }
 }
@@ -190,6 +239,9 @@ mod tests {
     use raftmq_proto::message::record::{self, NewRecord};
 
     use super::*;
+
+    const COPY: Fate = Fate::Skip(Skipped::Copy);
+    const ENDED: Fate = Fate::Skip(Skipped::Ended);
 
     /// An entry with one record at a position, or none; and the rows that it deletes.
     type Entry<'a> = (Option<(u64, &'a str, &'a str)>, &'a [(u16, u64)]);
@@ -243,8 +295,8 @@ mod tests {
             (None, &[(table::TIMERS, 500)]),
             (Some((600, "%DLQ%g", "dead")), &[]),
         ]);
-        let (skip, resend) = (Fate::Skip, Fate::Resend);
-        assert_eq!(timers, [skip, resend, skip, skip, skip, skip]);
+        let failed = Fate::Skip(Skipped::Failed);
+        assert_eq!(timers, [COPY, Fate::Resend, COPY, ENDED, COPY, failed]);
     }
 
     #[test]
@@ -258,8 +310,8 @@ mod tests {
             (None, &[(table::TIMERS, 400)]),
             (Some((500, half, "open")), &[(table::TRANSACTIONS, 40)]),
         ]);
-        let (skip, resend) = (Fate::Skip, Fate::Resend);
-        assert_eq!(copies, [resend, resend, skip, skip, Fate::Open]);
+        let resend = Fate::Resend;
+        assert_eq!(copies, [resend, resend, COPY, ENDED, Fate::Open]);
     }
 
     #[test]
@@ -273,7 +325,21 @@ mod tests {
             (None, &[(rows, 400)]),
             (Some((500, half, "open")), &[]),
         ]);
-        let skip = Fate::Skip;
-        assert_eq!(transactions, [skip, skip, Fate::Resend, skip, Fate::Open]);
+        let resend = Fate::Resend;
+        assert_eq!(transactions, [resend, ENDED, resend, ENDED, Fate::Open]);
+    }
+
+    #[test]
+    fn a_transaction_from_before_the_fork_is_sent_only_by_its_commit() {
+        let (half, given_up) = (name::TRANS_HALF_TOPIC, name::TRANS_CHECK_MAX_TIME_TOPIC);
+        let (rows, timer) = (table::TRANSACTIONS, name::TIMER_TOPIC);
+        let transactions = fates(&[
+            (Some((100, half, "relocated")), &[(rows, 1)]),
+            (Some((200, given_up, "late")), &[(rows, 2)]),
+            (Some((300, "t", "late")), &[(table::GIVEN_UP, 2)]),
+            (Some((400, timer, "delayed")), &[(rows, 3)]),
+            (Some((500, "t", "delayed")), &[(table::TIMERS, 400)]),
+        ]);
+        assert_eq!(transactions, [COPY, COPY, Fate::Resend, Fate::Resend, COPY]);
     }
 }

@@ -150,7 +150,8 @@ pub(super) fn after_a_trim() -> Result<()> {
     let all = lost(0..0);
     let (positions, _) = listed(conf, &format!("salvage --from {}", all[75]))?;
     ensure!(positions == all[75..], "{positions:?}");
-    let (positions, summary) = listed(conf, "salvage --send")?;
+    require_rejected(conf, &["nothing was sent", "trimmed range(s)"])?;
+    let (positions, summary) = listed(conf, "salvage --send --skip-damaged")?;
     ensure!(positions == all, "{positions:?} instead of {all:?}");
     let gaps = summary["trimmedOffsets"].as_array().context("no gaps")?;
     let has_gap = |topic: &str| gaps.iter().any(|gap| gap["topic"] == topic);
