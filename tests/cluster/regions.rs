@@ -1,5 +1,7 @@
 //! A standby region at a distance. `tests/compat` runs the runbook.
 
+mod histories;
+
 use std::process::Command;
 use std::time::Duration;
 

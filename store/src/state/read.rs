@@ -31,6 +31,13 @@ impl State {
         tables.meta.term_ends.iter().map(|term| term.last).collect()
     }
 
+    /// Position after the last entry of one of these terms.
+    pub fn term_end_position(&self, term: u64) -> Option<u64> {
+        let tables = self.tables();
+        let mut ends = tables.meta.term_ends.iter();
+        ends.find(|it| it.last.term == term).map(|it| it.end)
+    }
+
     /// Position after the last applied entry: the end of what may be read.
     pub fn applied_position(&self) -> u64 {
         self.inner.applied_end.load(Ordering::Acquire)

@@ -6,13 +6,14 @@ pub(crate) const SAVE_WITHIN: Duration = Duration::from_secs(1);
 mod broadcast;
 mod cursors;
 mod delete;
+mod forks;
 mod marks;
 mod pass_on;
 pub(crate) mod pending_offsets;
 mod pulled;
 mod reset;
 mod reset_state;
-mod takeover;
+mod strangers;
 mod usage;
 
 use std::collections::BTreeSet;
@@ -38,14 +39,18 @@ use crate::base::runtime::spawn;
 use crate::base::time::next_tick;
 use crate::queues;
 pub(crate) use cursors::rows_with_prefix;
-pub(crate) use marks::{mark_progress, mark_rewind};
+pub(crate) use marks::{add_client_id, client_id, mark_progress, mark_rewind};
 use pending_offsets::{OffsetKey, PendingOffsets, Saved};
 use pulled::Pulled;
 use reset_state::Resets;
+use strangers::Strangers;
+pub(crate) use strangers::{Admission, Consumer};
 use usage::OffsetQuota;
 
 /// Marks a commit that may move its group back: see [`Offsets::is_rewind`].
 const REWINDS_FIELD: &str = "raftmqRewinds";
+/// Marks a commit that has no effect: see [`Offsets::is_foreign_commit`].
+const FOREIGN_FIELD: &str = "raftmqForeign";
 
 /// A saved offset waits at most this long for its batch.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
@@ -82,6 +87,7 @@ pub(crate) struct Offsets {
     settled: watch::Sender<()>,
     pulled: Mutex<Pulled>,
     resets: Resets,
+    strangers: Strangers,
     recent_bytes: u64,
     broker_name: String,
     /// Whether clients are told to pull from followers too.
@@ -109,6 +115,7 @@ impl Offsets {
             settled: watch::Sender::default(),
             pulled: Mutex::default(),
             resets: Resets::default(),
+            strangers: Strangers::default(),
             recent_bytes,
             broker_name,
             follower_reads,
@@ -284,7 +291,8 @@ impl Offsets {
             return Ok(RemotingCommand::success());
         }
         let answer = self.update(request)?;
-        if self.is_overruled(&key, header.commit_offset) {
+        let is_foreign = request.ext_fields.get(FOREIGN_FIELD).is_some();
+        if is_foreign || self.is_overruled(&key, header.commit_offset) {
             return Ok(answer);
         }
         let applied = self
@@ -352,6 +360,9 @@ impl Offsets {
     /// Answers `UPDATE_CONSUMER_OFFSET` (15).
     pub(crate) fn update(&self, request: &RemotingCommand) -> Outcome {
         let header: UpdateConsumerOffsetRequestHeader = header(request)?;
+        if request.ext_fields.get(FOREIGN_FIELD).is_some() {
+            return Ok(RemotingCommand::success());
+        }
         self.check(&header)?;
         self.commit(
             &header.consumer_group,
@@ -484,6 +495,7 @@ impl Offsets {
             if !self.group.role().borrow().serving {
                 self.leave_to_next_leader();
                 *self.pulled.lock() = Pulled::default();
+                self.strangers.forget_forks();
                 continue;
             }
             self.save_all().await;

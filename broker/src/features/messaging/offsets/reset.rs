@@ -513,7 +513,7 @@ impl Offsets {
 }
 
 impl LeaderService for Offsets {
-    fn run(self: Arc<Self>, _leadership: Leadership) -> BoxFuture<'static, ()> {
+    fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let _forgotten_at_the_end = Leading(Arc::clone(&self));
             self.forget_earlier_leadership().await;
@@ -523,7 +523,7 @@ impl LeaderService for Offsets {
                     tokio::time::sleep(SWEEP_PERIOD).await;
                 }
             };
-            tokio::join!(sweep, self.reset_after_takeover());
+            tokio::join!(sweep, self.record_visits(leadership.term()));
         })
     }
 }

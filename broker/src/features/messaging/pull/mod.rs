@@ -17,6 +17,7 @@ mod long_polling;
 mod next_broker;
 mod offsets;
 pub(crate) mod read;
+mod strangers;
 #[cfg(test)]
 pub(crate) mod tests;
 mod throttle;
@@ -43,7 +44,7 @@ use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::bounds::check_no_lite_topic;
-use crate::features::messaging::offsets::Offsets;
+use crate::features::messaging::offsets::{Offsets, add_client_id};
 use crate::features::messaging::quota::Turn;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::queues::{self, History, Readers};
@@ -236,7 +237,7 @@ impl PullProcessor {
             Arc::from(header.consumer_group.as_str()),
             Arc::from(header.topic.as_str()),
         );
-        let pull = Pull {
+        let mut pull = Pull {
             pending,
             header,
             allowed,
@@ -255,6 +256,13 @@ impl PullProcessor {
                 .is_reset_by_leader(&pull.group, &pull.topic, pull.header.queue_id)
         {
             return Some(pull.pending);
+        }
+        if self.offsets.has_forks() {
+            add_client_id(&self.clients, &mut pull.pending);
+            if may_return && !self.is_settled(&pull) {
+                return Some(pull.pending);
+            }
+            pull = self.admit(pull)?;
         }
         if let Err(refusal) = self.save_offset(&pull) {
             pull.pending.refuse(refusal);
@@ -387,8 +395,11 @@ impl PullProcessor {
     }
 
     /// Writes the group's subscription into a pull that is about to be forwarded: the leader may not have had a heartbeat of the
-    /// client yet.
+    /// client yet. After a takeover or a restore it also needs the client's ID.
     pub(crate) fn add_subscription(&self, pending: &mut PendingRequest) {
+        if self.offsets.has_forks() {
+            add_client_id(&self.clients, pending);
+        }
         let Ok(mut header) = pending.header::<PullMessageRequestHeader>() else {
             return;
         };

@@ -39,6 +39,8 @@ impl PullProcessor {
             pull.pending.arrived(),
         );
         if pull_sys_flag::has_commit_offset(header.sys_flag)
+            && !(self.offsets.has_forks()
+                && (self.offsets).is_foreign_commit(pull.consumer(), header.commit_offset))
             && let Err(refusal) = self.offsets.save(
                 &header.consumer_group,
                 &header.topic,

@@ -1,0 +1,87 @@
+//! Where this log has left another history: at a takeover or a restore.
+//!
+//! Every member finds a recent fork in its applied terms, so no request precedes its discovery. The
+//! leader also records it, because a trim removes those terms.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_raft::generation_of;
+use raftmq_store::{LogId, State};
+
+/// Key: the last term before a fork. Value: the fork's position as a big-endian `u64`, then the
+/// time in ms at which it was recorded.
+const NAMESPACE: &str = "raftmq.forks";
+/// A fork counts for at least this long, and for as long as it is in the log.
+const KEPT_MS: i64 = 3 * 24 * 3600 * 1000;
+
+/// The last terms before the forks among these terms, which are given by their last entries.
+///
+/// An elected leader begins its term with a blank entry. Only a restore and a takeover begin one
+/// with a membership, and only the latest `membership` is known.
+fn forked_terms(ends: &[LogId], membership: Option<LogId>) -> impl Iterator<Item = u64> {
+    let pairs = ends.iter().zip(ends.iter().skip(1));
+    let forks = pairs.filter(move |(last, next)| {
+        generation_of(last.term) != generation_of(next.term)
+            || membership == Some(LogId::new(next.term, last.index + 1))
+    });
+    forks.map(|(last, _)| last.term)
+}
+
+/// The position of each fork by its key, and when it was recorded.
+fn all(state: &State) -> BTreeMap<Arc<str>, (u64, Option<i64>)> {
+    let mut ends = state.term_ends();
+    ends.extend(state.applied());
+    let found = forked_terms(&ends, state.membership().map(|(id, _)| id)).filter_map(|term| {
+        let position = state.term_end_position(term)?;
+        Some((Arc::from(term.to_string()), (position, None)))
+    });
+    let decode = |(key, value): (Arc<str>, Arc<[u8]>)| {
+        let (position, time) = value.split_first_chunk()?;
+        let time = i64::from_be_bytes(*time.first_chunk()?);
+        Some((key, (u64::from_be_bytes(*position), Some(time))))
+    };
+    let mut forks: BTreeMap<_, _> = found.collect();
+    forks.extend(state.kv_of(NAMESPACE).into_iter().filter_map(decode));
+    forks
+}
+
+/// The positions of the forks that still count.
+pub(super) fn positions(state: &State) -> Vec<u64> {
+    all(state).into_values().map(|(at, _)| at).collect()
+}
+
+/// The operations that record new forks, and forget those that no longer count.
+pub(super) fn changes(state: &State, now_ms: i64) -> Vec<Op> {
+    let change = |(key, (position, recorded)): (Arc<str>, (u64, Option<i64>))| {
+        let (namespace, key) = (NAMESPACE.to_owned(), key.to_string());
+        match recorded {
+            None => Some(Op::PutKv(PutKv {
+                namespace,
+                key,
+                value: [position.to_be_bytes(), now_ms.to_be_bytes()].concat(),
+            })),
+            Some(time) if position < state.log_start() && now_ms.saturating_sub(time) > KEPT_MS => {
+                Some(Op::DeleteKv(DeleteKv { namespace, key }))
+            }
+            Some(_) => None,
+        }
+    };
+    all(state).into_iter().filter_map(change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elections_and_membership_changes_are_no_forks() {
+        let ends = [(0, 0), (1, 10), (2, 20), (1 << 32, 21), ((1 << 32) + 1, 30)];
+        let ends = ends.map(|(term, index)| LogId::new(term, index));
+        let forks =
+            |term, index| Vec::from_iter(forked_terms(&ends, Some(LogId::new(term, index))));
+        assert_eq!([forks(0, 0), forks(2, 12)], [[2], [2]]);
+        assert_eq!(forks(2, 11), [1, 2]);
+    }
+}

@@ -1,0 +1,369 @@
+//! Keeps consumers that come from another history from skipping messages of this one.
+//!
+//! After a [fork](super::forks), the queue offsets of the other history are assigned again, and a
+//! request does not say in which history its offset was reached. So each consumer is a *stranger*
+//! to a queue until it has pulled at an offset that is safe in every history: up to its consumer
+//! group's offset or, if the group has none, up to the fork.
+//!
+//! Invariant: a stranger's pull beyond that offset is redirected, and its commit has no effect.
+//!
+//! A [`Visit`] records that a consumer has come. It is replicated, so that a failover redirects no
+//! consumer again. Losing one only repeats messages.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
+
+use super::reset::DELETES_PER_ENTRY;
+use super::{Offsets, forks};
+use crate::base::request::{Outcome, Refusal, wire};
+use crate::queues;
+
+/// Key: see [`Consumer::key`]. Value: a [`Visit`].
+const NAMESPACE: &str = "raftmq.visits";
+/// Beyond this many visits half are deleted, first those of connections.
+const VISITS_MAX: usize = 262_144;
+/// Bounds the visits that wait for their entry, and the offsets that were looked up.
+const UNSAVED_MAX: usize = 65_536;
+const SAVE_PERIOD: Duration = Duration::from_millis(100);
+const SWEEP_PERIOD: Duration = Duration::from_secs(600);
+
+/// What a member keeps in memory about strangers.
+#[derive(Default)]
+pub(super) struct Strangers {
+    /// The last term in which no fork counted.
+    unforked_in: AtomicU64,
+    /// The positions of the forks, with the term in which they were read.
+    forks: Mutex<(u64, Vec<u64>)>,
+    unsaved: Mutex<HashMap<String, Visit>>,
+    /// The last offset that each connection has looked up in a queue.
+    looked_up: Mutex<HashMap<String, i64>>,
+}
+
+impl Strangers {
+    /// Has the forks read again, as one may have ended.
+    pub(super) fn forget_forks(&self) {
+        self.forks.lock().0 = 0;
+    }
+}
+
+/// A consumer in one queue.
+#[derive(Clone, Copy)]
+pub(crate) struct Consumer<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) topic: &'a str,
+    pub(crate) queue_id: i32,
+    pub(crate) address: SocketAddr,
+    /// The client ID in the connection's heartbeat, if there was one.
+    pub(crate) id: Option<&'a str>,
+}
+
+/// What becomes of a pull.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Served,
+    /// The consumer has to return to its group's offset.
+    ToCommitted(i64),
+    /// The consumer keeps its own offsets, and has to return to the fork.
+    ToFork(i64),
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Visit {
+    /// The consumer has no offset from a history that forked below this position.
+    since: u64,
+    /// The offset from which a connection was redirected, until it is there again; else 0. Clients
+    /// may keep that offset meanwhile: they commit it, and resume at it after a restart.
+    stale: i64,
+}
+
+impl Consumer<'_> {
+    /// A hash, so that all visits have the same size. The keys of connections sort first.
+    fn key(&self, kind: char, who: &str) -> String {
+        let queue_id = self.queue_id.to_string();
+        let parts = [self.group, self.topic, &queue_id, who];
+        let bytes = parts.iter().flat_map(|part| part.bytes().chain([0xff]));
+        // FNV-1a, which is the same in every build.
+        let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+        });
+        format!("{kind}{hash:016x}")
+    }
+
+    fn connection_key(&self) -> String {
+        self.key('a', &self.address.to_string())
+    }
+
+    fn client_key(&self) -> Option<String> {
+        self.id.map(|id| self.key('c', id))
+    }
+
+    /// A lookup names no consumer group.
+    fn lookup_key(&self) -> String {
+        Consumer { group: "", ..*self }.connection_key()
+    }
+}
+
+impl Offsets {
+    /// Whether a consumer may be a stranger. Without a fork, this is all that a request costs.
+    pub(crate) fn has_forks(&self) -> bool {
+        self.fork_after(0).is_some()
+    }
+
+    /// The first fork at or after a position.
+    fn fork_after(&self, position: u64) -> Option<u64> {
+        let state = &self.group.store().state;
+        let term = state.applied()?.term;
+        if self.strangers.unforked_in.load(Relaxed) == term {
+            return None;
+        }
+        let mut known = self.strangers.forks.lock();
+        if known.0 != term {
+            *known = (term, forks::positions(state));
+        }
+        if known.1.is_empty() {
+            self.strangers.unforked_in.store(term, Relaxed);
+        }
+        known.1.iter().copied().filter(|at| *at >= position).min()
+    }
+
+    fn visit(&self, key: &str) -> Visit {
+        let saved = || {
+            let value = self.group.store().state.kv(NAMESPACE, key)?;
+            let (since, stale) = value.split_first_chunk()?;
+            Some(Visit {
+                since: u64::from_be_bytes(*since),
+                stale: i64::from_be_bytes(*stale.first_chunk()?),
+            })
+        };
+        let unsaved = self.strangers.unsaved.lock().get(key).copied();
+        unsaved.or_else(saved).unwrap_or_default()
+    }
+
+    fn note_visit(&self, key: String, visit: Visit) {
+        let mut unsaved = self.strangers.unsaved.lock();
+        if unsaved.len() < UNSAVED_MAX {
+            unsaved.insert(key, visit);
+        }
+    }
+
+    /// The first fork that a consumer has not come back from, and the visit of its connection.
+    /// `None` if its client ID is no stranger. Tools name their offsets on purpose.
+    fn standing(&self, consumer: Consumer<'_>) -> Option<(Option<u64>, Visit)> {
+        let of_client = consumer
+            .client_key()
+            .map_or(0, |key| self.visit(&key).since);
+        self.fork_after(of_client)
+            .filter(|_| !name::is_system_group(consumer.group))?;
+        let visit = self.visit(&consumer.connection_key());
+        Some((self.fork_after(of_client.max(visit.since)), visit))
+    }
+
+    /// Whether any member may serve a consumer's pulls without the leader's decision.
+    pub(crate) fn is_settled(&self, consumer: Consumer<'_>) -> bool {
+        self.standing(consumer)
+            .is_none_or(|(fork, visit)| fork.is_none() && visit.stale == 0 && consumer.id.is_none())
+    }
+
+    /// Decides a pull at `offset`. Only the leader records the visit.
+    pub(crate) fn admit_pull(
+        &self,
+        consumer: Consumer<'_>,
+        offset: i64,
+        is_broadcasting: bool,
+    ) -> Result<Admission, Refusal> {
+        let Some((fork, before)) = self.standing(consumer) else {
+            return Ok(Admission::Served);
+        };
+        let admission = match fork {
+            Some(fork) => self.judge_stranger(consumer, offset, is_broadcasting, fork)?,
+            None => Admission::Served,
+        };
+        if !self.group.serves() {
+            return Ok(admission);
+        }
+        let mut visit = before;
+        if admission != Admission::Served {
+            visit.stale = offset;
+        } else {
+            if fork.is_some() {
+                visit.since = self.group.store().state.applied_position();
+            }
+            if offset >= visit.stale {
+                visit.stale = 0;
+                if let Some(key) = consumer.client_key() {
+                    self.note_visit(key, visit);
+                }
+            }
+        }
+        if visit != before {
+            self.note_visit(consumer.connection_key(), visit);
+        }
+        Ok(admission)
+    }
+
+    fn judge_stranger(
+        &self,
+        consumer: Consumer<'_>,
+        offset: i64,
+        is_broadcasting: bool,
+        fork: u64,
+    ) -> Result<Admission, Refusal> {
+        let (group, topic, queue_id) = (consumer.group, consumer.topic, consumer.queue_id);
+        if self.strangers.looked_up.lock().get(&consumer.lookup_key()) == Some(&offset) {
+            return Ok(Admission::Served);
+        }
+        // Not the fork, even if that is later: the retries of what the consumer has sent back since
+        // the group's offset may be in the other history only.
+        let committed = self.known(group, topic, queue_id);
+        let (safe, redirect): (_, fn(i64) -> Admission) = match committed {
+            Some(committed) if !is_broadcasting => (committed, Admission::ToCommitted),
+            _ => {
+                let at_fork = queues::offset_at(&self.group.store().state, topic, queue_id, fork);
+                let at_fork = at_fork.map_err(|error| Refusal::error(error.to_string()))?;
+                (wire(at_fork), Admission::ToFork)
+            }
+        };
+        if offset <= safe {
+            return Ok(Admission::Served);
+        }
+        if is_broadcasting && consumer.id.is_none() {
+            // It may only have reconnected, and would then repeat everything since the fork.
+            return Err(Refusal::busy(
+                "after a takeover or a restore, a broadcasting consumer is served once its \
+                 heartbeat has arrived; try again",
+            ));
+        }
+        log_limited!(
+            info,
+            group,
+            topic,
+            queue_id,
+            offset,
+            safe,
+            "a consumer's offset may be from before a takeover or a restore; moving it back"
+        );
+        Ok(redirect(safe))
+    }
+
+    /// Whether a consumer's commit may be an offset of another history.
+    pub(crate) fn is_foreign_commit(&self, consumer: Consumer<'_>, offset: i64) -> bool {
+        let (group, topic, queue_id) = (consumer.group, consumer.topic, consumer.queue_id);
+        let safe = match self.standing(consumer) {
+            None | Some((None, Visit { stale: 0, .. })) => return false,
+            Some((None, _)) => self.pulled(group, topic, queue_id),
+            Some((Some(_), _)) => None,
+        };
+        offset > (safe.max(self.known(group, topic, queue_id))).unwrap_or(0)
+    }
+
+    /// Passes on the response to a lookup of an offset, at which its connection may then pull. So a
+    /// new consumer starts where it has chosen to.
+    pub(crate) fn note_lookup(
+        &self,
+        address: SocketAddr,
+        request: &RemotingCommand,
+        outcome: Outcome,
+    ) -> Outcome {
+        let found = || {
+            let consumer = Consumer {
+                group: "",
+                topic: request.ext_fields.get("topic")?,
+                queue_id: request.ext_fields.get("queueId")?.parse().ok()?,
+                address,
+                id: None,
+            };
+            let offset = outcome.as_ref().ok()?.ext_fields.get("offset")?;
+            Some((consumer.lookup_key(), offset.parse().ok()?))
+        };
+        if self.has_forks()
+            && let Some((key, offset)) = found()
+        {
+            let mut looked_up = self.strangers.looked_up.lock();
+            if looked_up.len() >= UNSAVED_MAX {
+                looked_up.clear();
+            }
+            looked_up.insert(key, offset);
+        }
+        outcome
+    }
+
+    /// Replicates forks and visits during one leadership, until no fork counts.
+    pub(super) async fn record_visits(&self, term: u64) {
+        let state = &self.group.store().state;
+        let (mut swept, mut count) = (None::<Instant>, 0);
+        loop {
+            if count > VISITS_MAX || swept.is_none_or(|at| at.elapsed() >= SWEEP_PERIOD) {
+                let changes = forks::changes(state, self.group.clock().now_ms());
+                if self.propose(term, changes).await.is_ok() {
+                    swept = Some(Instant::now());
+                }
+                self.strangers.forget_forks();
+                count = self.evict_visits(term).await;
+                if count == 0 && !self.has_forks() {
+                    return;
+                }
+            }
+            count += self.save_visits(term).await;
+            tokio::time::sleep(SAVE_PERIOD).await;
+        }
+    }
+
+    /// Returns how many were saved.
+    async fn save_visits(&self, term: u64) -> usize {
+        let batch: Vec<_> = {
+            let unsaved = self.strangers.unsaved.lock();
+            let batch = unsaved.iter().take(DELETES_PER_ENTRY);
+            batch.map(|(key, visit)| (key.clone(), *visit)).collect()
+        };
+        let put = |(key, visit): &(String, Visit)| {
+            Op::PutKv(PutKv {
+                namespace: NAMESPACE.to_owned(),
+                key: key.clone(),
+                value: [visit.since.to_be_bytes(), visit.stale.to_be_bytes()].concat(),
+            })
+        };
+        let ops = batch.iter().map(put).collect();
+        if self.propose(term, ops).await.is_err() {
+            return 0;
+        }
+        let mut unsaved = self.strangers.unsaved.lock();
+        for (key, visit) in &batch {
+            if unsaved.get(key) == Some(visit) {
+                unsaved.remove(key);
+            }
+        }
+        batch.len()
+    }
+
+    /// Deletes the visits beyond the limit, and all once no fork counts. Returns how many are left.
+    async fn evict_visits(&self, term: u64) -> usize {
+        let visits = self.group.store().state.kv_of(NAMESPACE).into_iter();
+        let mut keys: Vec<_> = visits.map(|(key, _)| key).collect();
+        let kept = match keys.len() {
+            _ if !self.has_forks() => 0,
+            count @ ..=VISITS_MAX => return count,
+            _ => VISITS_MAX / 2,
+        };
+        keys.sort_unstable();
+        let delete = |key: &Arc<str>| {
+            let (namespace, key) = (NAMESPACE.to_owned(), key.to_string());
+            Op::DeleteKv(DeleteKv { namespace, key })
+        };
+        for chunk in keys[..keys.len() - kept].chunks(DELETES_PER_ENTRY) {
+            let ops = chunk.iter().map(delete).collect();
+            if self.propose(term, ops).await.is_err() {
+                return keys.len();
+            }
+        }
+        kept
+    }
+}

@@ -1,0 +1,55 @@
+//! Redirects pulls whose offset may be from the other history of a takeover or a restore.
+
+use std::sync::Arc;
+
+use raftmq_proto::body::MessageModel;
+
+use super::farewell::pull_again;
+use super::{Pull, PullProcessor, Role};
+use crate::base::request::Refusal;
+use crate::features::messaging::offsets::{Admission, Consumer, client_id};
+
+impl Pull {
+    pub(super) fn consumer(&self) -> Consumer<'_> {
+        Consumer {
+            group: &self.group,
+            topic: &self.topic,
+            queue_id: self.header.queue_id,
+            address: self.pending.client(),
+            id: client_id(&self.pending),
+        }
+    }
+}
+
+impl PullProcessor {
+    /// Whether a pull's offset is known to be of this history. A link finds that out itself, by
+    /// comparing the source's messages with its copies.
+    pub(super) fn is_settled(&self, pull: &Pull) -> bool {
+        pull.is_link() || self.offsets.is_settled(pull.consumer())
+    }
+
+    /// Returns the pull if it is to be served, and otherwise responds to it.
+    pub(super) fn admit(self: &Arc<Self>, pull: Pull) -> Option<Pull> {
+        if self.is_settled(&pull) {
+            return Some(pull);
+        }
+        let registered = self.clients.registered(&pull.group, &pull.topic);
+        let is_broadcasting =
+            registered.is_some_and(|it| it.message_model == MessageModel::Broadcasting);
+        let offset = pull.header.queue_offset;
+        match (self.offsets).admit_pull(pull.consumer(), offset, is_broadcasting) {
+            Ok(Admission::Served) => return Some(pull),
+            Err(refusal) => pull.pending.refuse(refusal),
+            Ok(_) if pull.role == Role::Follower => pull.pending.refuse(Refusal::busy(
+                "after a takeover or a restore, only the leader can check this offset; try again",
+            )),
+            Ok(Admission::ToCommitted(offset)) => self.answer_reset(pull, offset),
+            // After `PULL_OFFSET_MOVED`, a consumer would drop the messages that it has not
+            // consumed yet, or read its old offset from its own store again.
+            Ok(Admission::ToFork(offset)) => {
+                pull.pending.answer(pull_again(offset, "OFFSET_RESET"))
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,231 @@
+//! Two histories of one broker group: what consumers and `storetool salvage` make of them.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use raftmq_tests::binaries::Binaries;
+use raftmq_tests::calls;
+use raftmq_tests::cluster::{Cluster, GROUP, Options};
+use raftmq_tests::disk::wipe;
+use raftmq_tests::pending::Pending;
+use raftmq_tests::segments::require_identical;
+use raftmq_tests::standby::wait_lag;
+use raftmq_tests::wait::wait_ok;
+use raftmq_tests::wire::Connection;
+
+const EAST: usize = 0;
+const WEST: usize = 1;
+const TOPIC: &str = "Orders";
+const WITHIN: Duration = Duration::from_secs(30);
+const STEP: Duration = Duration::from_millis(100);
+
+/// Its output, with a member's config file. That is also the error if it fails.
+fn storetool(cluster: &Cluster, member: usize, words: &[&str]) -> Result<String> {
+    let mut command = Command::new(Binaries::locate()?.program("storetool")?);
+    command.env("HOME", cluster.root()).args(words).arg("-c");
+    let output = command.arg(&cluster.members[member].conf).output()?;
+    let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.success(), "{said}");
+    Ok(said)
+}
+
+fn connect(cluster: &Cluster, member: usize) -> Result<Connection> {
+    Connection::open(&cluster.members[member].address())
+}
+
+fn send(cluster: &Cluster, member: usize, count: usize) -> Result<()> {
+    let (broker, request) = (
+        &mut connect(cluster, member)?,
+        calls::send_request(TOPIC, 0, "", b"m"),
+    );
+    (0..count).try_for_each(|_| calls::send(broker, &request).map(drop))
+}
+
+/// One member in each region, with 10 messages.
+fn two_regions() -> Result<Cluster> {
+    let mut cluster = Cluster::start(Options::single().with("regionId", "east"))?;
+    cluster.create_topic(TOPIC, 1)?;
+    cluster.prepare_joining()?;
+    let (conf, address) = (&cluster.members[WEST].conf, cluster.raft_address(WEST));
+    fs::write(conf, fs::read_to_string(conf)? + "regionId=west\n")?;
+    cluster.start_member(WEST)?;
+    let add = ["addMember", "-g", GROUP, "-i", "n1", "-a", &address];
+    wait_ok("a standby member", WITHIN, STEP, || cluster.admin(&add))?;
+    wait_lag(&cluster, |lag| lag < Duration::from_secs(1))?;
+    send(&cluster, EAST, 10)?;
+    Ok(cluster)
+}
+
+fn lose_standby(cluster: &mut Cluster) -> Result<()> {
+    require_identical(cluster)?;
+    cluster.kill(WEST).map(drop)
+}
+
+fn take_over(cluster: &mut Cluster) -> Result<()> {
+    cluster.kill(EAST)?;
+    cluster.start_member(WEST)?;
+    wait_ok("the takeover", WITHIN, STEP, || {
+        storetool(cluster, WEST, &["takeover", "--confirm"])
+    })?;
+    cluster.wait_serving()
+}
+
+fn fence(cluster: &mut Cluster) -> Result<()> {
+    cluster.start_member(EAST)?;
+    cluster.wait_said(EAST, "this member is fenced")?;
+    cluster.kill(EAST).map(drop)
+}
+
+/// A consumer on a connection of its own.
+struct Consumer(Connection, &'static str);
+
+impl Consumer {
+    fn join(cluster: &Cluster, member: usize, group: &'static str, id: &str) -> Result<Consumer> {
+        let mut heartbeat = calls::heartbeat_request(id, group, TOPIC);
+        if group == "Broadcast" {
+            let body = String::from_utf8(heartbeat.body)?;
+            heartbeat.body = body.replace("CLUSTERING", "BROADCASTING").into();
+        }
+        let mut connection = connect(cluster, member)?;
+        calls::call(&mut connection, &heartbeat)?;
+        Ok(Consumer(connection, group))
+    }
+
+    /// The response code, and the next offset.
+    fn pull(&mut self, offset: i64) -> Result<(i32, i64)> {
+        let pulled = calls::pull(&mut self.0, self.1, TOPIC, 0, offset, Duration::ZERO)?;
+        Ok((pulled.code, pulled.next))
+    }
+
+    /// Returns the group's offset afterwards.
+    fn commit(&mut self, offset: i64) -> Result<Option<i64>> {
+        calls::update_offset(&mut self.0, self.1, TOPIC, 0, offset)?;
+        calls::query_offset(&mut self.0, self.1, TOPIC, 0)
+    }
+}
+
+/// The fork is at offset 10, and the other history had reached 15. The group's offset is 8.
+fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
+    send(cluster, member, 10)?;
+    let mut fresh = Consumer::join(cluster, member, "Shared", "fresh")?;
+    ensure!(fresh.pull(8)? == (0, 20) && fresh.commit(12)? == Some(12));
+    let mut stale = Consumer::join(cluster, member, "Shared", "stale")?;
+    ensure!(stale.commit(15)? == Some(12), "its commit has counted");
+    ensure!(stale.pull(15)? == (21, 12) && stale.pull(12)? == (0, 20));
+    ensure!(stale.commit(15)? == Some(15));
+
+    // It restarts at its old offset once, before it has caught up.
+    let mut broadcast = Consumer::join(cluster, member, "Broadcast", "old")?;
+    ensure!(broadcast.pull(15)? == (20, 10) && broadcast.pull(10)? == (0, 20));
+    let mut broadcast = Consumer::join(cluster, member, "Broadcast", "old")?;
+    ensure!(broadcast.pull(15)? == (20, 10) && broadcast.pull(10)? == (0, 20));
+    ensure!(broadcast.pull(20)? == (19, 20));
+    let mut late = Consumer::join(cluster, member, "Broadcast", "from the end")?;
+    ensure!(calls::max_offset(&mut late.0, TOPIC, 0)? == 20 && late.pull(20)? == (19, 20));
+
+    // Visits are saved every 100 ms. The next leader then redirects only those who have not come.
+    raftmq_tests::wait::pause(5 * STEP);
+    cluster.terminate(member, WITHIN)?;
+    cluster.start_member(member)?;
+    cluster.wait_serving()?;
+    ensure!(Consumer::join(cluster, member, "Broadcast", "old")?.pull(17)? == (0, 20));
+    ensure!(Consumer::join(cluster, member, "Broadcast", "other")?.pull(17)? == (20, 10));
+    Ok(())
+}
+
+#[test]
+fn consumers_from_before_a_takeover_skip_nothing() -> Result<()> {
+    let mut cluster = two_regions()?;
+    let broker = &mut connect(&cluster, EAST)?;
+    calls::call(broker, &calls::group_request("Shared", 16))?;
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    lose_standby(&mut cluster)?;
+    take_over(&mut cluster)?;
+    require_no_skips(&mut cluster, WEST)?;
+    cluster.kill_all();
+    cluster.passed()
+}
+
+#[test]
+fn consumers_from_before_a_restore_skip_nothing() -> Result<()> {
+    let mut cluster = Cluster::start(Options::single())?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, EAST, 10)?;
+    let broker = &mut connect(&cluster, EAST)?;
+    calls::call(broker, &calls::group_request("Shared", 16))?;
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    let backup = cluster.root().join("backup");
+    let backup = backup.to_str().context("a path")?;
+    storetool(&cluster, EAST, &["backup", "--to", backup])?;
+    cluster.kill_all();
+    wipe(&cluster.members[EAST].store)?;
+    storetool(&cluster, EAST, &["restore", "--from", backup])?;
+    release_name(&cluster)?;
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    require_no_skips(&mut cluster, EAST)?;
+    cluster.passed()
+}
+
+fn release_name(cluster: &Cluster) -> Result<()> {
+    let release = ["deleteKvConfig", "-s", "BROKER_LOG_ID", "-k", GROUP];
+    cluster.admin(&release).map(drop)
+}
+
+#[test]
+fn salvage_sends_a_lost_commit_and_only_to_the_new_primary() -> Result<()> {
+    let mut cluster = two_regions()?;
+    let half = Pending::transaction(&cluster.members[EAST].address(), TOPIC, 600_000)?;
+    lose_standby(&mut cluster)?;
+    half.commit()?;
+    take_over(&mut cluster)?;
+    fence(&mut cluster)?;
+
+    let mut unaware = Cluster::start(Options::single())?;
+    let elsewhere = ["salvage", "--send", "-n", &unaware.nameserver_addresses()];
+    let rejected = format!("{:?}", storetool(&cluster, EAST, &elsewhere));
+    ensure!(rejected.contains("is not in the region"), "{rejected}");
+    unaware.passed()?;
+
+    let said = storetool(&cluster, EAST, &["salvage", "--send"])?;
+    let end = calls::max_offset(&mut connect(&cluster, WEST)?, TOPIC, 0)?;
+    ensure!(end == 11, "the queue ends at {end}: {said}");
+    cluster.kill_all();
+    cluster.passed()
+}
+
+#[test]
+fn a_site_that_was_installed_again_is_fenced_salvaged_and_rejoins() -> Result<()> {
+    let mut cluster = two_regions()?;
+    // The new log must be the shorter one, so that its entry IDs fit.
+    send(&cluster, EAST, 100)?;
+    lose_standby(&mut cluster)?;
+    cluster.kill(EAST)?;
+    wipe(&cluster.members[EAST].store)?;
+    // The original config file lacks the line that a sole member adds when its group grows.
+    let conf = &cluster.members[EAST].conf;
+    fs::write(conf, fs::read_to_string(conf)?.replace("raftJoin=true", ""))?;
+    release_name(&cluster)?;
+    cluster.start_member(EAST)?;
+    cluster.wait_serving()?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, EAST, 3)?;
+    cluster.start_member(WEST)?;
+    cluster.wait_said(EAST, "have different IDs")?;
+    cluster.kill_all();
+    release_name(&cluster)?;
+    take_over(&mut cluster)?;
+    fence(&mut cluster)?;
+
+    let said = storetool(&cluster, EAST, &["salvage", "--send", "--rejoin"])?;
+    let end = calls::max_offset(&mut connect(&cluster, WEST)?, TOPIC, 0)?;
+    ensure!(end == 113, "the queue ends at {end}: {said}");
+    let conf = &cluster.members[EAST].conf;
+    fs::write(conf, cluster.conf_of(&cluster.members[EAST], GROUP))?;
+    cluster.start_member(EAST)?;
+    wait_lag(&cluster, |lag| lag < Duration::from_secs(1))?;
+    require_identical(&mut cluster)?;
+    cluster.passed()
+}
