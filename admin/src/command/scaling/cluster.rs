@@ -56,16 +56,7 @@ impl<'a> Group<'a> {
 
     /// All broker groups of a cluster, by name. An absent one may have messages of any topic.
     pub(super) async fn all(admin: &'a Admin, cluster: &str) -> anyhow::Result<Vec<Self>> {
-        if let Some((name, _)) = Survey::of(admin)
-            .await
-            .absent()
-            .into_iter()
-            .find(|it| it.1 == cluster)
-        {
-            bail!(
-                "broker group {name} has no registered member: start it, or use forgetBrokerGroup"
-            );
-        }
+        require_registered(admin, Some(cluster)).await?;
         let info = admin.cluster_info().await?;
         Ok(clusters::groups(&info, cluster)?
             .into_iter()
@@ -126,6 +117,18 @@ impl<'a> Group<'a> {
             self.name
         )
     }
+}
+
+/// Fails if a broker group of this cluster, or of any, is known and has no registered member.
+pub(super) async fn require_registered(admin: &Admin, cluster: Option<&str>) -> anyhow::Result<()> {
+    let absent = Survey::of(admin).await.absent();
+    if let Some((name, _)) = absent
+        .iter()
+        .find(|it| cluster.is_none_or(|name| it.1 == name))
+    {
+        bail!("broker group {name} has no registered member: start it, or use forgetBrokerGroup");
+    }
+    Ok(())
 }
 
 fn is_final(error: &Error) -> bool {

@@ -8,7 +8,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_scaling::inventory::{DRY_RUN_FIELD, Difference, FROM_FIELD, SKIP_FIELD};
 use serde_json::json;
 
-use super::cluster::Group;
+use super::cluster::{Group, require_registered};
 use super::{DRY_RUN, visible};
 use crate::command::{Call, Command, Running, clusters};
 use crate::options::{Need, Opt};
@@ -46,6 +46,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .broker_addr_table
         .get(from)
         .with_context(|| format!("broker group {from} is not registered at the nameserver"))?;
+    require_registered(call.admin, Some(&source.cluster)).await?;
     let mut groups = clusters::groups(&info, &source.cluster)?;
     groups.retain(|it| it.broker_name != from && only.is_none_or(|name| it.broker_name == name));
     ensure!(

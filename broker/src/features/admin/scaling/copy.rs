@@ -150,8 +150,9 @@ impl Scaling {
             .try_lock()
             .map_err(|_held| Refusal::busy("a copy is in progress"))?;
         let directory = self.neighbors.directory().await?;
+        self.neighbors.check_complete(&directory).await?;
         if from == ANY && directory.is_empty() {
-            return self.neighbors.check_alone().await.map(|()| Vec::new());
+            return Ok(Vec::new());
         }
         let mut all = BTreeMap::new();
         for name in directory.keys() {

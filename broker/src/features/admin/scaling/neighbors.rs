@@ -99,24 +99,30 @@ impl Neighbors {
             .collect())
     }
 
-    /// Succeeds if no nameserver remembers another broker group of the cluster. One that has just
-    /// restarted lists none, so the directory alone does not tell.
-    pub(super) async fn check_alone(&self) -> Result<(), Refusal> {
+    /// Succeeds if the directory has all other broker groups that the nameservers remember. What is
+    /// copied depends on each of them, so one that is down must not be taken for one that does not
+    /// exist.
+    pub(super) async fn check_complete(&self, directory: &Directory) -> Result<(), Refusal> {
         let request = RemotingCommand::request(request::GET_KVLIST_BY_NAMESPACE)
             .with_field("namespace", "KNOWN_BROKER_GROUPS");
         let calls = self
             .nameservers
             .chunks(1)
             .map(|one| self.ask("a nameserver", one, &request));
-        for outcome in join_all(Vec::from_iter(calls)).await {
+        let mut outcomes = join_all(Vec::from_iter(calls)).await;
+        let has_responded = |it: &Result<Bytes, Refusal>| !matches!(it, Err(refusal) if refusal.code != response::QUERY_NOT_FOUND);
+        // Only the cluster's first broker group needs the word of all: a nameserver may be new.
+        if !directory.is_empty() && outcomes.iter().any(has_responded) {
+            outcomes.retain(has_responded);
+        }
+        for outcome in outcomes {
             let known = match outcome {
                 Err(refusal) if refusal.code == response::QUERY_NOT_FOUND => continue,
                 outcome => KvTable::from_json(&outcome?).map_err(failed)?.table,
             };
-            if let Some((name, _)) = known
-                .iter()
-                .find(|(name, cluster)| self.is_neighbor(name, cluster))
-            {
+            if let Some((name, _)) = known.iter().find(|(name, cluster)| {
+                self.is_neighbor(name, cluster) && !directory.contains_key(*name)
+            }) {
                 return Err(Refusal::busy(format!(
                     "broker group {name} is not registered: start it, or use forgetBrokerGroup"
                 )));
