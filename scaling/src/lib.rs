@@ -1,5 +1,6 @@
 //! Growing and shrinking a cluster, as pure logic: which metadata a broker group copies, when one
-//! may retire, and how a topic changes its queues without reordering a key.
+//! may retire, and how a topic changes its queues without reordering a key. Also what consumer
+//! groups lose to retention.
 //!
 //! The types are also the JSON of these features' requests and stored values.
 
@@ -8,6 +9,7 @@ pub mod inventory;
 pub mod layout;
 pub mod resize;
 pub mod retire;
+pub mod unread;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,12 +27,14 @@ pub const CANCEL: &str = "cancel";
 
 /// The body of `RAFT_SCALING_STATUS`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Query {
     /// Topics to describe, besides those that are being resized.
     pub topics: Vec<String>,
     /// Asks what a retirement would lose.
     pub scope: Option<retire::Scope>,
+    /// Asks which consumer groups have lost messages to retention within this time.
+    pub expired_within_ms: Option<i64>,
 }
 
 /// Its response.
@@ -49,6 +53,9 @@ pub struct Status {
     pub retirement: Option<retire::Retirement>,
     /// The first items that a retirement would lose, if the query has a scope.
     pub remaining: Vec<retire::Remainder>,
+    /// The largest losses to retention, if the query asks for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unread: Vec<unread::Unread>,
     /// By name.
     pub topics: BTreeMap<String, Topic>,
 }
@@ -61,6 +68,15 @@ pub struct Topic {
     pub config: TopicConfig,
     /// The consumer groups that keep their offsets at the broker.
     pub consumers: BTreeSet<String>,
+    /// Those of them that are connected, and have no offset in it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub uncommitted: BTreeSet<String>,
+    /// Further consumer groups: its lite groups, and offline ones that consumed it before it was
+    /// created again. That says nothing about their other topics.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub inferred: BTreeSet<String>,
+    /// Whether any of its messages is stored here.
+    pub has_messages: bool,
     /// Whether its settings or its consumers ask for order.
     pub is_ordered: bool,
     /// The resize in progress.

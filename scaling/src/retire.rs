@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 use crate::inventory::Inventory;
 use crate::{Topic, matches, split_list};
 
+/// Most [`Remainder`]s in one response.
+pub const ITEMS_MAX: usize = 1000;
+
 /// How far a retirement has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -45,6 +48,8 @@ pub struct Scope {
     pub abandoned: Vec<String>,
     /// By topic, its consumer groups in the other broker groups.
     pub consumers: BTreeMap<String, BTreeSet<String>>,
+    /// Likewise, its [`Topic::inferred`].
+    pub inferred: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The kinds of what a retirement would lose.
@@ -105,6 +110,12 @@ impl Remainder {
             group: String::new(),
             due_ms: None,
         }
+    }
+
+    /// What it is, without the remedy that [`Display`](fmt::Display) adds.
+    pub fn summary(&self) -> String {
+        let text = self.to_string();
+        text.split_once(": ").map_or(&*text, |it| it.0).to_owned()
     }
 }
 
@@ -188,7 +199,34 @@ impl Scope {
         !name.is_empty() && patterns.any(|pattern| matches(pattern, name))
     }
 
-    /// Whether the retirement waits for this.
+    /// Whether the operator gives up what a consumer group has not consumed.
+    pub fn abandons_group(&self, group: &str) -> bool {
+        self.abandons("Group:", group)
+    }
+
+    /// Replaces the consumer groups with those of the other broker groups.
+    pub fn set_consumers(&mut self, others: &[Inventory]) {
+        (self.consumers, self.inferred) = Default::default();
+        for (name, topic) in others.iter().flat_map(Inventory::topics) {
+            for (all, more) in [
+                (&mut self.consumers, &topic.consumers),
+                (&mut self.inferred, &topic.inferred),
+            ] {
+                if !more.is_empty() {
+                    all.entry(name.to_owned()).or_default().extend(more.clone());
+                }
+            }
+        }
+    }
+
+    /// The consumer groups of a topic in the other broker groups.
+    pub fn consumers_of(&self, topic: &str) -> impl Iterator<Item = &String> {
+        let sets = [self.consumers.get(topic), self.inferred.get(topic)];
+        sets.into_iter().flatten().flatten()
+    }
+
+    /// Whether the retirement waits for this. Dead letters are not given up with their consumer
+    /// group: it is an operator who needs them.
     pub fn waits_for(&self, it: &Remainder) -> bool {
         let is_named = |(name, kind): &(&str, Kind)| {
             *kind == it.kind && self.abandoned.iter().any(|given| given == name)
@@ -196,7 +234,7 @@ impl Scope {
         it.count > 0
             && !KIND_NAMES.iter().any(is_named)
             && !self.abandons("Topic:", &it.topic)
-            && !self.abandons("Group:", &it.group)
+            && (it.kind == Kind::DeadLetters || !self.abandons_group(&it.group))
     }
 }
 

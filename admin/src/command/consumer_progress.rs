@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use super::lite::progress::Progress;
 use super::query_msg_by_key::ROUTE_CLUSTER;
+use super::scaling::Losses;
 use super::{Call, Command, Running, one_line};
 use crate::options::{Need, Opt};
 use crate::text::{front, version_name};
@@ -48,8 +49,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         && let Ok(info) = call.admin.cluster_info().await
         && let Some(lite) = Progress::of(call.admin, &info, group).await?
     {
-        if !call.json(|| lite.as_json())? {
-            write!(call.out, "{}", lite.table(group))?;
+        let losses = Losses::of(call.admin, (group, topic), None).await;
+        if !call.json(|| losses.add_to(lite.as_json()))? {
+            write!(call.out, "{}{}", lite.table(group), losses.text())?;
         }
         return Ok(());
     }
@@ -60,17 +62,23 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         None
     };
     let popped = call.admin.pop_lag(cluster, group, topic).await?;
+    let losses = Losses::of(call.admin, (group, topic), Some(&stats)).await;
     let with_pop = || {
         let mut value = as_json(&stats, clients.as_ref());
         if !popped.is_empty() {
             value["pop"] = pop_json(&popped);
         }
-        value
+        losses.add_to(value)
     };
     if call.json(with_pop)? {
         return Ok(());
     }
-    write!(call.out, "{}", table(&stats, clients.as_ref()))?;
+    write!(
+        call.out,
+        "{}{}",
+        table(&stats, clients.as_ref()),
+        losses.text()
+    )?;
     if !popped.is_empty() {
         write!(call.out, "\n{}", pop_table(&popped))?;
     }

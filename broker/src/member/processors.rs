@@ -32,6 +32,7 @@ use crate::features::cluster::stats::Stats;
 use crate::features::messaging::archive::Archive;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
+use crate::features::messaging::holders::Holders;
 use crate::features::messaging::links::Links;
 use crate::features::messaging::lite::{self, Lites};
 use crate::features::messaging::locks::Locks;
@@ -191,10 +192,18 @@ impl Processors {
             has_endpoint: node.endpoint.is_some(),
             runtime: runtime.clone(),
         });
+        let holders = Arc::new(Holders::new(
+            group.clone(),
+            Arc::clone(&clients),
+            Arc::clone(&offsets),
+            Arc::clone(&pops),
+            Arc::clone(&lites),
+        ));
         let retention = Arc::new(Retention::new(
             group.clone(),
             node.retention.clone(),
             Arc::clone(&archive),
+            Arc::clone(&holders),
         ));
         let registered = Arc::new(KnownTopics::new(node.nameservers.addresses.len()));
         if node.raft.vote_despite_loss {
@@ -228,11 +237,13 @@ impl Processors {
             pops: Arc::clone(&pops),
             history: history.clone(),
             reserved: reserved.clone(),
+            holders: Arc::clone(&holders),
             expired: 0.into(),
             purged: 0.into(),
         });
         let admin = Arc::new(Admin {
             expiry,
+            holders,
             group: group.clone(),
             registered: Arc::clone(&registered),
             names: names.clone(),

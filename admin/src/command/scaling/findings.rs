@@ -1,4 +1,5 @@
-//! What `doctor` says about metadata that differs, retirements and resizes.
+//! What `doctor` says about metadata that differs, retirements, resizes, and unread messages that
+//! have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use raftmq_proto::body::{ClusterInfo, SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::dedup;
 use raftmq_scaling::inventory::{Difference, Inventory, Item, State};
 use raftmq_scaling::resize::Stage;
-use raftmq_scaling::{Status, layout};
+use raftmq_scaling::{Query, Status, layout};
 
 use super::cluster::Group;
 use super::status::{resizes, survey};
@@ -17,12 +18,18 @@ use crate::command::live::doctor::{Finding, finding};
 
 /// A stage before the draining takes well under a second.
 const STUCK_MS: i64 = 10_000;
+/// By default, the log is trimmed once a day.
+const EXPIRED_WITHIN_MS: i64 = 24 * 3600 * 1000;
 const LISTED_MAX: usize = 10;
 
 /// The problems and the advice. A silent broker group has its own finding.
 pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>, Vec<Finding>) {
     let (mut problems, mut advice) = (Vec::new(), Vec::new());
-    for status in survey(admin, info).await.0 {
+    let query = Query {
+        expired_within_ms: Some(EXPIRED_WITHIN_MS),
+        ..Query::default()
+    };
+    for status in survey(admin, info, &query).await.0 {
         of_status(&status, &mut problems, &mut advice);
     }
     for names in info.cluster_addr_table.values() {
@@ -51,6 +58,17 @@ fn of_status(status: &Status, problems: &mut Vec<Finding>, advice: &mut Vec<Find
             "repeat retireBrokerGroup until it succeeds, or add --cancel",
         )
     }));
+    for it in &status.unread {
+        problems.push(finding(
+            visible(&format!(
+                "{} message(s) of topic {} in {name} have expired before consumer group {} \
+                 consumed them, some within the last 24 h",
+                it.expired, it.topic, it.group
+            )),
+            "speed up its consumers, raise its quota, or lengthen the retention; if the consumer \
+             group is unused, delete it",
+        ));
+    }
     for (topic, report) in resizes(status) {
         let is_early = report.state.stage < Stage::Draining;
         if (is_early || report.error.is_some()) && status.now_ms - report.state.since_ms > STUCK_MS

@@ -7,6 +7,7 @@ mod resize;
 mod retire;
 mod status;
 mod sync;
+mod unread;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use super::message_text::visible;
 use super::{Command, Opt};
 use crate::options::Need;
 pub(super) use findings::{findings, reordering};
+pub(super) use unread::Losses;
 
 pub(super) const COMMANDS: [Command; 5] = [
     sync::COMMAND,

@@ -81,7 +81,7 @@ impl Survey<'_> {
         let (query, mut requests) = (
             Query {
                 topics: vec![self.topic.to_owned()],
-                scope: None,
+                ..Query::default()
             },
             Vec::new(),
         );

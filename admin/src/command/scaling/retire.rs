@@ -10,7 +10,7 @@ use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_proto::body::from_json;
 use raftmq_proto::code::request::{RAFT_FORGET_GROUP, RAFT_RETIRE};
-use raftmq_scaling::retire::{Scope, Stage, obstacles, parse_abandoned};
+use raftmq_scaling::retire::{ITEMS_MAX, Remainder, Scope, Stage, obstacles, parse_abandoned};
 use raftmq_scaling::{BEGIN, CANCEL, FINISH, Query, Status};
 use serde_json::json;
 use tokio::time::sleep;
@@ -85,14 +85,7 @@ async fn check(
         group.name,
         found.join("; ")
     );
-    scope.consumers.clear();
-    for (name, topic) in others.iter().flat_map(|it| it.topics()) {
-        scope
-            .consumers
-            .entry(name.to_owned())
-            .or_default()
-            .extend(topic.consumers.clone());
-    }
+    scope.set_consumers(&others);
     Ok(())
 }
 
@@ -103,7 +96,7 @@ fn stage(status: &Status) -> Option<Stage> {
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let (admin, given) = (call.admin, call.given);
     let abandoned = parse_abandoned(given.value("abandon").unwrap_or_default());
-    let scope = Scope {
+    let mut scope = Scope {
         abandoned: abandoned.map_err(|why| anyhow!("option --abandon: {why}"))?,
         ..Scope::default()
     };
@@ -120,21 +113,29 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         group.call(action(RAFT_RETIRE, CANCEL)).await?;
         status.retirement = None;
     } else if stage(&status) != Some(Stage::Retired) {
-        status = drain(admin, &group, &status.cluster, scope, limits).await?;
+        status = drain(admin, &group, &status.cluster, &mut scope, limits).await?;
     }
-    let mut objects = None;
+    let (mut objects, mut lost) = (None, Vec::new());
     let lines = match stage(&status) {
         None => vec![format!("broker group {name} is in service")],
         Some(Stage::Retired) => {
             objects = archive_of(&group).await;
             forget(admin, &group.name).await;
+            lost = abandoned_in(&group, scope).await?;
+            let mut lines =
+                Vec::from_iter(lost.iter().map(|it| format!("abandoned: {}", it.summary())));
+            if lost.len() >= ITEMS_MAX {
+                lines.push(format!(
+                    "only the first {ITEMS_MAX} abandoned items are listed"
+                ));
+            }
             let retired = format!(
                 "broker group {name} has retired: stop its members, and delete their stores"
             );
             let archive = objects.iter().map(|place| {
                 format!("then delete its archive and backup: all objects below {place}")
             });
-            [retired].into_iter().chain(archive).collect()
+            lines.into_iter().chain([retired]).chain(archive).collect()
         }
         Some(_) => status
             .remaining
@@ -142,7 +143,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .map(|it| format!("remaining: {}", describe(it)))
             .collect(),
     };
-    if !call.json(|| json!({"brokerName": group.name, "stage": stage(&status), "remaining": status.remaining, "archiveObjects": objects}))? {
+    if !call.json(|| json!({"brokerName": group.name, "stage": stage(&status), "remaining": status.remaining, "abandoned": lost, "archiveObjects": objects}))? {
         for line in lines {
             writeln!(call.out, "{}", visible(&line))?;
         }
@@ -152,6 +153,22 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         "broker group {name} is read-only, and has not retired: repeat the command, or undo it with --cancel"
     );
     Ok(())
+}
+
+/// What a retired broker group would still wait for without `--abandon`.
+async fn abandoned_in(group: &Group<'_>, mut scope: Scope) -> anyhow::Result<Vec<Remainder>> {
+    if std::mem::take(&mut scope.abandoned).is_empty() {
+        return Ok(Vec::new());
+    }
+    let query = Query {
+        scope: Some(scope),
+        ..Query::default()
+    };
+    let status = group.status(&query).await.context(
+        "the broker group has retired, but the abandoned messages could not be counted: repeat the \
+         command with -b, or without --abandon",
+    )?;
+    Ok(status.remaining)
 }
 
 /// Where its objects are. Nothing deletes them once the members have stopped.
@@ -166,10 +183,10 @@ async fn drain(
     admin: &Admin,
     group: &Group<'_>,
     cluster: &str,
-    mut scope: Scope,
+    scope: &mut Scope,
     (wait_seconds, timeout_seconds): (u32, u64),
 ) -> anyhow::Result<Status> {
-    check(admin, group, cluster, &mut scope).await?;
+    check(admin, group, cluster, scope).await?;
     group.call(action(RAFT_RETIRE, BEGIN)).await?;
     let (began, mut progress, mut was_tried) = (Instant::now(), Progress::default(), false);
     loop {
@@ -200,7 +217,7 @@ async fn drain(
             return Ok(status);
         }
         if is_due {
-            check(admin, group, cluster, &mut scope).await?;
+            check(admin, group, cluster, scope).await?;
             group
                 .call(action(RAFT_RETIRE, FINISH).with_body(serde_json::to_vec(&scope)?))
                 .await?;

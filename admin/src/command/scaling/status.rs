@@ -9,7 +9,7 @@ use raftmq_scaling::retire::{Remainder, Scope};
 use raftmq_scaling::{Query, Status};
 use serde_json::json;
 
-use super::cluster::{Group, is_unsupported};
+use super::cluster::{Group, is_unsupported, require_registered};
 use super::visible;
 use crate::command::{Call, Command, Running};
 
@@ -21,14 +21,14 @@ pub(super) const COMMAND: Command = Command {
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
 
-async fn ask(group: Group<'_>) -> anyhow::Result<Status> {
-    let status = group.status(&Query::default()).await?;
+async fn ask(group: Group<'_>, query: &Query) -> anyhow::Result<Status> {
+    let status = group.status(query).await?;
     match status.retirement {
         Some(_) => {
             group
                 .status(&Query {
                     scope: Some(Scope::default()),
-                    ..Query::default()
+                    ..query.clone()
                 })
                 .await
         }
@@ -36,15 +36,21 @@ async fn ask(group: Group<'_>) -> anyhow::Result<Status> {
     }
 }
 
-/// The broker groups in which something is in progress, and the first failure.
-pub(super) async fn survey(admin: &Admin, info: &ClusterInfo) -> (Vec<Status>, anyhow::Result<()>) {
+/// The broker groups in which something is in progress or that report a loss, and the first failure.
+pub(super) async fn survey(
+    admin: &Admin,
+    info: &ClusterInfo,
+    query: &Query,
+) -> (Vec<Status>, anyhow::Result<()>) {
     let (mut requests, mut found, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
     for data in info.broker_addr_table.values() {
-        requests.push(ask(Group::once(admin, data)));
+        requests.push(ask(Group::once(admin, data), query));
     }
     for response in join_all(requests).await {
         match response {
-            Ok(it) if it.retirement.is_some() || !it.topics.is_empty() => found.push(it),
+            Ok(it) if it.retirement.is_some() || !it.topics.is_empty() || !it.unread.is_empty() => {
+                found.push(it)
+            }
             Err(error) if !is_unsupported(&error) => outcome = outcome.and(Err(error)),
             Ok(_) | Err(_) => {}
         }
@@ -90,7 +96,9 @@ pub(super) fn awaited(report: &Report, now_ms: i64) -> String {
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
-    let (all, outcome) = survey(call.admin, &call.admin.cluster_info().await?).await;
+    let info = call.admin.cluster_info().await?;
+    let (all, outcome) = survey(call.admin, &info, &Query::default()).await;
+    let outcome = outcome.and(require_registered(call.admin, None).await);
     if call.json(|| json!(all))? {
         return outcome;
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_proto::body::{
     ConsumeStats, ConsumeStatsList, MessageQueue, OffsetWrapper, QueryConsumeTimeSpanBody,
-    QueryCorrectionOffsetBody, QueueTimeSpan, TopicConfig,
+    QueryCorrectionOffsetBody, QueueTimeSpan, TopicConfig, to_json,
 };
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
@@ -12,6 +12,7 @@ use raftmq_proto::header::{
     GetConsumeStatsInBrokerHeader, GetConsumeStatsRequestHeader, QueryConsumeTimeSpanRequestHeader,
     QueryCorrectionOffsetHeader,
 };
+use raftmq_scaling::unread;
 
 use super::{Admin, wire};
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
@@ -22,6 +23,13 @@ impl Admin {
     pub(crate) fn consume_stats(&self, pending: &PendingRequest) -> Outcome {
         let header: GetConsumeStatsRequestHeader = pending.header()?;
         let group = &header.consumer_group;
+        if pending.request.ext_fields.get(unread::FIELD).is_some() {
+            let topic = header.topic.as_deref().filter(|it| !it.is_empty());
+            let unread = (self.holders)
+                .unread(|it| it.group == *group && topic.is_none_or(|topic| it.topic == topic));
+            let body = to_json(&unread::Report { unread });
+            return Ok(RemotingCommand::success().with_body(body));
+        }
         let state = &self.group.store().state;
         let mut stats = ConsumeStats::default();
         for topic in self.topics_to_show(&header) {

@@ -38,6 +38,7 @@ use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
+use crate::features::messaging::holders::Holders;
 use crate::features::messaging::lite::Lites;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pull::PullProcessor;
@@ -60,6 +61,7 @@ pub(crate) struct Admin {
     pub(crate) retention: Arc<Retention>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) expiry: Arc<Expiry>,
+    pub(crate) holders: Arc<Holders>,
     pub(crate) lites: Arc<Lites>,
     pub(crate) settings: Arc<Settings>,
 }

@@ -25,6 +25,7 @@ use crate::base::time::next_tick;
 use crate::config::running::Live;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter, require_level};
+use crate::features::messaging::holders::Holders;
 use crate::features::messaging::pop::Pops;
 use crate::queues::{self, History};
 
@@ -40,6 +41,7 @@ pub(crate) struct Expiry {
     pub(crate) history: History,
     /// `fileReservedTime`.
     pub(crate) reserved: Live<Duration>,
+    pub(crate) holders: Arc<Holders>,
     /// Messages that this member has removed as the leader.
     pub(crate) expired: AtomicU64,
     pub(crate) purged: AtomicU64,
@@ -97,7 +99,7 @@ impl Expiry {
                 archived.insert(id, min);
             }
         }
-        let count = self.remove(term, config, before_ms, archived).await?;
+        let count = self.remove(term, config, before_ms, Some(archived)).await?;
         self.purged.fetch_add(count, Relaxed);
         Ok(count)
     }
@@ -106,25 +108,32 @@ impl Expiry {
         self.group.role().borrow().term
     }
 
-    /// `archived` has the minimums that were searched in the archive too. Without one, a queue
-    /// loses archived messages only together with a local one: the archive expires its own chunks.
+    /// A purge has the minimums that it searched in the archive too. Without one, a queue loses
+    /// archived messages only together with a local one: the archive expires its own chunks.
     async fn remove(
         &self,
         term: u64,
         config: Arc<TopicConfig>,
         before_ms: Option<i64>,
-        archived: BTreeMap<i32, u64>,
+        purge: Option<BTreeMap<i32, u64>>,
     ) -> Result<u64, Refusal> {
         let state = &self.group.store().state;
-        let (own, topic) = (Arc::clone(state), config.topic_name.clone());
-        let found = spawn_blocking(move || find(&own, topic, before_ms, &archived)).await;
+        let (own, topic) = (Arc::clone(state), Arc::clone(&config));
+        let (holders, is_purge) = (Arc::clone(&self.holders), purge.is_some());
+        let found = spawn_blocking(move || {
+            let indexed = holders.indexed(&topic)?.filter(|_| !is_purge);
+            let (name, archived) = (topic.topic_name.clone(), purge.unwrap_or_default());
+            find(&own, name, before_ms, &archived, indexed.as_ref())
+        })
+        .await;
         let found = found.map_err(|_ended| Refusal::ending())?;
         let (expire, count) = found.map_err(|error| Refusal::error(error.to_string()))?;
         let Some((&queue_id, &min)) = expire.minimums.first_key_value() else {
             return Ok(0);
         };
         let change = Change::IfUnchanged(Arc::clone(&config), Op::Expire(expire));
-        self.metadata.apply_in_term(term, vec![change]).await?;
+        let removal = self.metadata.apply_in_term(term, vec![change]);
+        self.holders.counting(&config, is_purge, removal).await?;
         if queues::bounds(state, &config.topic_name, queue_id).min < min {
             return Err(Refusal::busy(
                 "the topic was changed concurrently; nothing was done, try again",
@@ -137,12 +146,7 @@ impl Expiry {
     async fn expire(&self, config: Arc<TopicConfig>, time: Duration) {
         let age_ms = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let before_ms = self.group.clock().now_ms().saturating_sub(age_ms);
-        let removed = self.remove(
-            self.term(),
-            Arc::clone(&config),
-            Some(before_ms),
-            BTreeMap::new(),
-        );
+        let removed = self.remove(self.term(), Arc::clone(&config), Some(before_ms), None);
         match removed.await {
             Ok(count) => drop(self.expired.fetch_add(count, Relaxed)),
             Err(Refusal { remark, .. }) => {
@@ -188,12 +192,14 @@ impl Expiry {
     }
 }
 
-/// The new minimums, and how many messages are below them. Reads the disk.
+/// The new minimums, and how many messages are below them. None passes the lite index, if `indexed`
+/// is given. Reads the disk.
 fn find(
     state: &State,
     topic: String,
     before_ms: Option<i64>,
     archived: &BTreeMap<i32, u64>,
+    indexed: Option<&BTreeMap<i32, u64>>,
 ) -> raftmq_store::Result<(Expire, u64)> {
     let (mut minimums, mut count) = (BTreeMap::new(), 0);
     // A topic that was shrunk has messages beyond its configured queues.
@@ -207,6 +213,7 @@ fn find(
                 None => continue,
             },
         };
+        let min = indexed.map_or(min, |it| min.min(it.get(&id).copied().unwrap_or(0)));
         let old = queues::bounds(state, &topic, id).min;
         if min > old {
             minimums.insert(id, min);
@@ -234,7 +241,8 @@ fn first_young(
 
 impl LeaderService for Expiry {
     fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
+        let holders = Arc::clone(&self.holders);
+        let expiring = async move {
             let (state, mut version, mut topics) = (&self.group.store().state, None, Vec::new());
             for tick in 0_u64.. {
                 next_tick(TICK).await;
@@ -260,6 +268,9 @@ impl LeaderService for Expiry {
                     .count()
                     .await;
             }
+        };
+        Box::pin(async move {
+            tokio::join!(expiring, holders.run_counting());
         })
     }
 }

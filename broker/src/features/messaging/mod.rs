@@ -5,6 +5,7 @@ pub(crate) mod bounds;
 pub(crate) mod dedup;
 pub(crate) mod expiry;
 pub mod filter;
+pub(crate) mod holders;
 pub(crate) mod links;
 pub(crate) mod lite;
 pub(crate) mod locks;

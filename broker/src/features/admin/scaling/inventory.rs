@@ -1,6 +1,5 @@
 //! Describes this broker group's metadata (request 41023).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftmq_proto::body::perm;
@@ -26,31 +25,17 @@ impl Scaling {
             || self.admin.topics.get().trace_topic.as_deref() == Some(topic)
     }
 
-    /// The consumer groups of a topic that keep their offsets here, and the broadcasting ones.
-    pub(super) fn consumers(&self, topic: &str) -> (BTreeSet<String>, BTreeSet<String>) {
-        let mut all = self.admin.clients.registry().groups_of_topic(topic);
-        all.extend(
-            self.state()
-                .groups_of_topic(topic)
-                .iter()
-                .map(ToString::to_string),
-        );
-        all.extend(
-            topic
-                .strip_prefix(name::RETRY_TOPIC_PREFIX)
-                .map(str::to_owned),
-        );
-        all.retain(|it| !name::is_system_group(it) && self.state().group(it).is_some());
-        let registry = self.admin.clients.registry();
-        all.into_iter()
-            .partition(|it| !registry.is_broadcasting(it))
-    }
-
     pub(super) fn topic(&self, name: &str) -> Option<Topic> {
         // In this order, a resize that has just ended is not taken for a cancelled one.
         let resize = lifecycle::resize(self.state(), name);
         let config = self.state().topic(name)?;
-        let (consumers, _) = self.consumers(name);
+        let holders = &self.admin.holders;
+        let found = holders.consumers(name);
+        let (consumers, inferred) = (found.clustering, &found.remembered | &found.lite);
+        let all = &consumers | &inferred;
+        let uncommitted = consumers
+            .iter()
+            .filter(|it| !holders.has_committed(it, name));
         let wants_order = |group: &String| {
             self.sends.lookup.holds_locks(group)
                 || self
@@ -63,10 +48,13 @@ impl Scaling {
                 || is_of_type(&config, "FIFO")
                 || layout::number(&config) > 0
                 || resize.is_some()
-                || consumers.iter().any(wants_order),
-            resize: resize.map(|it| self.report(name, it, &consumers)),
+                || consumers.iter().chain(&found.remembered).any(wants_order),
+            resize: resize.map(|it| self.report(name, it, &all)),
+            has_messages: holders.queues(name).iter().any(|it| !it.is_empty()),
+            uncommitted: uncommitted.cloned().collect(),
             config: Arc::unwrap_or_clone(config),
             consumers,
+            inferred,
         })
     }
 
@@ -79,6 +67,7 @@ impl Scaling {
     }
 
     fn read_inventory(&self) -> Result<Inventory, Refusal> {
+        self.admin.holders.remember_resets()?;
         let permission =
             permission::effective(&self.admin.group, self.admin.settings.configured_permission);
         let mut all = Inventory {

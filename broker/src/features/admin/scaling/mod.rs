@@ -4,11 +4,11 @@
 mod copy;
 mod inventory;
 mod neighbors;
-mod remaining;
 mod resize;
 mod retire;
 mod users;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
+use raftmq_scaling::retire::{Remainder, Scope};
 use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status};
 use raftmq_store::State;
 use serde::Serialize;
@@ -31,6 +32,9 @@ use crate::features::cluster::metadata_writer::{Change, put_topic};
 use crate::features::messaging::pop::Pops;
 use crate::features::messaging::send::SendProcessor;
 use neighbors::Neighbors;
+
+/// Counts of unread messages in one status.
+const UNREAD_MAX: usize = 10;
 
 pub(crate) struct Scaling {
     admin: Arc<Admin>,
@@ -91,6 +95,11 @@ impl Scaling {
         self.admin.metadata.apply_in_term(term, changes).await
     }
 
+    async fn remaining(&self, scope: &Scope) -> Result<Vec<Remainder>, Refusal> {
+        let is_system_topic = |topic: &str| self.is_system_topic(topic);
+        self.admin.holders.remaining(scope, is_system_topic).await
+    }
+
     /// Handles `RAFT_SCALING_STATUS` (41026).
     pub(crate) async fn status(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let query: Query = parse(&request.body.to_bytes())?;
@@ -98,6 +107,13 @@ impl Scaling {
             Some(scope) => self.remaining(scope).await?,
             None => Vec::new(),
         };
+        let now_ms = self.now_ms();
+        let mut unread = query.expired_within_ms.map_or_else(Vec::new, |within| {
+            let since_ms = now_ms.saturating_sub(within);
+            (self.admin.holders).unread(|it| it.expired > 0 && it.expired_ms >= since_ms)
+        });
+        unread.sort_by_key(|it| Reverse(it.expired));
+        unread.truncate(UNREAD_MAX);
         let mut topics = std::collections::BTreeSet::from_iter(query.topics);
         topics.extend(lifecycle::resized_topics(self.state()));
         let describe = |name: String| Some((name.clone(), self.topic(&name)?));
@@ -105,9 +121,10 @@ impl Scaling {
             broker_name: self.admin.names.broker.clone(),
             cluster: self.admin.names.cluster.clone(),
             feature_level: self.state().feature_level(),
-            now_ms: self.now_ms(),
+            now_ms,
             retirement: lifecycle::retirement(self.state()),
             remaining,
+            unread,
             topics: topics.into_iter().filter_map(describe).collect(),
         })
     }

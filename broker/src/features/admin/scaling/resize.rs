@@ -73,12 +73,13 @@ impl Scaling {
         state: Resize,
         consumers: &BTreeSet<String>,
     ) -> Report {
-        let queues = self.queues(topic).into_iter().zip(&state.cuts);
+        let holders = &self.admin.holders;
+        let queues = holders.queues(topic).into_iter().zip(&state.cuts);
         let queues = Vec::from_iter(queues.map(|(queue, cut)| queue.start..*cut));
         let left = |group: &String| {
             (
                 group.clone(),
-                backlog(&queues, |id| self.offset(group, topic, id)),
+                backlog(&queues, |id| holders.offset(group, topic, id)),
             )
         };
         Report {
@@ -274,7 +275,7 @@ impl Scaling {
         }
         let query = Query {
             topics: all.iter().map(|it| it.0.topic_name.clone()).collect(),
-            scope: None,
+            ..Query::default()
         };
         let request = RemotingCommand::request(request::RAFT_SCALING_STATUS)
             .with_body(encode(&query).unwrap_or_default());

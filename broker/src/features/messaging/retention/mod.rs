@@ -28,6 +28,7 @@ use crate::config::retention::RetentionSettings;
 use crate::config::running::Live;
 use crate::features::cluster::group_retention;
 use crate::features::messaging::archive::Archive;
+use crate::features::messaging::holders::{Holders, IndexWait};
 
 /// Rounds that an operator's request lasts (RocketMQ: `MAX_MANUAL_DELETE_FILE_TIMES`).
 const MANUAL_ROUNDS: u32 = 20;
@@ -42,6 +43,8 @@ pub(crate) struct Retention {
     group: Group,
     config: Live<RetentionSettings>,
     archive: Arc<Archive>,
+    holders: Arc<Holders>,
+    index_wait: Mutex<IndexWait>,
     manual_rounds: AtomicU32,
     last: Mutex<Option<LastTrim>>,
     /// Whether the last look found that space is needed and no segment may go, which is logged once.
@@ -68,6 +71,7 @@ impl Retention {
         group: Group,
         config: Live<RetentionSettings>,
         archive: Arc<Archive>,
+        holders: Arc<Holders>,
     ) -> Retention {
         group
             .store()
@@ -77,6 +81,8 @@ impl Retention {
             group,
             config,
             archive,
+            holders,
+            index_wait: Mutex::default(),
             manual_rounds: AtomicU32::new(0),
             last: Mutex::new(None),
             nothing_to_trim: Mutex::new(false),
@@ -162,13 +168,15 @@ impl Retention {
         if let Err(refusal) = &adopted {
             log_limited!(warn, "no segment is deleted: {}", refusal.remark);
         }
-        let unarchived = store.state.archive_barrier()?.unwrap_or(u64::MAX);
+        let barriers = self.holders.barriers()?;
+        let unarchived = barriers.archive.unwrap_or(u64::MAX);
+        let unindexed = self.unindexed(barriers.lite_index);
         let round = Round {
             now_ms,
             hour: if leads { local_hour(now_ms) } else { NO_HOUR },
             is_manual: manual,
             log_start: store.state.log_start(),
-            keep_from: unarchived,
+            keep_from: unarchived.min(unindexed),
         };
         let is_purged = store.log.min_position() >= round.log_start;
         // Listed before the disks are measured: a purge in between must not cause a longer trim.
@@ -195,7 +203,7 @@ impl Retention {
             budget.archive_bytes = archive_bytes;
         });
         let mut trim = retention::plan(&segments, &round, &disks, &options);
-        let keep_from = store.state.oldest_needed()?.unwrap_or(u64::MAX);
+        let keep_from = barriers.pending.unwrap_or(u64::MAX);
         let is_pinned = trim
             .as_ref()
             .is_some_and(|trim| trim.position() > keep_from);
@@ -205,9 +213,9 @@ impl Retention {
         // The leader also reports an obstacle to a trim that a quorum of followers needs.
         let is_urgent = (is_pinned && wants_room) || (leads && store.log.quorum_full());
         self.report_pinned(Some(keep_from).filter(|at| is_urgent && *at != u64::MAX));
-        let is_held = segments.iter().find(|it| it.start > round.log_start);
-        let is_held = is_held.is_some_and(|second| unarchived < second.start);
-        self.tell_whether_full(full_text(store, &disks, &options), is_held);
+        let second = segments.iter().find(|it| it.start > round.log_start);
+        let held = second.and_then(|it| self.held(unarchived < it.start, unindexed < it.start));
+        self.tell_whether_full(full_text(store, &disks, &options), held);
         // Between the two thresholds, forced cleaning still has its turn before the disk is full.
         let at_last_resort = RetentionOptions {
             used_max: if options.may_force {
@@ -225,6 +233,36 @@ impl Retention {
             // Trimmed segments that still exist are about to free space.
             wants_room: retention::wants_room(&disks, &at_last_resort) && is_purged,
         })
+    }
+
+    /// The position up to which the lite index lets the log be trimmed.
+    fn unindexed(&self, barrier: Option<u64>) -> u64 {
+        let log = &self.group.store().log;
+        let (is_full, now) = (log.full().is_some() || log.quorum_full(), Instant::now());
+        let mut wait = self.index_wait.lock();
+        let kept = wait.barrier(barrier, is_full, now.into_std());
+        if kept != barrier {
+            log_limited!(
+                warn,
+                "the disk is full and the lite index does not advance, so trims no longer wait for \
+                 it; consumerProgress shows the messages that lite groups lose"
+            );
+        }
+        kept.unwrap_or(u64::MAX)
+    }
+
+    /// Why the oldest segment cannot be trimmed, if it waits for the archive or the lite index.
+    fn held(&self, is_unarchived: bool, is_unindexed: bool) -> Option<String> {
+        if !is_unarchived {
+            let why = "the oldest segment has messages that are not in their lite topics yet";
+            return is_unindexed.then(|| why.to_owned());
+        }
+        let why = self.archive.obstacle();
+        Some(format!(
+            "the oldest segment is not in the archive yet: {}; archiveDropWhenFull=true trims it \
+             anyway",
+            why.as_deref().unwrap_or("its upload is pending")
+        ))
     }
 
     /// Records and logs why the pending message at `position` stays, if a reason is known.
@@ -265,6 +303,7 @@ impl Retention {
                 leads = look.leads,
                 "trimming the commit log"
             );
+            self.holders.before_trim().await;
         }
         // One segment at a time: a file system that removes many large files at once delays everything else that uses it.
         for end in &trim.ends {
@@ -290,21 +329,14 @@ impl Retention {
         else {
             return;
         };
+        self.holders.after_trim();
         let at_ms = self.group.clock().now_ms();
         *self.last.lock() = Some(LastTrim { at_ms, trim });
     }
 
-    /// `is_held`: the oldest segment waits for the archive.
-    fn tell_whether_full(&self, why: Option<Arc<str>>, is_held: bool) {
+    /// `held`: see [`held`](Self::held).
+    fn tell_whether_full(&self, why: Option<Arc<str>>, held: Option<String>) {
         let log = &self.group.store().log;
-        let held = is_held.then(|| {
-            let why = self.archive.obstacle();
-            format!(
-                "the oldest segment is not in the archive yet: {}; archiveDropWhenFull=true trims \
-                 it anyway",
-                why.as_deref().unwrap_or("its upload is pending")
-            )
-        });
         // A small disk is full at its reserve, below the warning ratio.
         let at_reserve = || {
             log.set_full(None);
