@@ -21,6 +21,11 @@ pub const QUEUES_MAX: u16 = 1024;
 /// Longest [`Resize::pause_ms`].
 pub const PAUSE_MS_MAX: u32 = 3_600_000;
 
+/// Action of `RAFT_RESIZE_TOPIC` that gives up the order for the consumer groups in [`GROUPS_FIELD`].
+pub const RELEASE: &str = "release";
+/// A list of names.
+pub const GROUPS_FIELD: &str = "groups";
+
 /// How far one broker group has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -91,6 +96,22 @@ impl Report {
     }
 }
 
+/// The consumer groups for which a resize would wait forever: they are connected, and have no offset
+/// in any broker group. They may keep their offsets elsewhere, so nothing shows what they have
+/// consumed.
+pub fn without_offsets<'a>(all: &[&'a Topic]) -> BTreeSet<&'a str> {
+    let has_offset = |group: &String| {
+        all.iter()
+            .any(|it| it.consumers.contains(group) && !it.uncommitted.contains(group))
+    };
+    let waiting = all.iter().filter(|it| it.has_messages);
+    let groups = waiting.flat_map(|it| &it.uncommitted);
+    groups
+        .filter(|it| !has_offset(it))
+        .map(String::as_str)
+        .collect()
+}
+
 /// What a leader stores next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -156,7 +177,10 @@ impl Resize {
     }
 
     fn drain(&self, all: &[Option<&Topic>], reports: &[&Report], now_ms: i64) -> Option<Step> {
-        let consumers = all.iter().flatten().flat_map(|it| &it.consumers);
+        let consumers = all
+            .iter()
+            .flatten()
+            .flat_map(|it| it.consumers.union(&it.inferred));
         let is_drained = |group: &String| {
             reports.iter().all(|it| it.backlog(group) == 0)
                 || reports.iter().any(|it| it.state.released.contains(group))

@@ -4,7 +4,9 @@ use raftmq_proto::body::TopicConfig;
 use raftmq_scaling::Topic;
 use raftmq_scaling::balance::{Placement, plan};
 use raftmq_scaling::inventory::{Inventory, Item, State};
+use raftmq_scaling::resize::without_offsets;
 use raftmq_scaling::retire::{Kind, Remainder, Scope, obstacles, of_topic, parse_abandoned};
+use raftmq_scaling::unread::Sample;
 
 fn inventory(topics: &[&str]) -> Inventory {
     let item = |name: &&str| {
@@ -113,6 +115,54 @@ fn only_what_is_named_is_abandoned() {
     for wrong in ["g", "Group:", "User:a", "links"] {
         assert!(parse_abandoned(wrong).unwrap_err().contains(wrong));
     }
+}
+
+#[test]
+fn dead_letters_are_not_abandoned_with_their_group() {
+    let (none, queues) = (BTreeSet::new(), [0..2, 0..1]);
+    let dead = of_topic("%DLQ%g", &queues, (&none, &none), |_, _| None).remove(0);
+    assert!(abandoning("Group:g,Group:*").waits_for(&dead));
+    assert!(!abandoning("deadLetters").waits_for(&dead));
+    assert!(!abandoning("Topic:%DLQ%g").waits_for(&dead));
+    assert_eq!(dead.summary(), "3 dead letter(s) in %DLQ%g");
+}
+
+#[test]
+fn a_resize_needs_an_offset_of_each_connected_group() {
+    let names = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+    let topic = |uncommitted, has_messages| Topic {
+        consumers: names("g h"),
+        uncommitted: names(uncommitted),
+        has_messages,
+        ..Topic::default()
+    };
+    let found = |all: &[&Topic]| Vec::from_iter(without_offsets(all)).join(" ");
+    assert_eq!(found(&[&topic("g h", true), &topic("h", false)]), "h");
+    assert_eq!(found(&[&topic("g h", false)]), "");
+}
+
+#[test]
+fn an_unread_message_is_counted_once() {
+    let sample = |min| Sample::new(&[min..100, 0..0]);
+    let offsets = |offset| [offset, None];
+    let mut before = sample(10);
+    let first = before.add("idle", &offsets(Some(4)), None, 0);
+    assert_eq!((first.count, first.gap), (6, 6));
+    assert_eq!(before.add("slow", &offsets(Some(20)), None, 0).count, 0);
+    assert_eq!(before.add("paused", &offsets(None), None, 0).count, 0);
+    for (group, offset, lost) in [
+        ("idle", Some(4), 20),
+        // It has already been moved to the new minimum.
+        ("slow", Some(30), 10),
+        ("paused", None, 20),
+        ("new", None, 0),
+    ] {
+        let loss = sample(30).add(group, &offsets(offset), Some(&before), 0);
+        assert_eq!(loss.count, lost, "{group}");
+    }
+    // A new leader has no sample.
+    let again = sample(30).add("idle", &offsets(Some(4)), None, first.gap);
+    assert_eq!((again.count, again.gap), (20, 26));
 }
 
 #[test]

@@ -53,6 +53,7 @@ impl Broker {
             consumers: BTreeSet::from(CONSUMERS.map(str::to_owned)),
             is_ordered: true,
             resize: self.resize.as_ref().map(report),
+            ..Topic::default()
         }
     }
 

@@ -12,7 +12,9 @@ use raftmq_proto::code::request::{GET_SUBSCRIPTIONGROUP_CONFIG, RAFT_RESIZE_TOPI
 use raftmq_proto::dedup;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_scaling::layout::{self, Layout};
-use raftmq_scaling::resize::{Order, PAUSE_MS_MAX, QUEUES_MAX, Report, Stage};
+use raftmq_scaling::resize::{
+    GROUPS_FIELD, Order, PAUSE_MS_MAX, QUEUES_MAX, RELEASE, Report, Stage, without_offsets,
+};
 use raftmq_scaling::{BEGIN, CANCEL, FINISH, Query, Status, Topic, split_list};
 use serde_json::json;
 use tokio::time::sleep;
@@ -52,6 +54,12 @@ pub(super) const COMMAND: Command = Command {
             Need::Optional,
             "seconds for which remoting producers are rejected, until they have refreshed their \
              routes (default: 35)",
+        ),
+        Opt::value(
+            "",
+            "unordered",
+            Need::Optional,
+            "consumer groups that are not waited for, and may get a key out of order",
         ),
         TIMEOUT,
         Opt::flag(
@@ -184,6 +192,39 @@ impl Survey<'_> {
         )
     }
 
+    /// Fails if the resize and a consumer group would wait for each other.
+    fn check_offsets(&self, unordered: &[&str]) -> anyhow::Result<()> {
+        let mut groups = without_offsets(&Vec::from_iter(self.topics().map(|it| it.1)));
+        groups.retain(|it| !unordered.contains(it));
+        let names = Vec::from_iter(groups.into_iter().map(visible)).join(",");
+        ensure!(
+            names.is_empty(),
+            "consumer group {names} has committed no offset in topic {}, so the resize cannot tell \
+             when it has consumed the old queues: repeat the command once it has, or give up its \
+             order with --unordered {names}",
+            self.topic
+        );
+        Ok(())
+    }
+
+    /// Lets consumer groups pass the cuts.
+    async fn release(&self, unordered: &[&str]) -> anyhow::Result<()> {
+        for (group, status) in self.groups.iter().zip(&self.statuses) {
+            let report = status
+                .topics
+                .get(self.topic)
+                .and_then(|it| it.resize.as_ref());
+            let is_held = |name: &&str| report.is_some_and(|it| !it.state.released.contains(*name));
+            if unordered.iter().any(is_held) {
+                let request = self.request(RELEASE);
+                group
+                    .call(request.with_field(GROUPS_FIELD, unordered.join(",")))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn begin(&self, queues: &BTreeMap<String, u16>, pause_ms: u32) -> anyhow::Result<()> {
         let (mut consumers, mut order) = (
             BTreeMap::new(),
@@ -206,13 +247,16 @@ impl Survey<'_> {
                 .number
                 .max(layout::number(&topic.config).saturating_add(1));
             order.template = topic.config.clone();
-            for name in &topic.consumers {
+            for name in topic.consumers.union(&topic.inferred) {
                 let config = group
                     .call(naming(GET_SUBSCRIPTIONGROUP_CONFIG, "group", name))
                     .await?;
-                consumers
-                    .entry(name)
-                    .or_insert(SubscriptionGroupConfig::from_json(&config)?);
+                let config = SubscriptionGroupConfig::from_json(&config)?;
+                // Order that one broker group keeps must be kept by all.
+                let known: Option<&SubscriptionGroupConfig> = consumers.get(name);
+                if known.is_none_or(|it| strictness(it) < strictness(&config)) {
+                    consumers.insert(name, config);
+                }
             }
         }
         if dedup::window(&order.template).is_some() && queues.len() > 1 {
@@ -231,6 +275,12 @@ impl Survey<'_> {
         }
         Ok(())
     }
+}
+
+/// Rises with the topics that a consumer group gets in order. A flag limits them to FIFO topics.
+fn strictness(group: &SubscriptionGroupConfig) -> (bool, bool) {
+    let is_orderly = group.consume_message_orderly;
+    (is_orderly, is_orderly && group.group_sys_flag == 0)
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -290,7 +340,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     ensure!(
         is_done,
-        "the resize has not finished; the broker groups continue it, and scalingStatus shows it"
+        "the resize has not finished; the broker groups continue it, and scalingStatus shows it; \
+         --unordered ends the wait for a consumer group that commits no offsets"
     );
     Ok(())
 }
@@ -306,6 +357,7 @@ async fn resize(survey: &mut Survey<'_>, given: &Given) -> anyhow::Result<()> {
         PAUSE_MS_MAX / 1000
     );
     let queues = survey.wanted(given)?;
+    let unordered = Vec::from_iter(split_list(given.value("unordered").unwrap_or_default()));
     let count = survey.reports().count();
     // An earlier run did not reach all broker groups. Completing it could race with a cancellation.
     if survey
@@ -322,7 +374,10 @@ async fn resize(survey: &mut Survey<'_>, given: &Given) -> anyhow::Result<()> {
             it.shares()
         ),
         None if survey.has(&queues) => return Ok(()),
-        None => survey.begin(&queues, pause * 1000).await?,
+        None => {
+            survey.check_offsets(&unordered)?;
+            survey.begin(&queues, pause * 1000).await?;
+        }
     }
     let (began, mut progress) = (Instant::now(), Progress::default());
     loop {
@@ -335,6 +390,7 @@ async fn resize(survey: &mut Survey<'_>, given: &Given) -> anyhow::Result<()> {
             ensure!(survey.has(&queues), "the resize was cancelled");
             return Ok(());
         }
+        survey.release(&unordered).await?;
         progress.show(&lines);
         if began.elapsed().as_secs() >= timeout {
             return Ok(());

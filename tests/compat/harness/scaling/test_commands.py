@@ -13,7 +13,7 @@ ALL = f"-c {CLUSTER}"
 RETIRE = "retireBrokerGroup -g a -w 0 --timeoutSeconds 0"
 RESIZE = f"resizeTopic {ALL} -t shop-fifo --pauseSeconds 0 --timeoutSeconds"
 SEND, PULL, COMMIT, SEND_BACK, END_TRANSACTION, RECALL, POP = 10, 11, 15, 36, 37, 370, 200050
-RESIZE_TOPIC = 41028
+SYNC_METADATA, RESIZE_TOPIC = 41025, 41028
 SHOP = remoting.Login(USER, PASSWORD)
 OPS = remoting.Login("ops", PASSWORD)
 WRONG_INNER = 'innerClientAuthenticationCredentials={"accessKey":"x","secretKey":"not a user"}'
@@ -56,6 +56,7 @@ def commands(ctx):
         commit(fleet, "a", "shop-fifo", 0)
         join(fleet)
         sync(ctx, fleet)
+        absent(fleet)
         fleet.mqadmin(RETIRE, fails="topic shop-fifo is ordered")
         resize_permissions(fleet)
         resize(fleet)
@@ -102,6 +103,18 @@ def sync(ctx, fleet):
         api.post("cluster/sync-metadata", **{"from": "a", "dryRun": False})
     check("msgId" in send(fleet, "c", "shop-all"), "the extra policy has stayed")
     check(len(differences(fleet)) == 2, f"left: {differences(fleet)}")
+
+
+def absent(fleet):
+    """What is copied depends on every broker group, so a copy waits for one that is down."""
+    fleet.stop_group("b")
+    wait_until(lambda: not remoting.members(fleet.namesrv, "b"), 60, "b to unregister")
+    for command in ("syncMetadata -f a", "scalingStatus"):
+        fleet.mqadmin(command, fails="broker group b has no registered member")
+    said = call(fleet, "c", SYNC_METADATA, ADMIN, **{"from": "a"})
+    check("broker group b is not registered" in said.get("error", ""), f"a copy without b: {said}")
+    fleet.start_group("b")
+    fleet.wait_for("b")
 
 
 def resize_permissions(fleet):
@@ -195,7 +208,9 @@ def remainders(fleet):
 
 def retire(fleet):
     fleet.mqadmin(f"{RETIRE} --abandon all", fails="'all' is not allowed")
-    fleet.mqadmin(f"{RETIRE} --abandon deadLetters")
+    fleet.mqadmin(f"{RETIRE} --abandon Group:shop-g", fails="has not retired")
+    said = fleet.mqadmin(f"{RETIRE} --abandon deadLetters")
+    check("abandoned: 1 dead letter(s) in %DLQ%shop-g" in said, f"the loss is not reported: {said}")
     check("has retired" in send(fleet, "a", "shop-all")["error"], "it still stores messages")
     fleet.start_group("a")
     again = f"retireBrokerGroup -b {fleet.address('a')}"

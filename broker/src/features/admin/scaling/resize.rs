@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use raftmq_proto::body::TopicConfig;
+use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::code::request;
 use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
@@ -16,19 +16,22 @@ use raftmq_proto::lite;
 use raftmq_proto::message::name;
 use raftmq_proto::table::FEATURE_LEVEL_SCALING;
 use raftmq_scaling::layout::{self, Layout};
-use raftmq_scaling::resize::{Order, PAUSE_MS_MAX, QUEUES_MAX, Report, Resize, Stage, Step};
+use raftmq_scaling::resize::{
+    GROUPS_FIELD, Order, PAUSE_MS_MAX, QUEUES_MAX, RELEASE, Report, Resize, Stage, Step,
+};
 use raftmq_scaling::retire::backlog;
-use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status};
+use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status, split_list};
 
 use super::copy::zero_offsets;
 use super::neighbors::Directory;
 use super::{Scaling, encode, field, parse, unknown_action};
 use crate::base::access::{Action, Resource};
-use crate::base::limits::check_length;
+use crate::base::groups::is_ordered;
+use crate::base::limits::{self, Usage, check_length};
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal};
 use crate::features::cluster::lifecycle::{self, resized_topics, set_resize};
-use crate::features::cluster::metadata_writer::{Change, put_topic, require_level};
+use crate::features::cluster::metadata_writer::{Change, put_group, put_topic, require_level};
 
 const RESIZES_MAX: usize = 64;
 const LAYOUT_BYTES_MAX: usize = 8192;
@@ -106,7 +109,17 @@ impl Scaling {
                 self.write(term, &config, vec![set_resize(topic, None)], &config)
                     .await?;
             }
-            (CANCEL | FINISH, _) => {}
+            (RELEASE, Some((config, mut it))) => {
+                for group in split_list(field(request, GROUPS_FIELD)) {
+                    name::check_group(group).map_err(|it| Refusal::invalid(it.to_string()))?;
+                    it.released.insert(group.to_owned());
+                }
+                let count = it.released.len();
+                limits::GROUPS.grow(Usage::default(), Usage::new(count, 0))?;
+                self.write(term, &config, vec![set_resize(topic, Some(&it))], &config)
+                    .await?;
+            }
+            (CANCEL | FINISH | RELEASE, _) => {}
             (other, _) => return Err(unknown_action(other)),
         }
         Ok(RemotingCommand::success())
@@ -176,6 +189,22 @@ impl Scaling {
         )))
     }
 
+    /// Creates a consumer group of a resized topic, or has the existing one consume it in order too.
+    /// It may have been auto-created here for another topic.
+    fn adopt(&self, wanted: &SubscriptionGroupConfig, topic: &TopicConfig) -> Change {
+        match self.state().group(&wanted.group_name) {
+            Some(own) if is_ordered(wanted, topic) && !is_ordered(&own, topic) => {
+                Change::Do(put_group(&SubscriptionGroupConfig {
+                    consume_message_orderly: true,
+                    // It says which topics are ordered.
+                    group_sys_flag: wanted.group_sys_flag,
+                    ..Arc::unwrap_or_clone(own)
+                }))
+            }
+            _ => Change::MissingGroup(wanted.clone()),
+        }
+    }
+
     async fn prepare(&self, term: u64, topic: &str, order: Order) -> Result<(), Refusal> {
         self.check_order(topic, &order)?;
         let empty = TopicConfig {
@@ -185,11 +214,12 @@ impl Scaling {
             ..order.template
         };
         self.admin.check_topic(&empty)?;
-        let mut missing = vec![Change::MissingTopic(empty)];
+        let mut missing = Vec::new();
         for group in &order.consumers {
             name::check_group(&group.group_name).map_err(|it| Refusal::invalid(it.to_string()))?;
-            missing.push(Change::MissingGroup(group.clone()));
+            missing.push(self.adopt(group, &empty));
         }
+        missing.push(Change::MissingTopic(empty));
         self.admin.metadata.apply_in_term(term, missing).await?;
         let old = self
             .state()
