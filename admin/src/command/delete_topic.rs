@@ -1,14 +1,19 @@
 //! `deleteTopic`: deletes a topic at a cluster's brokers and in the nameservers.
 
+use std::time::Duration;
+
 use raftmq_client::Admin;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::DeleteTopicFromNamesrvRequestHeader;
+use raftmq_proto::retention::PURGED_FIELD;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
-use crate::command::rollout::{Rollout, naming, servers};
+use crate::command::rollout::{Rollout, naming};
 use crate::options::{Need, Opt};
+
+const DELETED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) const COMMAND: Command = Command {
     name: "deleteTopic",
@@ -38,8 +43,15 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let changes = [naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic)];
     let mut rollout = Rollout::begin(admin, brokers, &changes, name_servers).await?;
     let what = format!("deletion of topic {topic} and its messages");
-    let delete = |address| admin.delete_topic_at(address, topic);
-    let done = servers(rollout.each(&what, brokers, delete).await);
+    let delete = |address| admin.invoke(address, changes[0].clone(), DELETED_WITHIN);
+    let (done, responses): (Vec<_>, Vec<_>) = rollout
+        .each(&what, brokers, delete)
+        .await
+        .into_iter()
+        .unzip();
+    // RocketMQ and earlier versions do not count.
+    let counted = |it: &RemotingCommand| it.ext_fields.get(PURGED_FIELD)?.parse::<u64>().ok();
+    let counts = Vec::from_iter(responses.iter().map(counted));
     if done.is_empty() {
         return rollout.finish_at(&leaders);
     }
@@ -50,8 +62,21 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             "delete topic [{topic}] from cluster [{cluster}] success."
         )?;
     }
-    if !call.json(|| json!({"topic": topic, "cluster": cluster, "brokers": done}))? && is_unrouted {
-        writeln!(call.out, "delete topic [{topic}] from NameServer success.")?;
+    let total: Option<u64> = counts.iter().copied().sum();
+    if !call
+        .json(|| json!({"topic": topic, "cluster": cluster, "brokers": done, "deleted": total}))?
+    {
+        if is_unrouted {
+            writeln!(call.out, "delete topic [{topic}] from NameServer success.")?;
+        }
+        for (address, count) in done.iter().zip(counts) {
+            if let Some(count) = count {
+                writeln!(
+                    call.out,
+                    "removed {count} message(s) of topic {topic} at {address}"
+                )?;
+            }
+        }
     }
     rollout.finish_at(&leaders)
 }

@@ -7,6 +7,7 @@ use raftmq_proto::header::{DeleteSubscriptionGroupRequestHeader, DeleteTopicRequ
 use raftmq_proto::lite::bound_topic;
 use raftmq_proto::message::name;
 use raftmq_proto::retention::{BEFORE_FIELD, DeletedGroups, DeletedTopics, PURGED_FIELD};
+use raftmq_scaling::retire::backlog;
 
 use super::Admin;
 use super::subscriptions::allow_all;
@@ -46,6 +47,7 @@ fn after(done: usize, refusal: Refusal) -> Refusal {
 
 impl Admin {
     /// Handles `DELETE_TOPIC_IN_BROKER` (215). The messages stay in the log until it is trimmed.
+    /// The response has their number, as that of a purge does.
     pub(crate) async fn delete_topic(&self, request: &RemotingCommand) -> Outcome {
         let header: DeleteTopicRequestHeader = header(request)?;
         self.delete_topics(vec![header.topic]).await
@@ -70,14 +72,16 @@ impl Admin {
                 return Err(system_topic(topic));
             }
         }
+        let mut count = 0;
         for (done, topic) in topics.into_iter().enumerate() {
+            count += backlog(&self.holders.queues(&topic), |_| None);
             let deleted = self
                 .offsets
                 .delete_topic(self.metadata.clone(), topic)
                 .await;
             deleted.map_err(|refusal| after(done, refusal))?;
         }
-        Ok(RemotingCommand::success())
+        Ok(RemotingCommand::success().with_field(PURGED_FIELD, count.to_string()))
     }
 
     /// Handles `DELETE_SUBSCRIPTIONGROUP` (207).
