@@ -1,5 +1,6 @@
 //! The metrics of quotas, retention by topic, and traces.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use raftmq_proto::quota::RATE_FIELDS;
@@ -59,6 +60,16 @@ pub(super) fn write_expiry(page: &mut Page, expiry: &Expiry) {
         &[],
         expiry.purged.load(Relaxed),
     );
+    let mut by_group = BTreeMap::<_, u64>::new();
+    for it in expiry.holders.unread(|_| true) {
+        *by_group.entry((it.group.clone(), "expired")).or_default() += it.expired;
+        *by_group.entry((it.group, "purged")).or_default() += it.purged;
+    }
+    let help = "Messages that were removed before a consumer group consumed them; from the leader.";
+    for ((group, cause), count) in by_group {
+        let labels = [("consumer_group", &*group), ("cause", cause)];
+        page.counter("raftmq_consumer_removed_unread_total", help, &labels, count);
+    }
 }
 
 pub(super) fn write_traces(page: &mut Page, Traces { queue, .. }: &Traces) {
