@@ -10,6 +10,7 @@ mod expiry;
 mod group;
 mod group_retention;
 mod grpc;
+mod holders;
 mod layers;
 mod limits;
 mod lost_pulls;
