@@ -402,6 +402,12 @@ impl Parent {
         total
     }
 
+    /// Each group's share of the next [`take_skipped`](Self::take_skipped), if it has one.
+    pub fn skipped_by_group(&self) -> impl Iterator<Item = (&Arc<str>, u64)> {
+        let groups = self.groups.iter().filter(|(_, it)| it.skipped > 0);
+        groups.map(|(name, it)| (name, it.skipped))
+    }
+
     /// Messages that were removed before a subscribed group consumed them, since the last call.
     pub fn take_skipped(&mut self) -> u64 {
         let groups = self.groups.values_mut();

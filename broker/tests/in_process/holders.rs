@@ -260,3 +260,31 @@ async fn expiry_and_trims_wait_for_the_lite_index() {
         until("the removal", async || min(&member) > 0).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscribed_lite_group_has_its_own_count() {
+    let member = start("").await;
+    let attributes = json!({"+message.type": "LITE", "+reserve.time": "1s"});
+    succeeds(&member, topic(&attributes)).await;
+    let bound = json!({"groupName": "g", "attributes": {"+lite.bind.topic": "T"}});
+    succeeds(&member, group(&bound)).await;
+    let change = json!({"action": "PARTIAL_ADD", "clientId": "one", "group": "g", "topic": "T",
+        "liteTopicSet": ["a"]});
+    let body = json!({"subscriptionSet": [change]});
+    succeeds(&member, with_body(request::LITE_SUBSCRIPTION_CTL, &body)).await;
+    fill(&member, 3, 1).await;
+    until("the expiry", async || min(&member) == 3).await;
+    let fields = [
+        ("clientId", "one"),
+        ("consumerGroup", "g"),
+        ("topic", "T"),
+        ("maxMsgNum", "32"),
+        ("invisibleTime", "60000"),
+        ("pollTime", "0"),
+        ("bornTime", "0"),
+    ];
+    member
+        .ask(command(request::POP_LITE_MESSAGE, &fields))
+        .await;
+    until("the count", async || unread(&member).await == Some((3, 0))).await;
+}

@@ -232,6 +232,13 @@ impl Holders {
     /// One round over all topics. Reads the disk.
     fn count_all(&self) -> Result<(), Refusal> {
         self.remember_resets()?;
+        // A lite group notices a removal only when it reaches the message, and not its cause.
+        let skipped = std::mem::take(&mut *self.lites.shared.unread.lock());
+        for ((topic, group), count) in skipped {
+            if let Some(row) = self.rows().edit(&topic, &group) {
+                row.add(count, false, self.group.clock().now_ms());
+            }
+        }
         self.drop_obsolete_rows();
         let mut samples = self.ledger.samples.lock();
         (samples.topics).retain(|topic, _| self.state().topic(topic).is_some());

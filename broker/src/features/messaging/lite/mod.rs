@@ -97,6 +97,8 @@ pub(crate) struct Shared {
     subscriptions: AtomicU64,
     pub(crate) expired: AtomicU64,
     pub(crate) skipped: AtomicU64,
+    /// By parent and group, the skipped messages that the replicated counts do not have yet.
+    pub(crate) unread: Mutex<HashMap<(String, String), u64>>,
     pub(crate) redelivered: AtomicU64,
     pub(crate) dead_letters: AtomicU64,
 }
@@ -115,6 +117,7 @@ impl Default for Shared {
             subscriptions: 0.into(),
             expired: 0.into(),
             skipped: 0.into(),
+            unread: Mutex::default(),
             redelivered: 0.into(),
             dead_letters: 0.into(),
         }
