@@ -192,6 +192,11 @@ const FINDINGS = [
     "{0}：Broker 组的保留设置与该成员的配置文件不一致：{1}",
   ],
   [
+    "these checks have no result: {}; the first cause: {}",
+    "以下检查没有结果：{0}；第一个原因：{1}",
+  ],
+  ["remove that cause, and run doctor again", "消除该原因后重新运行 doctor"],
+  [
     "correct the config file, or change the broker group's value with updateBrokerConfig",
     "修正配置文件，或用 updateBrokerConfig 修改 Broker 组的值",
   ],

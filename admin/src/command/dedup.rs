@@ -8,6 +8,7 @@ use raftmq_proto::dedup::{self, WINDOW};
 
 use super::concurrently;
 use super::live::doctor::{Finding, finding};
+use super::live::unchecked::Unchecked;
 use super::message_text::visible;
 
 /// For each topic, its window in seconds (0 for none) in each broker group that takes its sends.
@@ -16,7 +17,7 @@ pub(crate) struct Windows(BTreeMap<String, BTreeMap<String, u64>>);
 
 impl Windows {
     /// Of all topics. A broker group that does not respond is left out.
-    pub(crate) async fn of_cluster(admin: &Admin, info: &ClusterInfo) -> Windows {
+    pub(crate) async fn of_cluster(admin: &Admin, info: &ClusterInfo, gaps: &Unchecked) -> Windows {
         let (mut names, mut requests) = (Vec::new(), Vec::new());
         for (name, group) in &info.broker_addr_table {
             if let Some(address) = group.broker_addrs.values().next()
@@ -28,6 +29,7 @@ impl Windows {
         }
         let mut windows = Windows::default();
         for (name, table) in names.into_iter().zip(concurrently(requests).await) {
+            let table = gaps.ok("deduplication", table);
             for topic in table.iter().flat_map(|it| it.topic_config_table.values()) {
                 windows.add(name, topic);
             }

@@ -16,6 +16,7 @@ use raftmq_proto::region::{
 use serde_json::json;
 
 use super::live::doctor::{Finding, finding};
+use super::live::unchecked::Unchecked;
 use super::message_text::visible;
 use super::{Call, Command, Running, clusters};
 use crate::options::{Given, Need, Opt};
@@ -331,9 +332,11 @@ pub(super) type Absent = BTreeSet<(String, u64)>;
 pub(super) async fn findings(
     admin: &Admin,
     info: &ClusterInfo,
+    gaps: &Unchecked,
 ) -> (Vec<Finding>, Vec<Finding>, Absent) {
     let groups: Vec<_> = info.broker_addr_table.values().collect();
-    let (groups, _silent) = survey(admin, &groups).await;
+    let (groups, outcome) = survey(admin, &groups).await;
+    gaps.ok("regions", outcome);
     let mut advice: Vec<_> = groups.iter().flat_map(notes).collect();
     advice.extend(groups.iter().filter(|it| !it.is_raft_secured).map(|group| {
         finding(

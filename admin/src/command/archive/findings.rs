@@ -9,6 +9,7 @@ use raftmq_proto::table::FEATURE_LEVEL_ARCHIVE;
 
 use super::{Group, Member, survey};
 use crate::command::live::doctor::{Finding, finding};
+use crate::command::live::unchecked::Unchecked;
 use crate::command::message_text::visible;
 
 /// A sealed segment that waits for longer is no ordinary upload.
@@ -19,22 +20,18 @@ const QUEUES_MAX: u64 = 10_000;
 const CHECK_BUCKET: &str = "check the bucket, and the member's archive keys; until then the log is \
                             not trimmed, and a full disk rejects sends";
 
-/// Problems, and advice. A silent member has its own finding, unless its whole group is silent.
-pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>, Vec<Finding>) {
+/// Problems, and advice.
+pub(crate) async fn findings(
+    admin: &Admin,
+    info: &ClusterInfo,
+    gaps: &Unchecked,
+) -> (Vec<Finding>, Vec<Finding>) {
     let groups = Vec::from_iter(info.broker_addr_table.values());
     let (groups, outcome) = survey(admin, &groups, true).await;
     let problems = groups.iter().flat_map(|it| problems(it, now_ms()));
-    let unchecked = outcome.err().map(|error| {
-        finding(
-            format!(
-                "an archive was not checked: {}",
-                visible(&format!("{error:#}"))
-            ),
-            "run mqadmin archiveStatus once the broker group responds",
-        )
-    });
+    gaps.ok("archives", outcome);
     (
-        problems.chain(unchecked).collect(),
+        problems.collect(),
         groups.iter().filter_map(advice).collect(),
     )
 }

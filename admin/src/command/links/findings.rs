@@ -1,13 +1,28 @@
 //! What `doctor` says about links.
 
+use raftmq_client::Admin;
+use raftmq_proto::body::ClusterInfo;
 use raftmq_proto::link::{LinkConfig, LinkStatus};
 
 use super::Survey;
 use crate::command::live::doctor::{Finding, finding};
+use crate::command::live::unchecked::Unchecked;
 use crate::command::message_text::visible;
 
 /// A longer lag is no failover.
 const LAG_SECONDS_MAX: u64 = 60;
+
+/// Problems and advice about all links of the cluster.
+pub(crate) async fn findings(
+    admin: &Admin,
+    info: &ClusterInfo,
+    gaps: &Unchecked,
+) -> (Vec<Finding>, Vec<Finding>) {
+    let survey = Survey::of(admin, info, None, None).await;
+    let mut survey = gaps.ok("links", survey).unwrap_or_default();
+    gaps.ok("links", survey.failure.take().map_or(Ok(()), Err));
+    survey.findings()
+}
 
 impl Survey {
     /// Problems, and advice.

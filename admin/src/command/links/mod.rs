@@ -16,6 +16,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::link::{LinkStatus, NAME_FIELD};
 
 use super::{Command, clusters};
+pub(crate) use findings::findings;
 
 pub(super) const COMMANDS: [Command; 4] = [
     change::UPDATE,

@@ -9,6 +9,7 @@ use raftmq_proto::lite::{BIND_TOPIC, bound_topic, is_parent};
 
 use crate::command::concurrently;
 use crate::command::live::doctor::{Finding, finding};
+use crate::command::live::unchecked::Unchecked;
 use crate::command::message_text::visible;
 
 /// A topic's settings in its first broker group. If others differ, `doctor` reports that.
@@ -19,16 +20,17 @@ async fn config(admin: &Admin, topic: &str, route: &TopicRouteData) -> Option<To
 
 /// Groups that are bound to something other than a parent. One broker group cannot tell, as the
 /// parent may be in others.
-pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo) -> Vec<Finding> {
+pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo, gaps: &Unchecked) -> Vec<Finding> {
     let mut requests = Vec::new();
     for data in info.broker_addr_table.values() {
         if let Some(address) = data.broker_addrs.values().next() {
             requests.push(admin.group_table(address));
         }
     }
-    let tables = concurrently(requests).await;
+    let tables = concurrently(requests).await.into_iter();
+    let tables = Vec::from_iter(tables.filter_map(|it| gaps.ok("lite groups", it)));
     let mut bound = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for table in tables.iter().flatten() {
+    for table in &tables {
         for group in table.subscription_group_table.values() {
             if let Some(topic) = bound_topic(group) {
                 bound.entry(topic).or_default().insert(&group.group_name);

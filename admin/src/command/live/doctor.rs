@@ -16,11 +16,12 @@ use super::exposure::{self, Server};
 use super::lag::Sample;
 use super::production::{Facts, Report};
 use super::trouble::Troubles;
+use super::unchecked::Unchecked;
 use super::{Call, Command, Running, absent_groups};
 use crate::command::dedup::Windows;
 use crate::command::message_text::visible;
 use crate::command::regions::Absent;
-use crate::command::{concurrently, links, one_line};
+use crate::command::{archive, concurrently, links, lite, one_line, regions, scaling};
 use crate::known_groups::Survey;
 use crate::options::Opt;
 use crate::security;
@@ -33,6 +34,7 @@ const DISK_HIGH: f64 = 0.85;
 /// moment.
 const ENTRIES_BEHIND_MAX: u64 = 10_000;
 
+const CONSUMERS: &str = "consumers";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys of the runtime information in which a member describes a problem, and the remedies.
@@ -133,11 +135,12 @@ pub(crate) fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Fin
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let info = call.admin.cluster_info().await?;
+    let gaps = Unchecked::default();
     let (admin, mut groups) = (call.admin, Vec::new());
     for group in info.broker_addr_table.values() {
         let mut members = Vec::new();
         for address in group.broker_addrs.values() {
-            members.push(Responses::of(admin, address));
+            members.push(Responses::of(admin, address, &gaps));
         }
         groups.push(join_all(members));
     }
@@ -162,27 +165,32 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
         join_all(groups),
-        Box::pin(consumers(admin)),
-        Box::pin(Windows::of_cluster(admin, &info)),
-        Box::pin(tokio::time::timeout(
+        Box::pin(consumers(admin, &gaps)),
+        Box::pin(Windows::of_cluster(admin, &info, &gaps)),
+        Box::pin(gaps.within(
+            "links",
             STATUS_TIMEOUT,
-            links::Survey::of(admin, &info, None, None)
+            links::findings(admin, &info, &gaps)
         )),
-        Box::pin(tokio::time::timeout(
+        Box::pin(gaps.within(
+            "regions",
             STATUS_TIMEOUT,
-            crate::command::regions::findings(admin, &info)
+            regions::findings(admin, &info, &gaps)
         )),
-        Box::pin(tokio::time::timeout(
+        Box::pin(gaps.within(
+            "scaling",
             STATUS_TIMEOUT,
-            crate::command::scaling::findings(admin, &info)
+            scaling::findings(admin, &info, &gaps)
         )),
-        Box::pin(tokio::time::timeout(
+        Box::pin(gaps.within(
+            "archives",
             STATUS_TIMEOUT,
-            crate::command::archive::findings(admin, &info)
+            archive::findings(admin, &info, &gaps)
         )),
-        Box::pin(tokio::time::timeout(
+        Box::pin(gaps.within(
+            "lite groups",
             STATUS_TIMEOUT,
-            crate::command::lite::findings(admin, &info)
+            lite::findings(admin, &info, &gaps)
         )),
         facts
     );
@@ -192,13 +200,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         .filter(|(address, _)| !locked_out.contains_key(*address));
     let mut findings: Vec<_> = silent.map(|(_, found)| found).collect();
     findings.extend(absent_groups::findings(&survey));
-    let (of_regions, region_advice, absent) = regions.unwrap_or_default();
+    let (of_regions, region_advice, absent) = regions;
     findings.extend(of_regions);
-    let (of_scaling, scaling_advice) = scaling.unwrap_or_default();
+    let (of_scaling, scaling_advice) = scaling;
     findings.extend(of_scaling);
-    let (of_archives, archive_advice) = archives.unwrap_or_default();
+    let (of_archives, archive_advice) = archives;
     findings.extend(of_archives);
-    findings.extend(bindings.unwrap_or_default());
+    findings.extend(bindings);
     if info.broker_addr_table.is_empty() {
         findings.push(finding(
             "no broker is registered at the nameserver",
@@ -235,9 +243,17 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(exposure.problems);
     let (differing, spread) = windows.findings();
     findings.extend(differing);
-    // Silent members have their own findings.
-    let (of_links, link_advice) = links.ok().transpose()?.unwrap_or_default().findings();
+    let (of_links, link_advice) = links;
     findings.extend(of_links);
+    // A server that is down or rejects this tool has its own finding, and explains what is missing.
+    let is_silent = |member: &Responses<'_>| member.runtime.is_none();
+    let is_explained =
+        !findings.is_empty() && (!locked_out.is_empty() || groups.iter().flatten().any(is_silent));
+    let (mut gaps, mut gap_advice) = (gaps.finding(), None);
+    if is_explained {
+        gap_advice = gaps.take();
+    }
+    findings.extend(gaps);
     let absent_names = Vec::from_iter(survey.absent().keys().map(ToString::to_string));
     let report = facts.map(|facts| Report::of(facts, &absent_names));
     let as_json = || {
@@ -271,7 +287,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             )?;
         }
         let advice = spread.iter().chain(&link_advice).chain(&region_advice);
-        let advice = advice.chain(&archive_advice);
+        let advice = advice.chain(&archive_advice).chain(&gap_advice);
         for found in advice.chain(&scaling_advice).chain(&exposure.advice) {
             writeln!(
                 call.out,
@@ -406,7 +422,7 @@ struct Responses<'a> {
 }
 
 impl<'a> Responses<'a> {
-    async fn of(admin: &Admin, address: &'a str) -> Responses<'a> {
+    async fn of(admin: &Admin, address: &'a str, gaps: &Unchecked) -> Responses<'a> {
         let (status, settings, runtime) = tokio::join!(
             admin.member_status(address),
             admin.broker_settings(address),
@@ -415,8 +431,8 @@ impl<'a> Responses<'a> {
         Responses {
             address,
             status: status.ok(),
-            settings: settings.ok(),
-            runtime: runtime.ok(),
+            settings: gaps.ok("settings", settings),
+            runtime: gaps.ok("disks and limits", runtime),
         }
     }
 }
@@ -599,16 +615,17 @@ fn of_members(
 }
 
 /// Findings about consumer groups for which messages wait, but which have no connected consumer.
-async fn consumers(admin: &Admin) -> Vec<Finding> {
+async fn consumers(admin: &Admin, gaps: &Unchecked) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let Ok((sample, _)) = Sample::of_reachable(admin).await else {
+    let Some((sample, failure)) = gaps.ok(CONSUMERS, Sample::of_reachable(admin).await) else {
         return findings;
     };
+    gaps.ok(CONSUMERS, failure.map_or(Ok(()), Err));
     let mut lags = sample.lags(None);
     lags.retain(|lag| lag.waiting > 0);
     let mut queries = Vec::new();
     for lag in &lags {
-        queries.push(is_offline(admin, &sample.leaders, &lag.group));
+        queries.push(is_offline(admin, &sample.leaders, &lag.group, gaps));
     }
     let offline = concurrently(queries).await;
     for (lag, is_offline) in lags.iter().zip(offline) {
@@ -626,15 +643,15 @@ async fn consumers(admin: &Admin) -> Vec<Finding> {
 }
 
 /// Whether each of the leaders says that the group has no consumer. A failure does not say that.
-async fn is_offline(admin: &Admin, leaders: &[String], group: &str) -> bool {
+async fn is_offline(admin: &Admin, leaders: &[String], group: &str, gaps: &Unchecked) -> bool {
     let mut requests = Vec::new();
     for leader in leaders {
         requests.push(admin.consumer_connection_at(leader, group));
     }
     let outcomes = join_all(requests).await;
-    outcomes.iter().all(|outcome| match outcome {
-        Ok(connection) => connection.connection_set.is_empty(),
-        Err(error) => error.code() == Some(response::CONSUMER_NOT_ONLINE),
+    outcomes.into_iter().all(|outcome| match outcome {
+        Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => true,
+        outcome => (gaps.ok(CONSUMERS, outcome)).is_some_and(|it| it.connection_set.is_empty()),
     })
 }
 

@@ -9,6 +9,7 @@ mod start_monitoring;
 mod stats_all;
 mod top;
 mod trouble;
+pub(super) mod unchecked;
 
 use super::{Call, Command, Running, groups};
 

@@ -15,6 +15,7 @@ use super::cluster::Group;
 use super::status::{resizes, survey};
 use super::visible;
 use crate::command::live::doctor::{Finding, finding};
+use crate::command::live::unchecked::Unchecked;
 
 /// A stage before the draining takes well under a second.
 const STUCK_MS: i64 = 10_000;
@@ -22,14 +23,20 @@ const STUCK_MS: i64 = 10_000;
 const EXPIRED_WITHIN_MS: i64 = 24 * 3600 * 1000;
 const LISTED_MAX: usize = 10;
 
-/// The problems and the advice. A silent broker group has its own finding.
-pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>, Vec<Finding>) {
+/// The problems and the advice.
+pub(crate) async fn findings(
+    admin: &Admin,
+    info: &ClusterInfo,
+    gaps: &Unchecked,
+) -> (Vec<Finding>, Vec<Finding>) {
     let (mut problems, mut advice) = (Vec::new(), Vec::new());
     let query = Query {
         expired_within_ms: Some(EXPIRED_WITHIN_MS),
         ..Query::default()
     };
-    for status in survey(admin, info, &query).await.0 {
+    let (statuses, outcome) = survey(admin, info, &query).await;
+    gaps.ok("scaling", outcome);
+    for status in statuses {
         of_status(&status, &mut problems, &mut advice);
     }
     for names in info.cluster_addr_table.values() {
@@ -37,7 +44,8 @@ pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo) -> (Vec<Finding>
         for name in names {
             if let Some(data) = info.broker_addr_table.get(name).filter(|_| names.len() > 1) {
                 requests.push(async move {
-                    Some((name, Group::once(admin, data).inventory().await.ok()?))
+                    let inventory = Group::once(admin, data).inventory().await;
+                    Some((name, gaps.ok("scaling", inventory)?))
                 });
             }
         }
