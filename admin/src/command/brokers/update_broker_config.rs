@@ -52,5 +52,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             writeln!(call.out, "update broker config success, {address}")?;
         }
     }
-    rollout.finish()
+    rollout.finish()?;
+    match call.given.value("b") {
+        Some(_) => Ok(()),
+        None => clusters::require_all(admin, call.given.value("c")).await,
+    }
 }
