@@ -18,7 +18,7 @@ const COMBINED: &str = "raftmq";
 
 /// The store formats of earlier releases. A format is also the highest feature level of its
 /// release.
-pub(crate) const FORMATS: [u64; 3] = [1, 2, 5];
+pub(crate) const FORMATS: [u64; 4] = [1, 2, 5, 13];
 
 /// The programs of the version that wrote stores of `format`; `None`, said loudly, where they are
 /// missing. They are unpacked once for all checkouts.
@@ -68,8 +68,8 @@ pub(crate) fn store(format: u64) -> PathBuf {
     crate_dir().join(format!("upgrade/fixtures/store-format-{format}.tar.zst"))
 }
 
-/// Gives each member of a group that has not started yet its store from an archive.
-pub(crate) fn put_store(archive: &Path, cluster: &Cluster) -> Result<()> {
+/// Extracts an archive into the directory of a group.
+pub(crate) fn extract(archive: &Path, cluster: &Cluster) -> Result<()> {
     let tar = cluster.root().join("store.tar");
     unpack(archive, &tar)?;
     let status = Command::new("tar")
@@ -79,6 +79,12 @@ pub(crate) fn put_store(archive: &Path, cluster: &Cluster) -> Result<()> {
         .status()
         .context("run tar")?;
     ensure!(status.success(), "tar: {status}");
+    Ok(())
+}
+
+/// Gives each member of a group that has not started yet its store from an archive.
+pub(crate) fn put_store(archive: &Path, cluster: &Cluster) -> Result<()> {
+    extract(archive, cluster)?;
     for member in &cluster.members {
         let unpacked = cluster.root().join(format!("node{:02}", member.number));
         std::fs::rename(&unpacked, &member.store)

@@ -64,7 +64,9 @@ fn a_store_of_format_2_opens_intact() -> Result<()> {
         cluster.terminate(member, WITHIN)?;
     }
     require_rows(&verify(&cluster)?)?;
+    // Removing the key alone would keep the longer time.
     cluster.remove_key("fileReservedTime")?;
+    cluster.add_key("fileReservedTime", "72")?;
     cluster.start_all()?;
     cluster.wait_serving()?;
     require_metadata(&mut cluster)?;

@@ -6,6 +6,9 @@ use raftmq_tests::cluster::Cluster;
 use raftmq_tests::lite::{Session, parent_request};
 use raftmq_tests::wire::Connection;
 
+/// The feature level of lite topics.
+pub(crate) const LEVEL: u64 = 13;
+
 /// No parent can be created through any member of the current version, and each names the cause.
 pub(crate) fn require_rejected(cluster: &Cluster) -> Result<()> {
     for member in &cluster.members {

@@ -3,6 +3,7 @@
 
 mod consumers;
 mod earlier;
+mod format_13;
 mod format_2;
 mod format_5;
 mod lite;

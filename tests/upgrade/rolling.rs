@@ -48,6 +48,11 @@ fn groups_of_format_5_change_their_version_led_by_either() -> Result<()> {
     change_version(5)
 }
 
+#[test]
+fn groups_of_format_13_change_their_version_led_by_either() -> Result<()> {
+    change_version(13)
+}
+
 /// Two groups at once: most of the time a member that stops waits for its clients to go.
 fn change_version(format: u64) -> Result<()> {
     let Some(earlier) = earlier::programs(format)? else {
@@ -89,7 +94,9 @@ fn taken_back(format: u64, earlier: &Binaries, current: &Binaries) -> Result<()>
     let mut upgrade = Upgrade::begin(format, options)?;
     upgrade.restart_members(current)?;
     wait_level(&upgrade.trial.cluster, format)?;
-    lite::require_rejected(&upgrade.trial.cluster)?;
+    if format < lite::LEVEL {
+        lite::require_rejected(&upgrade.trial.cluster)?;
+    }
     if upgrade.popper.is_none() {
         pop::require_rejected(&upgrade.trial.cluster, ABSENT)?;
     }

@@ -217,6 +217,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Adds a key to all config files.
+    pub fn add_key(&mut self, key: &str, value: &str) -> Result<()> {
+        self.options.conf.push((key.to_owned(), value.to_owned()));
+        self.write_confs()
+    }
+
     /// Removes a key that the options had set from all confs.
     pub fn remove_key(&mut self, key: &str) -> Result<()> {
         self.options.conf.retain(|(name, _)| name != key);

@@ -1,0 +1,193 @@
+//! A store of format 13 opens intact, with its archive, and its continuous backup restores.
+//!
+//! These contents age, so the members' clocks start at the time at which the store was stopped.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use raftmq_tests::binaries::Binaries;
+use raftmq_tests::calls;
+use raftmq_tests::chaos::clocks::{self, YEAR_MS};
+use raftmq_tests::clock::wall_ms;
+use raftmq_tests::cluster::{Cluster, Options};
+use raftmq_tests::later::{self, Half};
+use raftmq_tests::lite;
+use raftmq_tests::pending::wait_check;
+use raftmq_tests::wait::wait_ok;
+use raftmq_tests::wire::Connection;
+use serde_json::Value;
+
+use crate::earlier;
+use crate::format_2::wait_bodies;
+use crate::store::{prepare, require_queue, verify};
+
+const WITHIN: Duration = Duration::from_secs(30);
+const STEP: Duration = Duration::from_millis(50);
+
+const STOPPED_AT_MS: i64 = 1_798_620_970_000;
+const RAFT_PORTS: [u16; 3] = [18_041, 18_042, 18_043];
+const RECORDS: u64 = 351;
+/// The log ID, with which the names of the release's objects begin.
+const PREFIX: &str = "765180cd2b6d2184";
+const OPEN: Half = Half {
+    queue_offset: 0,
+    physical_offset: 4_955_916,
+};
+
+/// No config file has `backupWindowHours`: an absent key must not end the backup.
+fn options() -> Options {
+    let options = Options {
+        faulty: true,
+        ..Options::default()
+    };
+    options
+        .with("shutdownForwardMs", "0")
+        .with("transactionTimeOut", "1000")
+        .with("transactionCheckInterval", "500")
+        .with("transactionCheckMax", "1000")
+}
+
+#[test]
+fn a_store_of_format_13_opens_intact() -> Result<()> {
+    let (mut cluster, _) = prepare(&earlier::store(13), RAFT_PORTS, RECORDS, options())?;
+    use_bucket(&mut cluster)?;
+    launch(&mut cluster)?;
+    let archive = require_contents(&cluster)?;
+    ensure!(archive["prefix"] == PREFIX, "{archive}");
+
+    // Once more from what the current version has persisted.
+    for member in 0..cluster.members.len() {
+        cluster.terminate(member, WITHIN)?;
+    }
+    verify(&cluster)?;
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    let archive = require_contents(&cluster)?;
+    ensure!(archive["prefix"] == PREFIX, "{archive}");
+    finish(&mut cluster)
+}
+
+/// No config file has `fileReservedTime` either.
+#[test]
+fn a_continuous_backup_of_format_13_restores() -> Result<()> {
+    let options = Options {
+        segment_bytes: 4 << 20,
+        ..options()
+    };
+    let mut cluster = Cluster::prepare(options.steady().with("maxMessageSize", "65536"))?;
+    earlier::extract(&earlier::store(13), &cluster)?;
+    let url = use_bucket(&mut cluster)?;
+    storetool(&["verify-backup", &url])?;
+    for member in &cluster.members {
+        let conf = member.conf.to_str().context("the path of a config file")?;
+        storetool(&["restore", "--from", &url, "-c", conf])?;
+    }
+    launch(&mut cluster)?;
+    wait_ok("copies of the packs", WITHIN, STEP, || {
+        let archive = &json(&cluster, "archiveStatus")?[0];
+        let is_own = archive["prefix"] != PREFIX && archive["inheritedPacks"] == 0;
+        ensure!(is_own && !archive["backup"].is_null(), "{archive}");
+        Ok(())
+    })?;
+    require_contents(&cluster)?;
+    let config = cluster.admin(&["getBrokerConfig", "-b", &cluster.members[0].address()])?;
+    let config = config.replace(' ', "");
+    ensure!(config.contains("\nfileReservedTime=876000"), "{config}");
+    finish(&mut cluster)
+}
+
+/// Points the members at the extracted bucket, and returns its URL.
+fn use_bucket(cluster: &mut Cluster) -> Result<String> {
+    let url = format!("file://{}/bucket", cluster.root().display());
+    cluster.add_key("archiveUrl", &url)?;
+    Ok(url)
+}
+
+fn launch(cluster: &mut Cluster) -> Result<()> {
+    let stopped = STOPPED_AT_MS - wall_ms();
+    for member in 0..cluster.members.len() {
+        cluster.library()?.set_clock(member, stopped)?;
+    }
+    cluster.launch()
+}
+
+fn storetool(words: &[&str]) -> Result<()> {
+    let mut command = Command::new(Binaries::locate()?.program("storetool")?);
+    let output = command.args(words).output().context("run storetool")?;
+    ensure!(output.status.success(), "{words:?}: {output:?}");
+    Ok(())
+}
+
+fn json(cluster: &Cluster, line: &str) -> Result<Value> {
+    let words = Vec::from_iter(line.split(' ').chain(["--json"]));
+    let output = wait_ok(line, WITHIN, STEP, || cluster.admin(&words))?;
+    serde_json::from_str(&output).with_context(|| format!("the JSON of {line}"))
+}
+
+/// Returns the status of the archive.
+fn require_contents(cluster: &Cluster) -> Result<Value> {
+    for address in cluster.addresses() {
+        for queue in 0..3 {
+            require_queue(&address, "Orders", queue, 100, &|record| {
+                let number = record.queue_offset * 3 + i64::from(queue);
+                record.body == format!("order {number}").as_bytes()
+            })?;
+        }
+        // The first 69 are only in the bucket.
+        wait_ok("the history", WITHIN, STEP, || {
+            require_queue(&address, "History", 0, 80, &|record| {
+                u8::try_from(record.queue_offset).is_ok_and(|it| record.body == vec![it; 60_000])
+            })
+        })?;
+        for (topic, word) in [("Once", "once"), ("Copied", "copied")] {
+            require_queue(&address, topic, 0, 10, &|record| {
+                record.body == format!("{word} {}", record.queue_offset).as_bytes()
+            })?;
+        }
+    }
+    let found = cluster.admin(&["queryMsgByKey", "-t", "History", "-k", "old3"])?;
+    ensure!(found.trim_end().ends_with(" 3"), "{found}");
+
+    let broker = &mut Connection::open(&cluster.members[0].address())?;
+    for (queue, offset) in (0..).zip([25, 50, 75]) {
+        let found = calls::query_offset(broker, "orders_group", "Orders", queue)?;
+        ensure!(found == Some(offset), "queue {queue}: {found:?}");
+    }
+    ensure!(calls::min_offset(broker, "Purged", 0)? == 5);
+    ensure!(calls::max_offset(broker, "Purged", 0)? == 10);
+    let key = later::properties(&[("DEDUP_KEY", "key7")]);
+    let duplicate = calls::send(broker, &calls::send_request("Once", 0, &key, b"once 7"))?;
+    ensure!(duplicate.offset == 7, "{duplicate:?}");
+    for name in ["a1", "b2"] {
+        ensure!(lite::bounds(broker, "Chat", name)? == (0..3), "{name}");
+    }
+
+    let quota = &json(cluster, "listQuota")?[0];
+    let is_paused = quota["subject"] == "Group:paused" && quota["rates"]["receiveMessages"] == 0;
+    ensure!(is_paused, "{quota}");
+    let link = &json(cluster, "linkStatus -l east")?[0];
+    let is_paused = link["config"]["paused"] == true;
+    ensure!(
+        is_paused && link["queues"][0]["cursor"]["next"] == 10,
+        "{link}"
+    );
+    let archive = json(cluster, "archiveStatus")?[0].take();
+    ensure!(archive["backup"]["windowSeconds"] == 86_400, "{archive}");
+    Ok(archive)
+}
+
+/// The open transaction commits, and the timers fire.
+fn finish(cluster: &mut Cluster) -> Result<()> {
+    let address = cluster.members[0].address();
+    let checked = wait_check(&address, "tx_producer", &"C".repeat(32))?;
+    ensure!(checked == OPEN, "the check names {checked:?}");
+    let commit = later::end_request("tx_producer", OPEN, later::COMMIT);
+    calls::call(&mut Connection::open(&address)?, &commit)?;
+    wait_bodies(cluster, "Tx", &["open"])?;
+    wait_bodies(cluster, "Far", &[])?;
+    clocks::set_all(cluster, STOPPED_AT_MS + YEAR_MS - wall_ms())?;
+    wait_bodies(cluster, "Far", &["far 0", "far 1", "far 2"])?;
+    cluster.require_running()?;
+    cluster.passed()
+}
