@@ -402,16 +402,11 @@ impl Parent {
         total
     }
 
-    /// Each group's share of the next [`take_skipped`](Self::take_skipped), if it has one.
-    pub fn skipped_by_group(&self) -> impl Iterator<Item = (&Arc<str>, u64)> {
-        let groups = self.groups.iter().filter(|(_, it)| it.skipped > 0);
-        groups.map(|(name, it)| (name, it.skipped))
-    }
-
-    /// Messages that were removed before a subscribed group consumed them, since the last call.
-    pub fn take_skipped(&mut self) -> u64 {
-        let groups = self.groups.values_mut();
-        groups.map(|it| std::mem::take(&mut it.skipped)).sum()
+    /// For each group, the messages that were removed before it consumed them, since the last call.
+    /// They count if it subscribes to their lite topic or has an offset in it.
+    pub fn take_skipped(&mut self) -> Vec<(Arc<str>, u64)> {
+        let groups = self.groups.iter_mut().filter(|it| it.1.skipped > 0);
+        Vec::from_iter(groups.map(|(name, it)| (name.clone(), std::mem::take(&mut it.skipped))))
     }
 
     /// Messages that the index has passed over while there was a group, since the last call.

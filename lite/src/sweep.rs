@@ -95,7 +95,7 @@ impl Parent {
         if head != old {
             txn.set(self.id.head(name), Some(head.encode()));
             for group in self.groups.values_mut() {
-                group.follow(txn, name, head)?;
+                group.follow_removal(txn, name, old.min, head)?;
             }
         }
         Ok((head, is_done))

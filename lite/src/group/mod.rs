@@ -229,7 +229,7 @@ impl Group {
         receivers: Vec<u32>,
     ) -> Result<Active> {
         let (mut cursor, has_row) = self.read_cursor(txn, name)?;
-        // A group that was not subscribed has lost nothing.
+        // What an unsubscribed group has lost was counted at its removal.
         if !has_row {
             cursor.skip_to(head.min);
         }
@@ -286,6 +286,24 @@ impl Group {
         };
         self.put(txn, it);
         Ok(())
+    }
+
+    /// Follows the removal of a lite topic's messages from offset `from` on.
+    pub(crate) fn follow_removal(
+        &mut self,
+        txn: &mut Txn<'_>,
+        name: &str,
+        from: u64,
+        head: Head,
+    ) -> Result<()> {
+        // Its consumer may only be offline. `put` counts for one that is subscribed.
+        if self.loaded.get(name).is_none()
+            && self.receivers(txn, name)?.is_empty()
+            && let Some(offset) = txn.get(&self.id.idle(name), rows::number)?
+        {
+            self.skipped += head.min.saturating_sub(offset.max(from));
+        }
+        self.follow(txn, name, head)
     }
 
     /// Deletes the cursor of an expired lite topic. Its subscriptions stay.

@@ -292,7 +292,10 @@ fn a_long_lite_topic_is_swept_in_several_steps() {
     let view = View::of(&it.store, TOPIC).expect("valid rows");
     let head = view.expect("a parent").head(&name).expect("valid rows");
     assert_eq!(head.map(|it| (it.min, it.next)), Some((9999, 10_000)));
-    assert_eq!(it.step(|parent, _| Ok(parent.take_skipped())), 9999);
+    assert_eq!(
+        it.step(|parent, _| Ok(parent.take_skipped())),
+        [(GROUP.into(), 9999)]
+    );
     assert_eq!(listed(&it.pop("x", POP)), [(&*name, 9999, 1)]);
 }
 
@@ -310,4 +313,20 @@ fn messages_that_reach_no_lite_topic_are_counted_once() {
     assert_eq!(missed(&mut it), (9, 1));
     it.fail();
     assert_eq!(missed(&mut it), (0, 0));
+}
+
+#[test]
+fn what_expires_while_its_subscriber_is_offline_is_counted() {
+    let mut it = leader(100, |_| {});
+    it.sync("x", ADD, ["a"]);
+    it.send(["a", "foreign"]);
+    let popped = it.pop("x", POP);
+    assert_eq!(it.ack(&popped, 0), Ok(()));
+    it.sync("x", Action::Leave, [""; 0]);
+    it.send(["a"; 3]);
+    it.index();
+    it.pass(1);
+    it.expire();
+    let skipped = it.step(|parent, _| Ok(parent.take_skipped()));
+    assert_eq!(skipped, [(GROUP.into(), 3)]);
 }

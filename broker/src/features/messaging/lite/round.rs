@@ -215,11 +215,12 @@ impl Desk {
                  were indexed, or have no lite topic"
             );
         }
-        for (group, count) in parent.skipped_by_group() {
+        let mut skipped = removed + unnamed;
+        for (group, count) in parent.take_skipped() {
             let key = (topic.to_owned(), group.to_string());
             *self.lites.shared.unread.lock().entry(key).or_default() += count;
+            skipped += count;
         }
-        let skipped = parent.take_skipped() + removed + unnamed;
         self.lites.shared.skipped.fetch_add(skipped, Relaxed);
     }
 
