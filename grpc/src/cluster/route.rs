@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftmq_proto::absent;
 use raftmq_proto::body::{QueueData, SubscriptionGroupConfig, TopicConfig, perm};
-use raftmq_proto::message::tags_code;
+use raftmq_proto::message::consistent_hash;
 use raftmq_scaling::layout::Layout;
 use tokio::time::Instant;
 
@@ -186,23 +186,6 @@ impl Route {
             nth -= share.writable;
         }
         None
-    }
-}
-
-/// Jump consistent hashing of the key's Java hash code, with the generator that Guava uses. A
-/// message group therefore has the same queue as in RocketMQ.
-fn consistent_hash(key: &str, buckets: usize) -> usize {
-    let (mut state, mut bucket) = (tags_code(key).cast_unsigned(), 0);
-    loop {
-        state = state
-            .wrapping_mul(2_862_933_555_777_941_757)
-            .wrapping_add(1);
-        let random = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1u32 << 31);
-        let next = (bucket + 1) as f64 / random;
-        if next < 0.0 || next >= buckets as f64 {
-            return bucket;
-        }
-        bucket = next as usize;
     }
 }
 

@@ -23,6 +23,23 @@ pub fn tags_code(tags: &str) -> i64 {
         .into()
 }
 
+/// Jump consistent hashing of the key's Java hash code, with the generator that Guava uses. A
+/// message group or lite topic therefore has the same queue as in RocketMQ.
+pub fn consistent_hash(key: &str, buckets: usize) -> usize {
+    let (mut state, mut bucket) = (tags_code(key).cast_unsigned(), 0);
+    loop {
+        state = state
+            .wrapping_mul(2_862_933_555_777_941_757)
+            .wrapping_add(1);
+        let random = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1u32 << 31);
+        let next = (bucket + 1) as f64 / random;
+        if next < 0.0 || next >= buckets as f64 {
+            return bucket;
+        }
+        bucket = next as usize;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::tags_code;

@@ -15,6 +15,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{CreateTopicRequestHeader, GetTopicConfigRequestHeader};
 use raftmq_proto::message::name;
 use raftmq_remoting::{Client, ClientOptions, log_limited};
+use raftmq_scaling::layout::Layout;
 use raftmq_store::State;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -83,6 +84,46 @@ impl TopicPropagation {
             }
         }
         outcome
+    }
+
+    /// This broker group's name, unless it has no nameserver and so no other group to share with.
+    pub(crate) fn shares_as(&self) -> Option<&str> {
+        self.has_nameservers.then_some(&self.names.broker)
+    }
+
+    /// The writable queues of a topic in all broker groups, also in those that are down. `None`
+    /// unless the nameservers know about each of them.
+    pub(crate) async fn writable_queues(&self, topic: &TopicConfig) -> Option<Layout> {
+        let (addresses, request) = (
+            self.registered.nameservers(),
+            Listing::request(&topic.topic_name),
+        );
+        let outcomes =
+            self.client
+                .invoke_any(&addresses, &request, CHECK_WITHIN, Listing::is_final);
+        let mut listing = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it))?;
+        listing.absent.remove(&self.names.broker);
+        if listing
+            .absent
+            .values()
+            .any(|it| !it.is_known && it.queues.is_none())
+        {
+            return None;
+        }
+        let count = |permission, queues: i32| match perm::is_writable(permission) {
+            true => u16::try_from(queues.max(0)).unwrap_or(u16::MAX),
+            false => 0,
+        };
+        let mut layout = Layout::default();
+        let own = count(topic.perm, topic.write_queue_nums);
+        layout.queues.insert(self.names.broker.clone(), own);
+        let absent = listing.absent.into_values().filter_map(|it| it.queues);
+        for it in listing.route.queue_datas.into_iter().chain(absent) {
+            layout
+                .queues
+                .insert(it.broker_name, count(it.perm, it.write_queue_nums));
+        }
+        Some(layout)
     }
 
     pub(crate) fn new(

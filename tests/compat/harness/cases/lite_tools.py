@@ -74,7 +74,7 @@ def fill(first: Scene, second: Scene) -> None:
     for scene, name, count in ((first, "a1", 3), (second, "a2", 5), (first, "a3", 1)):
         scene.send_lite("chats", name, count)
         scene.subscribe("agents", "chats", "one", name)
-    first.send_lite("chats", "b1")
+    first.send_lite("chats", "b2")
     consumer: dict[str, object] = {"clientId": "one", "consumerGroup": "agents", "topic": "chats"}
     times = {"invisibleTime": 600_000, "pollTime": 10_000, "bornTime": int(time.time() * 1000)}
     first.call(POP_LITE_MESSAGE, {**consumer, **times, "maxMsgNum": 1})
@@ -94,7 +94,7 @@ def own_commands(ours: Tool) -> None:
     listing = partial(ours, "listLiteTopics", "-p", "chats")
     first = listing("-m", "2")
     require_lines(first, rf"a2 {OTHER} 0 5 {TIME} agents\(5/1\)", "Next Page: --after=a2")
-    for options, names in ((["--after=a2"], ["a3", "b1"]), (["--prefix", "a"], ["a1", "a2", "a3"])):
+    for options, names in ((["--after=a2"], ["a3", "b2"]), (["--prefix", "a"], ["a1", "a2", "a3"])):
         page = json.loads(listing(*options, "--json"))
         found = [it["name"] for it in page["liteTopics"]], page["next"], page["total"]
         check(found == (names, None, 4), f"{options}: {found}")
@@ -138,7 +138,8 @@ def metrics(cluster: OurCluster) -> None:
 
 def doctor(ours: Tool, first: Scene) -> None:
     check("nothing is wrong" in ours("doctor"), "doctor has findings")
-    names = [f"c{number}" for number in range(7)]
+    # These hash to the first broker group, with 4 and with 8 queues in each.
+    names = [f"c{number}" for number in (4, 10, 11, 14, 15, 17, 18)]
     for name in names:
         first.send_lite("chats", name)
     first.subscribe("agents", "chats", "two", *names)

@@ -9,6 +9,7 @@
 //! step in flight; messages and requests that arrive meanwhile share the next one.
 
 mod dead_letters;
+mod homes;
 mod info;
 mod job;
 mod owner;
@@ -136,6 +137,7 @@ struct Mailbox {
     wake: Notify,
     status: Mutex<Status>,
     unindexed: Unindexed,
+    homes: Mutex<homes::Homes>,
 }
 
 /// A parent after its last round.
@@ -236,6 +238,7 @@ impl Lites {
             wake: Notify::new(),
             status: Mutex::default(),
             unindexed: Unindexed::default(),
+            homes: Mutex::default(),
         });
         let (topic, leadership) = (Arc::<str>::from(topic), owners.leadership.clone());
         owners.mailboxes.insert(topic.clone(), mailbox.clone());

@@ -23,6 +23,7 @@ use tokio::time::sleep;
 use super::{Lites, Mailbox};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
+use crate::features::cluster::spread::TopicPropagation;
 
 /// The permits of the semaphore that counts reserved names.
 pub(super) const RESERVABLE: usize = 1 << 28;
@@ -98,27 +99,39 @@ fn names_in<'a>(topic: &str, records: &'a [u8]) -> Result<BTreeSet<&'a str>, Ref
 
 impl Lites {
     /// Checks the names in a send. `due_ms` is when a pending message is expected in its queue.
+    /// With `cluster`, no front has chosen the queue, so the names have to belong here.
     pub(crate) fn check_send(
         self: &Arc<Self>,
-        topic: &TopicConfig,
+        config: &Arc<TopicConfig>,
         records: &[u8],
         due_ms: Option<i64>,
+        cluster: Option<&Arc<TopicPropagation>>,
     ) -> Result<Admitted, Refusal> {
-        if !lite::is_parent(topic) {
+        if !lite::is_parent(config) {
             return Ok(Admitted::Now(None));
         }
-        let (topic, due) = (&topic.topic_name, due_ms.map_or(0, |it| it / 1000 + 1));
+        let (topic, due) = (&config.topic_name, due_ms.map_or(0, |it| it / 1000 + 1));
         let names = names_in(topic, records)?;
+        let unplaced = match cluster {
+            Some(it) if !self.is_home(config, it, names.iter().copied())? => Some(Arc::clone(it)),
+            _ => None,
+        };
         // Far from the limit, all names count as new, which saves the lookup.
         let half_full = self.config.topics_max.midpoint(self.lite_topics());
         if due_ms.is_none()
+            && unplaced.is_none()
             && let Some(all) = self.reserve_names(topic, names.len(), due, half_full)
         {
             return Ok(Admitted::Now(Some(all)));
         }
         let names = Vec::from_iter(names.into_iter().map(str::to_owned));
-        let admitted = Arc::clone(self).admit(topic.clone(), names, due);
-        Ok(Admitted::Later(Box::pin(admitted)))
+        let (this, config) = (Arc::clone(self), Arc::clone(config));
+        Ok(Admitted::Later(Box::pin(async move {
+            if let Some(cluster) = unplaced {
+                this.await_home(&config, &cluster, &names).await?;
+            }
+            this.admit(config.topic_name.clone(), names, due).await
+        })))
     }
 
     /// `None` if more than `max` names would be counted or reserved, or the parent has no owner.
@@ -192,7 +205,7 @@ impl Lites {
     }
 
     /// Those of the names that are no lite topic yet.
-    fn unknown(&self, topic: &str, names: Vec<String>) -> Result<Vec<String>, Refusal> {
+    pub(super) fn unknown(&self, topic: &str, names: Vec<String>) -> Result<Vec<String>, Refusal> {
         let store = self.store(topic);
         let Some(mut view) = View::of(&store, topic)? else {
             return Ok(names);

@@ -33,7 +33,7 @@ use raftmq_raft::{Group, ProposeError, QuorumState, Step, Stored, Submission};
 use raftmq_scaling::layout;
 use raftmq_store::pending::with_size;
 
-use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
+use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header, is_from_front};
 use crate::base::runtime::Runtime;
 use crate::base::time::next_tick;
 use crate::features::cluster::addresses::Addresses;
@@ -202,10 +202,11 @@ impl SendProcessor {
                 Waits::Time(due) => due.at_ms,
                 Waits::Transaction => moment.now_ms + TRANSACTION_RESERVES_MS,
             });
-            Ok((
-                self.lites.check_send(&place.topic, &it.records, due_ms)?,
-                it,
-            ))
+            let cluster = (!is_from_front(&pending.request)).then_some(&self.spread);
+            let admitted = self
+                .lites
+                .check_send(&place.topic, &it.records, due_ms, cluster)?;
+            Ok((admitted, it))
         });
         match checked {
             Ok((Admitted::Now(reservation), message)) => {

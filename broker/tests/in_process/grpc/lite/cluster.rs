@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use raftmq_grpc::v2::LiteSubscriptionAction::PartialAdd;
 use raftmq_grpc::v2::*;
+use raftmq_proto::code::response;
 
+use super::remoting::send;
 use super::subscriptions::unsubscribe;
 use super::{EXCLUSIVE, change, lite, lite_settings, places};
 use crate::grpc::client::{code, poll};
@@ -109,4 +111,20 @@ async fn a_remote_parent_keeps_owner_and_batch_through_a_change_of_leader() {
     assert_eq!(owner.receive(poll(0)).await, []);
     assert_eq!(telemetry.next().await.unwrap(), unsubscribe("a"));
     assert_eq!(places(&next.consume(1).await), ["a 2"]);
+}
+
+#[tokio::test]
+async fn a_remoting_send_is_accepted_only_by_the_broker_group_of_its_name() {
+    let mut cluster = in_both().await;
+    let to = |name| send("T", &format!("__LITE_TOPIC={name}"));
+    cluster.b[0].succeeds(to(IN_B)).await;
+    let rejected = cluster.b[0].remoting(to(IN_A)).await;
+    assert_eq!(rejected.code, response::SERVICE_NOT_AVAILABLE);
+
+    // The other group has no layout yet, and must not take the names of one that is down.
+    cluster.b.remove(0).stop().await;
+    cluster.nameserver.until_listed("T", 1).await;
+    let remark = cluster.a.remoting(to(IN_B)).await.remark.unwrap();
+    assert!(remark.contains("belongs to broker group b"), "{remark}");
+    cluster.a.succeeds(to(IN_A)).await;
 }
