@@ -81,6 +81,8 @@ pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()>
     })?;
     let source = format!("n{}", backup.tried.last().unwrap_or(&0));
     out.text(format!("{}: {manifest}, from {source}", dir.display()))?;
+    let messages = backup.log.as_ref().map_or(0, |it| it.messages);
+    out.text(format!("its log has {messages} message(s)"))?;
     let (summary, packs) = (manifest.summary(), backup.packs);
     if packs > 0 {
         out.text(format!(
@@ -88,7 +90,9 @@ pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()>
              and the group deletes them as they expire"
         ))?;
     }
-    out.value(&json!({"backup": summary, "source": source, "omittedPacks": packs}))?;
+    out.value(
+        &json!({"backup": summary, "source": source, "messages": messages, "omittedPacks": packs}),
+    )?;
     out.flush()
 }
 

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use raftmq_store::entry::{self, Header};
-use raftmq_store::{LogBase, LogId};
+use raftmq_proto::message::record;
+use raftmq_store::entry::{self, HEADER, Header};
+use raftmq_store::{EntryKind, LogBase, LogId};
 
 use super::create::Failure;
 use super::manifest::{FileInfo, FileWriter, LOG, reset_dir};
@@ -13,6 +14,8 @@ pub(super) struct LogWriter {
     pub(super) base: LogBase,
     segment_bytes: u64,
     last: Option<Header>,
+    /// The message records in its entries.
+    pub(super) messages: u64,
     finished: Vec<FileInfo>,
     current: Option<FileWriter>,
 }
@@ -26,6 +29,7 @@ impl LogWriter {
             base,
             segment_bytes,
             last: None,
+            messages: 0,
             finished: Vec::new(),
             current: None,
         })
@@ -42,7 +46,7 @@ impl LogWriter {
 
     /// Appends whole entries of one segment, or nothing if one of them is invalid.
     pub(super) fn push(&mut self, chunk: &[u8]) -> Result<(), Failure> {
-        let (first, last) = self.check(chunk).map_err(Failure::Source)?;
+        let (first, last, messages) = self.check(chunk).map_err(Failure::Source)?;
         if first.position.is_multiple_of(self.segment_bytes) {
             self.flush()?;
         }
@@ -55,12 +59,13 @@ impl LogWriter {
         };
         file.write(chunk)?;
         self.last = Some(last);
+        self.messages += messages;
         Ok(())
     }
 
-    /// Returns the first and the last header.
-    fn check(&self, mut chunk: &[u8]) -> Result<(Header, Header), String> {
-        let first = Header::decode(chunk)?;
+    /// Returns the first and the last header, and the number of records.
+    fn check(&self, mut chunk: &[u8]) -> Result<(Header, Header, u64), String> {
+        let (first, mut messages) = (Header::decode(chunk)?, 0);
         let mut prev_crc = self.last.map_or(self.base.prev_crc, |last| last.crc);
         loop {
             let size = Header::decode(chunk)?.size as usize;
@@ -69,8 +74,14 @@ impl LogWriter {
             if header.prev_crc != prev_crc {
                 return Err(format!("entry {} does not continue the log", header.id));
             }
+            if header.kind == EntryKind::Data {
+                let records = raw.get(HEADER + header.command_len as usize..);
+                messages += record::records(records.unwrap_or_default())
+                    .flatten()
+                    .count() as u64;
+            }
             if rest.is_empty() {
-                return Ok((first, header));
+                return Ok((first, header, messages));
             }
             (chunk, prev_crc) = (rest, header.crc);
         }

@@ -86,6 +86,8 @@ impl Fixture {
             writer.push(&chunk).unwrap();
             assert!(writer.push(&chunk).is_err(), "a repeated chunk");
         }
+        let trimmed = 3 * (log.base().position / SEGMENT);
+        assert_eq!(writer.messages, 5 - trimmed);
         let manifest = Manifest {
             format: FORMAT,
             id: id.to_owned(),
