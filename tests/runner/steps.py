@@ -17,7 +17,7 @@ STEPS = {
     "doc": "cargo doc with its link check, the client crate's API, and the documentation tests",
     "lint": "Python, shell, Java, Go and JavaScript linters and type checkers",
     "deny": "licences, duplicates and sources of dependencies",
-    "tools": "tests of the manual, of this runner and of the linearizability checker",
+    "tools": "tests of the manual, of this runner, and of the ledger and linearizability checkers",
     "build": "binaries and tests, with overflow checks and debug assertions",
     "unit": "unit, property and in-process tests",
     "system": "real processes under faults, and the README's first command",
@@ -59,6 +59,7 @@ def checks(quick: bool) -> list[Job]:
     targets = ["--lib", "--bins", "--tests", "--examples"]
     runner = [*python, "unittest", "-v", "tests.runner.test_runner", "tests.figures.test_figures"]
     manual = [*python, "unittest", "-v", "tests.runner.test_manual"]
+    ledger = [*python, "unittest", "discover", "-v", "-t", ".", "-s", "tests/operations"]
     doc = _cargo("doc", "--no-deps", "--lib", "--keep-going", quick=True)
     api = shlex.join([*python, "tests.runner.api"])
     checker = PROJECT / "tests/linearizability"
@@ -71,6 +72,7 @@ def checks(quick: bool) -> list[Job]:
         Job("deny", "cargo deny", [PROJECT / "tests/deny.sh"], verdicts.optional),
         Job("tools", "manual", manual, verdicts.unittest),
         Job("tools", "runner", runner, verdicts.unittest),
+        Job("tools", "ledger", ledger, verdicts.unittest),
         Job("tools", "linearizability", ["go", "test", "-count=1", "-v"], verdicts.go, checker),
     ]
     return [replace(job, background=True, limit_seconds=LONG) for job in jobs]

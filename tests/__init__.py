@@ -1,0 +1,1 @@
+"""The tests and tools that are written in Python."""

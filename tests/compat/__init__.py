@@ -1,0 +1,1 @@
+"""Compatibility tests with published clients."""

@@ -1,0 +1,117 @@
+"""Makes a sequence from a seed, without looking at any process.
+
+This is swarm testing: a seed enables only a few features and procedures. They then meet in many
+orders within a short episode, which starts only the processes that they need.
+"""
+
+import random
+
+from .procedures import PROCEDURES, Role
+from .sequence import Step
+
+_FEATURES = ("add-group", "bucket", "link", "standby")
+
+
+class _Generator:
+    def __init__(self, seed: int) -> None:
+        self.random = random.Random(seed)
+        self.steps: list[Step] = []
+
+    def chance(self, probability: float) -> bool:
+        return self.random.random() < probability
+
+    def some(self, names: list[str], *counts: int) -> list[str]:
+        return self.random.sample(names, min(len(names), self.random.choice(counts)))
+
+    def add(self, name: str) -> Step | None:
+        """Appends a step with random arguments, usually after the one that it follows."""
+        procedure = PROCEDURES[name]
+        if procedure.after and self.chance(0.9):
+            if not any(it.name == procedure.after for it in self.steps):
+                self.add(procedure.after)
+        arguments: dict[str, str] = {}
+        for argument, values in procedure.arguments.items():
+            choices = values if isinstance(values, tuple) else values(self.steps, arguments)
+            if not choices:
+                return None
+            # Procedures interfere only if they concern the same topic or group.
+            used = [it.get(argument) for it in self.steps if it.get(argument) in choices]
+            sticks = used and name not in ("create", "consume", "link") and self.chance(0.6)
+            arguments[argument] = used[-1] if sticks else self.random.choice(choices)
+        given = (it for it in arguments.items() if it not in procedure.defaults().items())
+        self.steps.append(Step(name, tuple(given)))
+        return self.steps[-1]
+
+    def follow(self, step: Step, probability: float) -> None:
+        """May append the step that ends an outage or continues an action."""
+        for name, it in PROCEDURES.items():
+            if it.role is Role.SEQUEL and it.after == step.name and self.chance(probability):
+                self.steps.append(
+                    Step(name, tuple(a for a in step.arguments if a[0] in it.arguments))
+                )
+
+    def enable(self, features: list[str], role: Role, *counts: int) -> list[str]:
+        """Some procedures of each feature."""
+        enabled = []
+        for feature in features:
+            names = [
+                name for name, it in PROCEDURES.items() if (it.feature, it.role) == (feature, role)
+            ]
+            enabled += self.some(sorted(names), *counts)
+        return enabled
+
+    def install(self, features: list[str]) -> None:
+        if self.chance(0.07):
+            self.add("three-members")
+        if "bucket" in features:
+            self.add("bucket")
+        early = "add-group" in features and self.chance(0.8)
+        if early:
+            self.add("add-group")
+        for _ in range(self.random.choice((1, 2, 2, 3))):
+            self.add("create")
+        for _ in range(self.random.choice((1, 2, 3, 4))):
+            self.add("consume")
+        if "add-group" in features and (not early or self.chance(0.15)):
+            self.add("add-group")
+        if "bucket" in features:
+            for name in self.some(["retention", "default-retention"], 1, 1, 2):
+                self.add(name)
+        if "standby" in features:
+            self.add("standby")
+        if "link" in features:
+            for _ in range(self.random.choice((1, 2))):
+                self.add("link")
+
+    def chapter(self, outages: list[str], actions: list[str], finals: list[str]) -> None:
+        """Something goes down, the operator acts meanwhile, and it may come back."""
+        begun = [self.add(name) for name in self.some(outages, 0, 1, 1, 2, 2)]
+        for name in self.some(actions, 1, 2, 2, 3) + self.some(finals, 0, 1, 1):
+            if step := self.add(name):
+                if self.chance(0.12):
+                    self.steps.append(step)
+                self.follow(step, 0.5)
+        for step in filter(None, begun):
+            self.follow(step, 0.6)
+
+    def generate(self) -> list[Step]:
+        features = self.some(list(_FEATURES), 1, 1, 1, 2, 2)
+        outages = self.enable([""], Role.OUTAGE, 0, 1, 1, 2) + self.enable(
+            features, Role.OUTAGE, 0, 1, 1, 1
+        )
+        actions = self.enable([""], Role.ACTION, 1, 2, 2, 3) + self.enable(
+            features, Role.ACTION, 0, 1, 1, 2
+        )
+        finals = self.enable(features, Role.FINAL, 1, 1, 2)
+        # With an archive, a trim is what shows whether the bucket has the messages.
+        trims = ["trim"] if "bucket" in features or self.chance(0.15) else []
+        self.install(features)
+        for _ in range(self.random.choice((1, 2, 2))):
+            self.chapter(outages, actions + trims, finals)
+        for name in self.some(finals, 1) + trims:
+            self.add(name)
+        return self.steps
+
+
+def generate(seed: int) -> list[Step]:
+    return _Generator(seed).generate()

@@ -1,0 +1,51 @@
+"""What the operator does after a broker group has returned to an earlier state."""
+
+from ..sites import BrokerGroup
+from ..world import World
+from .archive import Retention, set_long_default
+from .links import unlink
+from .scaling import History
+from .topics import Deletions, declare, disorder
+
+
+def repeat_changes(world: World, group: BrokerGroup, since: int) -> None:
+    """Repeats what was changed after step `since`. What was set before must have survived."""
+    cluster, defaults = group.cluster, world.state(Retention).long_default
+    if defaults.get(group.id, 0) > since and not set_long_default(world, group):
+        del defaults[group.id]
+    for link in list(world.links.values()):
+        if link.target is cluster:
+            unlink(world, cluster.name)
+    for topic in world.topics.values():
+        if topic.cluster is not cluster:
+            continue
+        world.state(Deletions).of.pop(topic.id, None)
+        if not topic.exists:
+            continue
+        is_new = topic.declared > since or group.name not in world.configs(topic)
+        if is_new and group.name in topic.homes and not declare(world, topic, group).ok:
+            topic.retention = "short"
+        if topic in world.state(History).resized:
+            # The other broker groups may be at another stage of the resize.
+            topic.resize = ("--force",)
+        if is_new or topic.resize:
+            disorder(world, topic)
+        world.refresh(topic)
+    declare_consumers(world, group)
+    for consumer in world.consumers.values():
+        if consumer.cluster is cluster and consumer.subscribed > since:
+            # The broker group has forgotten this consumer group, until that polls again.
+            if not consumer.online:
+                world.ledger.unsubscribe(consumer.id)
+            for topic in consumer.topics:
+                world.ledger.subscriptions[consumer.id, topic.id].ordered = False
+
+
+def declare_consumers(world: World, group: BrokerGroup) -> None:
+    """Creates the consumer groups that are not auto-created, and stops those that were deleted."""
+    for consumer in world.consumers.values():
+        if consumer.cluster is group.cluster and not consumer.configured:
+            consumer.topics.clear()
+        elif consumer.cluster is group.cluster and consumer.options():
+            where = "-b", group.leader().address, "-g", consumer.name
+            world.admin(group.cluster, "updateSubGroup", *where, *consumer.options())

@@ -1,0 +1,134 @@
+"""The ledger accepts correct histories, and finds each flaw that is planted in one."""
+
+import unittest
+
+from .ledger import AUDIT, Excuse, Kind, Ledger, Message, Subscription
+
+TOPIC, HOME = "one/Orders", "one/a"
+
+
+class Checks(unittest.TestCase):
+    def setUp(self):
+        self.ledger = Ledger()
+        self.ledger.subscribe("billing", TOPIC, Subscription(ordered=True, tracked=True))
+
+    def send(self, body, key="alice", acknowledged=True, home=HOME, **more):
+        message = self.ledger.sending(Message(TOPIC, body, key, ordered=True, home=home, **more))
+        if acknowledged:
+            self.ledger.acknowledged(message)
+        return message
+
+    def receive(self, *bodies, readers=("billing", AUDIT)):
+        for reader in readers:
+            for body in bodies:
+                self.ledger.received(reader, TOPIC, body)
+
+    def assert_found(self, *expected):
+        self.assertCountEqual([(it.kind, it.subject) for it in self.ledger.verdict()], expected)
+
+    def test_duplicates_and_unknown_outcomes_are_allowed(self):
+        self.send("1")
+        self.send("timed out, stored", acknowledged=False)
+        self.send("timed out, not stored", acknowledged=False)
+        self.send("2")
+        self.receive("1", "2", "1", "timed out, stored", "2")
+        self.assertTrue(self.ledger.is_settled())
+        self.assert_found()
+
+    def test_a_skipped_message_is_lost_although_the_topic_has_it(self):
+        self.send("1")
+        self.receive("1", readers=[AUDIT])
+        self.assertFalse(self.ledger.is_settled())
+        self.assert_found((Kind.LOST, "billing"))
+
+    def test_a_consumed_message_must_be_retained(self):
+        self.send("1")
+        self.receive("1", readers=["billing"])
+        self.assert_found((Kind.LOST, AUDIT))
+
+    def test_earlier_messages_are_owed_only_with_the_backlog(self):
+        self.ledger.give_up([self.send("purged")], Excuse("purge"))
+        self.send("1")
+        self.ledger.subscribe("late", TOPIC, Subscription())
+        self.ledger.subscribe("link", TOPIC, Subscription(), backlog=True)
+        self.receive("1")
+        self.assert_found((Kind.LOST, "link"))
+        self.receive("1", readers=["link"])
+        self.assert_found()
+
+    def test_order_is_by_key(self):
+        for body, key in ("a1", "alice"), ("b1", "bob"), ("b2", "bob"):
+            self.send(body, key)
+        self.receive("b2", "a1")
+        self.assert_found((Kind.LOST, "billing"), (Kind.LOST, AUDIT))
+        self.receive("b1")
+        self.assert_found((Kind.REORDERED, "billing"))
+
+    def test_a_message_that_was_never_sent_is_foreign(self):
+        self.receive("phantom", readers=["billing"])
+        self.assert_found((Kind.FOREIGN, "billing"))
+
+    def test_a_deleted_group_still_may_not_receive_other_keys(self):
+        self.ledger.subscribe("lite", TOPIC, Subscription(lambda it: it.key == "alice"))
+        self.ledger.unsubscribe("lite")
+        self.send("for alice")
+        self.send("for bob", "bob")
+        self.receive("for alice", "for bob")
+        self.assert_found()
+        self.receive("for bob", readers=["lite"])
+        self.assert_found((Kind.FOREIGN, "lite"))
+
+    def test_what_is_given_up_must_be_reported_in_full(self):
+        self.ledger.give_up([self.send("1"), self.send("2")], Excuse("expiry", counted=True))
+        self.ledger.reported("billing", 1)
+        self.ledger.reported("another group", 1)
+        self.assert_found((Kind.UNREPORTED, "billing"))
+        self.ledger.reported("billing", 1)
+        self.assert_found()
+
+    def test_a_release_concerns_one_reader(self):
+        self.ledger.release(AUDIT, [self.send("1")])
+        self.assert_found((Kind.LOST, "billing"))
+
+    def test_a_removed_message_may_not_return_unless_it_was_pending(self):
+        messages = [self.send("1"), self.send("delayed", pending=True)]
+        self.ledger.give_up(messages, Excuse("purge"), removed=True)
+        self.receive("delayed")
+        self.assert_found()
+        self.receive("1", readers=[AUDIT])
+        self.assert_found((Kind.RESURRECTED, AUDIT))
+
+    def test_a_salvaged_message_is_owed_again_in_any_order(self):
+        stranded, takeover = [self.send("1")], Excuse("takeover")
+        self.ledger.give_up(stranded, takeover)
+        self.send("2")
+        self.receive("2")
+        self.assert_found()
+        self.ledger.reinstate(stranded, takeover)
+        self.assert_found((Kind.LOST, "billing"), (Kind.LOST, AUDIT))
+        self.receive("1")
+        self.assert_found()
+
+    def restore(self):
+        self.send("before")
+        begun = self.ledger.mark(HOME)
+        self.send("during")
+        mark = self.ledger.mark(HOME, begun)
+        self.send("after")
+        self.send("elsewhere", "bob", home="one/b")
+        self.ledger.roll_back(HOME, mark)
+
+    def test_a_restore_keeps_the_backup_and_the_other_groups(self):
+        self.restore()
+        self.assertCountEqual(
+            [it.body for it in self.ledger.retained(TOPIC)], ["before", "elsewhere"]
+        )
+        self.receive("before", "elsewhere", "during")
+        self.assert_found()
+
+    def test_a_discarded_message_stays_discarded_in_later_backups(self):
+        self.restore()
+        self.ledger.roll_back(HOME, self.ledger.mark(HOME))
+        self.receive("before", "elsewhere")
+        self.receive("after", readers=[AUDIT])
+        self.assert_found((Kind.RESURRECTED, AUDIT))
