@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use raftmq_lite::{Place, Read, Store as _, Txn};
+use raftmq_lite::{Place, Txn};
 use raftmq_proto::message::name;
 use raftmq_raft::{ProposeError, Step};
 use raftmq_remoting::log_limited;
@@ -96,10 +96,7 @@ impl Desk {
             && taken.iter().all(|it| it.name != next.name)
         {
             let place = parent.place(&mut txn, &next.name, next.offset)?;
-            let record = match place.map(|it| store.read(it)) {
-                Some(Read::Found(record)) => Some(record),
-                _ => None,
-            };
+            let record = place.and_then(|it| store.queues().copy(it.queue, it.offset));
             let host = self.lites.addresses.leader();
             let copy =
                 (created.clone()).and_then(|()| dead_letter(record, &self.topic, topic, host));

@@ -33,7 +33,7 @@ impl Lites {
 }
 
 impl Applied<'_> {
-    fn queues(&self) -> Stored<'_> {
+    pub(super) fn queues(&self) -> Stored<'_> {
         Stored::of_topic(self.state, self.history, &self.awaits_archive, self.topic)
     }
 
