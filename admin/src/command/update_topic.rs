@@ -1,6 +1,7 @@
 //! `updateTopic`: creates or changes a topic at one broker or in a cluster.
 
-use futures::future::join;
+use futures::future::{join, join_all};
+use raftmq_client::Admin;
 use raftmq_proto::body::{TopicConfig, perm, to_json};
 use raftmq_proto::code::request;
 use std::collections::BTreeMap;
@@ -52,6 +53,27 @@ pub(crate) const COMMAND: Command = Command {
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
 
+/// A warning if an update leaves messages in queues that consumers no longer read. Omitting `-r`
+/// does that to a topic with more than 8 queues.
+async fn hidden(admin: &Admin, address: &str, new: &TopicConfig) -> Option<String> {
+    let (topic, kept) = (&new.topic_name, new.read_queue_nums);
+    let stats = tokio::time::timeout(WARNING_WITHIN, admin.topic_stats_at(address, topic));
+    let Ok(stats) = stats.await else {
+        return Some(format!(
+            "{address} is slow, so the messages that fewer queues would hide were not counted"
+        ));
+    };
+    let queues = stats.ok()?.offset_table.into_iter();
+    let lost = queues.filter(|(queue, _)| queue.queue_id >= kept);
+    let count: i64 = lost.map(|(_, it)| it.max_offset - it.min_offset).sum();
+    (count > 0).then(|| {
+        format!(
+            "this hides {count} message(s) of topic {topic} at {address} from its consumers, \
+             because only {kept} queue(s) stay readable; raise -r again to undo that"
+        )
+    })
+}
+
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let config = config(call.given)?;
     let (admin, json) = (call.admin, call.given.has("json"));
@@ -97,8 +119,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let reordering = super::scaling::reordering(admin, &leaders.addresses, &config);
     let moves = super::lite::moves(admin, &leaders.addresses, &config);
     let warnings = tokio::time::timeout(WARNING_WITHIN, join(reordering, moves));
-    let (reordering, moves) = warnings.await.unwrap_or_default();
-    if let Some(warning) = moves.or(reordering) {
+    let mut counts = Vec::new();
+    for address in &leaders.addresses {
+        counts.push(hidden(admin, address, &config));
+    }
+    let (warnings, hidden) = join(warnings, join_all(counts)).await;
+    let (reordering, moves) = warnings.unwrap_or_default();
+    for warning in moves.or(reordering).iter().chain(hidden.iter().flatten()) {
         eprintln!("warning: {warning}");
     }
     let what = format!("update of topic {topic}");
