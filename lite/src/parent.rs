@@ -7,7 +7,7 @@ use std::sync::Arc;
 use raftmq_pop::{HandleError, Now};
 use raftmq_proto::lite::Settings;
 
-use crate::group::Group;
+use crate::group::{Bit, Group};
 use crate::index::Index;
 use crate::rows::{self, Head, Id, Key};
 use crate::{Place, Pop, Popped, Receipt, Rejection, Result, Sync, Txn};
@@ -184,7 +184,9 @@ impl Parent {
             head.next += 1;
             head.last_ms = head.last_ms.max(arrival.stored_ms);
             txn.set(key, Some(head.encode()));
-            (groups.values_mut()).try_for_each(|group| group.follow(txn, name, head))
+            let bit = Bit::of(name.as_bytes());
+            let mut concerned = groups.values_mut().filter(|it| it.may_follow(name, bit));
+            concerned.try_for_each(|group| group.follow(txn, name, head))
         })?;
         let removed = std::mem::take(&mut self.index.missing);
         // A topic that has just become a parent may have lost any number of messages long ago.

@@ -3,6 +3,7 @@
 mod deliver;
 mod loaded;
 mod subscribe;
+mod subscribed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use crate::{Counts, Now, Result, Txn};
 pub use deliver::{Popped, Received};
 use loaded::{Active, Loaded};
 pub use subscribe::{Action, Rejection, Start, Sync};
+pub(crate) use subscribed::Bit;
+use subscribed::Subscribed;
 
 /// The client number that stands for all clients of a wildcard group.
 const ANYONE: u32 = 0;
@@ -53,6 +56,7 @@ pub(crate) struct Group {
     /// The number of the newest client.
     last_number: u32,
     subscriptions: u64,
+    subscribed: Subscribed,
     loaded: Loaded,
     /// The limit of [`Loaded::weight`].
     pub(crate) loaded_max: usize,
@@ -102,6 +106,7 @@ impl Group {
             client_ids: BTreeMap::new(),
             last_number: ANYONE,
             subscriptions: 0,
+            subscribed: Subscribed::restore(txn, id)?,
             loaded: Loaded::default(),
             loaded_max,
             scan: Some(Vec::new()),
@@ -270,6 +275,13 @@ impl Group {
             // Their polls start the search.
             self.loaded.woken.extend(it.receivers);
         }
+    }
+
+    /// False only if [`follow`](Self::follow) would do nothing for this name.
+    pub(crate) fn may_follow(&self, name: &str, bit: Bit) -> bool {
+        self.settings.is_wildcard
+            || self.subscribed.may_contain(bit)
+            || self.loaded.get(name).is_some()
     }
 
     /// Follows a change of a lite topic's bounds.

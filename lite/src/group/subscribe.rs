@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Buf;
 use raftmq_proto::lite::QUOTA_MARGIN;
 
-use super::{ANYONE, Client, Group};
+use super::{ANYONE, Bit, Client, Group};
 use crate::cursor::Cursor;
 use crate::rows;
 use crate::{Result, Txn};
@@ -247,6 +247,7 @@ impl Group {
             self.note_eviction(owner, name);
         }
         all.push(client);
+        self.subscribed.add(Bit::of(name.as_bytes()));
         let (added_ms, start) = match action {
             Action::Add(start) => (txn.now.wall_ms, start),
             _ => (0, Start::Last),

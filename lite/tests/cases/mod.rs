@@ -330,3 +330,24 @@ fn what_expires_while_its_subscriber_is_offline_is_counted() {
     let skipped = it.step(|parent, _| Ok(parent.take_skipped()));
     assert_eq!(skipped, [(GROUP.into(), 3)]);
 }
+
+#[test]
+fn groups_that_subscribe_to_other_names_do_not_slow_the_index() {
+    let mut it = leader(100, |_| {});
+    it.sync("x", ADD, ["a"]);
+    it.fail();
+    for nth in 0..100 {
+        let group: &str = format!("other{nth}").leak();
+        it.settings.insert(group, Settings::default());
+        let mut sync = Sync::new("x".into(), ADD, [group.to_owned()].into());
+        let outcome = it.step(|parent, txn| {
+            parent.open(txn, group, Settings::default())?;
+            parent.sync(txn, group, &mut sync)
+        });
+        assert!(matches!(outcome, Some(Ok(()))));
+    }
+    it.send(["foreign"; 300]);
+    it.send(["a"]);
+    assert!(!it.step(|parent, txn| parent.advance(txn).map(|()| parent.is_behind())));
+    assert_eq!(listed(&it.pop("x", POP)), [("a", 0, 1)]);
+}
