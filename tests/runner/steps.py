@@ -29,6 +29,8 @@ QUICK = {"format", "clippy", "unit", "system"}
 NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200
+# Each of these seeds of the operator test finds a fault of release 0.9.0.
+OPERATOR_SEEDS = ["0", "3", "6", "100", "105", "136", "150", "169"]
 
 
 def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:
@@ -85,11 +87,13 @@ def programs(scratch: Path, full: bool) -> list[Job]:
     bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1", "--link", "100"]
     bench += ["--standby", "100", "--archive", "30"]
     pressure = [f"{BINARIES}/pressure", "--seconds", "1"]
+    operator = [sys.executable, "-B", "-u", "-m", "tests.operations", "--no-shrink", "--seeds"]
     release = {"RAFTMQ_BIN_DIR": str(TARGET / "release")} if full else {}
     # Without this variable, run.sh builds the binaries itself.
     own = {"RAFTMQ_BIN_DIR": ""} if full else {}
     return [
         Job("system", "first command", [*run, "--dir", scratch / "run"], verdicts.program, env=own),
+        Job("system", "operator", [*operator, *OPERATOR_SEEDS], verdicts.compat),
         Job(
             "compat",
             "compat",
