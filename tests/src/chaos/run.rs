@@ -621,7 +621,8 @@ impl Run {
         }
         let trims = self.liveness.is_some() && self.archive.is_none();
         if let Some(liveness) = &mut self.liveness {
-            liveness.expire_log(self.ground.subject.as_ref(), &mut self.clocks)?;
+            let (subject, has_archive) = (self.ground.subject.as_ref(), self.archive.is_some());
+            liveness.expire_log(subject, &mut self.clocks, has_archive)?;
         }
         if let Some(later) = &mut self.later {
             later.stop_clients();

@@ -19,7 +19,7 @@ use crate::pending::Pending;
 use crate::segments;
 use crate::subject::Subject;
 use crate::wait::wait_ok;
-use crate::wire::Connection;
+use crate::wire::{Connection, Request};
 use filler::Filler;
 
 const DISK_BYTES: u64 = 256 << 20;
@@ -35,6 +35,7 @@ const NEAR: &str = "ChaosNear";
 const NEAR_MS: i64 = 2 * DAY_MS;
 /// More than the default `fileReservedTime`.
 const EXPIRED_MS: i64 = 4 * DAY_MS;
+const UPDATE_BROKER_CONFIG: i32 = 25;
 
 /// Enough to fill a disk on a busy machine.
 const WITHIN: Duration = Duration::from_secs(90);
@@ -161,7 +162,15 @@ impl Liveness {
 
     /// Stops the filler and requires retention by age, also of segments that were written while all
     /// clocks were a year ahead. Afterwards the log is short, and no further trim is due.
-    pub fn expire_log(&mut self, subject: &dyn Subject, history: &mut ClockHistory) -> Result<()> {
+    ///
+    /// A bucket rejects requests with a wrong time, and a trim has to confirm the bucket's copies.
+    /// So with an archive, the log expires by a shorter retention, and not by a later time.
+    pub fn expire_log(
+        &mut self,
+        subject: &dyn Subject,
+        history: &mut ClockHistory,
+        has_archive: bool,
+    ) -> Result<()> {
         if self.resolved == 0 {
             let position = self.open.transaction.position()?;
             self.fill_until(|| require_trimmed(subject, position))?;
@@ -180,13 +189,24 @@ impl Liveness {
         self.probe_deliveries()
             .context("after all clocks were a year ahead")?;
         let expired = self.log_end()? - 2 * SEGMENT_BYTES;
-        clocks::set_all(subject, EXPIRED_MS)?;
+        let age = |ahead_ms, hours| match has_archive {
+            true => self.retain(hours),
+            false => clocks::set_all(subject, ahead_ms),
+        };
+        age(EXPIRED_MS, 0)?;
         wait_ok("retention by age", WITHIN, STEP, || {
             require_trimmed(subject, expired)
         })?;
-        clocks::set_all(subject, 0)?;
+        age(0, 72)?;
         history.record(begin, GroupTime::Ahead(YEAR_MS));
         Ok(())
+    }
+
+    fn retain(&self, hours: u32) -> Result<()> {
+        let change = Request::new(UPDATE_BROKER_CONFIG).body(format!("fileReservedTime={hours}"));
+        wait_ok("a change of the retention", WITHIN, STEP, || {
+            calls::call(&mut Connection::open(&self.address)?, &change).map(drop)
+        })
     }
 
     /// Recalls the oldest timer and advances the clocks: every other one has to be delivered once.
