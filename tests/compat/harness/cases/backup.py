@@ -168,7 +168,8 @@ def sending(group: Group, sent: Messages) -> Iterator[None]:
             thread.join()
 
 
-def check_messages(address: str, expected: Messages) -> None:
+def check_messages(address: str, expected: Messages, group: str = "TOOLS_CONSUMER") -> None:
+    """Reads as a tool. After a restore, another group's new connection would be moved back."""
     found: Messages = {}
     offset = min(expected)
 
@@ -179,7 +180,7 @@ def check_messages(address: str, expected: Messages) -> None:
                 numbers = {"queueId": 0, "queueOffset": offset, "maxMsgNums": 32, "sysFlag": 4}
                 numbers |= {"commitOffset": 0, "suspendTimeoutMillis": 0, "subVersion": 0}
                 fields = {name: str(value) for name, value in numbers.items()}
-                fields |= {"consumerGroup": "check", "topic": TOPIC, "subscription": "*"}
+                fields |= {"consumerGroup": group, "topic": TOPIC, "subscription": "*"}
                 records = remoting.call(address, PULL, fields, seconds=30)
                 while records:
                     size, at, length = struct.unpack_from(">I16xQ56xI", records)
@@ -241,7 +242,7 @@ def running(ctx: Context) -> None:
         send(leader, "DELAY\x0118\x02", "later")
         send(leader, "TRAN_MSG\x01true\x02PGROUP\x01producers\x02UNIQ_KEY\x01AB\x02", "later", 4)
         offset = {"consumerGroup": "check", "topic": TOPIC, "queueId": "0", "commitOffset": "7"}
-        check_messages(leader, sent)
+        check_messages(leader, sent, "check")
         remoting.call(leader, UPDATE_OFFSET, offset, seconds=30)
         wait_until(lambda: remoting.committed(leader, "check", TOPIC, 0) == 7, 30, "the offset")
         backup = ctx.work / "backup"
