@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls;
-use raftmq_tests::chaos::clocks::{self, YEAR_MS};
+use raftmq_tests::chaos::clocks::YEAR_MS;
 use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::later::{self, Half};
@@ -104,11 +104,13 @@ fn use_bucket(cluster: &mut Cluster) -> Result<String> {
     Ok(url)
 }
 
+fn set_clocks(cluster: &Cluster, since_stop_ms: i64) -> Result<()> {
+    let ahead_ms = STOPPED_AT_MS + since_stop_ms - wall_ms();
+    (0..cluster.members.len()).try_for_each(|member| cluster.library()?.set_clock(member, ahead_ms))
+}
+
 fn launch(cluster: &mut Cluster) -> Result<()> {
-    let stopped = STOPPED_AT_MS - wall_ms();
-    for member in 0..cluster.members.len() {
-        cluster.library()?.set_clock(member, stopped)?;
-    }
+    set_clocks(cluster, 0)?;
     cluster.launch()
 }
 
@@ -186,7 +188,7 @@ fn finish(cluster: &mut Cluster) -> Result<()> {
     calls::call(&mut Connection::open(&address)?, &commit)?;
     wait_bodies(cluster, "Tx", &["open"])?;
     wait_bodies(cluster, "Far", &[])?;
-    clocks::set_all(cluster, STOPPED_AT_MS + YEAR_MS - wall_ms())?;
+    set_clocks(cluster, YEAR_MS)?;
     wait_bodies(cluster, "Far", &["far 0", "far 1", "far 2"])?;
     cluster.require_running()?;
     cluster.passed()
