@@ -43,7 +43,11 @@ impl Handler for Fake {
             return responder.reply(response);
         }
         // A command for a cluster asks the nameserver for absent broker groups this way.
-        if request.code == request::GET_ROUTEINFO_BY_TOPIC {
+        if request
+            .ext_fields
+            .get(raftmq_proto::absent::FIELD)
+            .is_some()
+        {
             let no_route = RemotingCommand::failure(response::TOPIC_NOT_EXIST, "no route");
             return responder.reply(no_route);
         }
