@@ -21,7 +21,8 @@ pub const QUEUES_MAX: u16 = 1024;
 /// Longest [`Resize::pause_ms`].
 pub const PAUSE_MS_MAX: u32 = 3_600_000;
 
-/// Action of `RAFT_RESIZE_TOPIC` that gives up the order for the consumer groups in [`GROUPS_FIELD`].
+/// Action of `RAFT_RESIZE_TOPIC` that gives up the order for the consumer groups in
+/// [`GROUPS_FIELD`].
 pub const RELEASE: &str = "release";
 /// A list of names.
 pub const GROUPS_FIELD: &str = "groups";
@@ -96,9 +97,9 @@ impl Report {
     }
 }
 
-/// The consumer groups for which a resize would wait forever: they are connected, and have no offset
-/// in any broker group. They may keep their offsets elsewhere, so nothing shows what they have
-/// consumed.
+/// The consumer groups for which a resize would wait forever: they are connected, and have no
+/// offset in any broker group. They may keep their offsets elsewhere, so nothing shows what they
+/// have consumed.
 pub fn without_offsets<'a>(all: &[&'a Topic]) -> BTreeSet<&'a str> {
     let has_offset = |group: &String| {
         all.iter()

@@ -87,9 +87,9 @@ impl Sample {
         }
     }
 
-    /// Adds a consumer group's offsets, by queue ID, and returns its loss since the sample `before`.
-    /// That one also shows what a group has skipped in between. Without it, the loss is by how much
-    /// the gap exceeds the one that is counted.
+    /// Adds a consumer group's offsets, by queue ID, and returns its loss since the sample
+    /// `before`. That one also shows what a group has skipped in between. Without it, the loss is
+    /// by how much the gap exceeds the one that is counted.
     pub fn add(
         &mut self,
         group: &str,

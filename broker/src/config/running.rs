@@ -300,8 +300,8 @@ impl LiveSettings {
     }
 
     /// Puts the retention in force that `read` returns. It gets this member's own values, whether
-    /// they were reported, and the backup's window in force. Calls are serialized, so an older result
-    /// never replaces a newer one.
+    /// they were reported, and the backup's window in force. Calls are serialized, so an older
+    /// result never replaces a newer one.
     pub(crate) fn follow_group<E>(
         &self,
         read: impl FnOnce(group_retention::Texts, bool, &str) -> Result<group_retention::Texts, E>,

@@ -1,9 +1,9 @@
 //! Which records after a fork are messages that the new log lacks. Pure.
 //!
-//! The broker's own copies are not: the new side delivers a timer and redelivers a failed message by
-//! itself. A transaction commit is, because its producer may never be asked again. The outcome of a
-//! pending message is in later entries, so the suffix is read twice. A copy whose source may have
-//! been trimmed after the fork stands in for it, as nothing else is left of that message.
+//! The broker's own copies are not: the new side delivers a timer and redelivers a failed message
+//! by itself. A transaction commit is, because its producer may never be asked again. The outcome
+//! of a pending message is in later entries, so the suffix is read twice. A copy whose source may
+//! have been trimmed after the fork stands in for it, as nothing else is left of that message.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;

@@ -36,7 +36,8 @@ async fn ask(group: Group<'_>, query: &Query) -> anyhow::Result<Status> {
     }
 }
 
-/// The broker groups in which something is in progress or that report a loss, and the first failure.
+/// The broker groups in which something is in progress or that report a loss, and the first
+/// failure.
 pub(super) async fn survey(
     admin: &Admin,
     info: &ClusterInfo,

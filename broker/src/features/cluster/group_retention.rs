@@ -30,8 +30,8 @@ pub(crate) fn row(group: &Group) -> Result<Row, Refusal> {
     }
 }
 
-/// `window` is the backup's window in force on this member. It stands in for the backup's row, which
-/// a restored group deletes before it begins a backup of its own.
+/// `window` is the backup's window in force on this member. It stands in for the backup's row,
+/// which a restored group deletes before it begins a backup of its own.
 pub(crate) fn context(group: &Group, window: &str) -> Result<Context, Refusal> {
     let state = &group.store().state;
     let settings = raftmq_archive::rows::settings(state).map_err(unreadable)?;

@@ -189,8 +189,8 @@ impl Scaling {
         )))
     }
 
-    /// Creates a consumer group of a resized topic, or has the existing one consume it in order too.
-    /// It may have been auto-created here for another topic.
+    /// Creates a consumer group of a resized topic, or has the existing one consume it in order
+    /// too. It may have been auto-created here for another topic.
     fn adopt(&self, wanted: &SubscriptionGroupConfig, topic: &TopicConfig) -> Change {
         match self.state().group(&wanted.group_name) {
             Some(own) if is_ordered(wanted, topic) && !is_ordered(&own, topic) => {

@@ -229,8 +229,8 @@ impl Dedup {
 
     /// How many more keys of a topic the index takes.
     ///
-    /// One topic must not use up the memory of all others. So beyond the limit there is a reserve of
-    /// half its size, of which each topic may use an equal share.
+    /// One topic must not use up the memory of all others. So beyond the limit there is a reserve
+    /// of half its size, of which each topic may use an equal share.
     fn room(&self, topic: &str, source: Source) -> u64 {
         let (state, limit) = (&self.group.store().state, self.memory_max());
         let (used, reserve) = (state.dedup_bytes(), limit / 2);

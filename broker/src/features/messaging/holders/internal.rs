@@ -44,7 +44,8 @@ impl Holders {
     }
 
     /// By queue, the first offset that is in no lite topic yet; 0 for a queue that is missing.
-    /// `None` unless the topic is a parent. [`raftmq_lite::rows`] describes the rows. Reads the disk.
+    /// `None` unless the topic is a parent. [`raftmq_lite::rows`] describes the rows. Reads the
+    /// disk.
     pub(crate) fn indexed(
         &self,
         topic: &TopicConfig,

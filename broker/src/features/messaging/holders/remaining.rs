@@ -1,8 +1,8 @@
 //! What would be lost with this broker group's stores.
 //!
-//! Once it is sealed, messages move only one way: from open transactions to given-up ones or timers,
-//! to queues, to dead letters. Invariant: they are counted in that order, so none that moves
-//! meanwhile is missed.
+//! Once it is sealed, messages move only one way: from open transactions to given-up ones or
+//! timers, to queues, to dead letters. Invariant: they are counted in that order, so none that
+//! moves meanwhile is missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -70,8 +70,8 @@ impl Holders {
         Ok(items)
     }
 
-    /// It waits for the index, and includes the lite topics without a subscriber, whose consumer may
-    /// only be offline.
+    /// It waits for the index, and includes the lite topics without a subscriber, whose consumer
+    /// may only be offline.
     async fn remaining_of_lite_group(
         &self,
         topic: &str,

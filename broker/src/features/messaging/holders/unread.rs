@@ -1,9 +1,9 @@
 //! Counts the messages that are removed before a consumer group has consumed them.
 //!
-//! The leader compares the queues' minimums with the offsets in rounds ([`raftmq_scaling::unread`]).
-//! That covers every cause, including the archive's retention and trims that followers request.
-//! Consumers move past removed messages by themselves, so the leader also takes a sample just before
-//! each removal of its own.
+//! The leader compares the queues' minimums with the offsets in rounds
+//! ([`raftmq_scaling::unread`]). That covers every cause, including the archive's retention and
+//! trims that followers request. Consumers move past removed messages by themselves, so the leader
+//! also takes a sample just before each removal of its own.
 //!
 //! The counts are in a KV namespace. A row also keeps its group a consumer of the topic while it
 //! has no offset there.
@@ -197,8 +197,8 @@ impl Holders {
         Ok(all)
     }
 
-    /// Counts what a topic has lost since its last sample, and takes the next one. `purges`: whether
-    /// a purge follows; `None` keeps what the last caller said. Reads the disk.
+    /// Counts what a topic has lost since its last sample, and takes the next one. `purges`:
+    /// whether a purge follows; `None` keeps what the last caller said. Reads the disk.
     fn count(&self, config: &TopicConfig, purges: Option<bool>) -> Result<(), Refusal> {
         let (topic, mut samples) = (&config.topic_name, self.ledger.samples.lock());
         let term = self.leadership();

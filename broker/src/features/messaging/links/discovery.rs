@@ -107,8 +107,8 @@ impl Link {
                 topic: Arc::clone(&target),
                 queues: readable.max(group.write_queue_nums),
             };
-            // Consumers can then subscribe at once. Topics of a prefix wait for their first copy, or
-            // two links that rename them would create topics for each other without end.
+            // Consumers can then subscribe at once. Topics of a prefix wait for their first copy,
+            // or two links that rename them would create topics for each other without end.
             if is_named
                 && readable > 0
                 && let Err(problem) = self.create_topic(&first, &to).await
