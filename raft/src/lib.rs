@@ -92,6 +92,7 @@ pub use proposer::{
     Done, Messages, PhysicalOffsets, ProposeError, ProposerLoad, Step, Stored, Submission,
 };
 pub use quorum_state::{QuorumLoss, QuorumState};
+pub use recovery::era_of;
 pub use regions::{RegionMember, RegionStatus, SwitchError};
 pub use role::{NotLeader, Role, RoleState};
 pub use seed::{SeedClient, SeedCopy, SeedStream, open_store};

@@ -18,7 +18,7 @@
 //! *Recovering* is saved with the vote before anything else is done, so that another restart in
 //! between does not make the member vote. When so many members are recovering that the others are
 //! no quorum, their votes cannot lose anything that is not lost already: all members together then
-//! choose the longest log there is.
+//! choose the longest log there is, and continue it in a new [era](crate::era_of).
 
 use raftmq_store::{LastStop, LogId, Store};
 

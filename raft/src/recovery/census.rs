@@ -76,13 +76,17 @@ impl Census {
         })
     }
 
+    pub(super) fn is_voter(&self) -> bool {
+        self.configs.iter().any(|set| set.contains(&self.self_id))
+    }
+
     /// Whether this member is a voter, all voters responded, and those without a loss cannot
     /// elect a leader: they are no quorum, or lack even the entry that makes them voters.
     pub(super) fn needs_salvage(&self) -> bool {
         let intact = self.replies.iter().filter(|(_, reply)| !reply.recovering);
         let has_candidate = intact.clone().any(|(_, reply)| reply.last.is_some());
         let intact = intact.map(|(id, _)| *id).collect();
-        self.configs.iter().any(|set| set.contains(&self.self_id))
+        self.is_voter()
             && self.other_voters().all(|id| self.replies.contains_key(&id))
             && !(has_candidate && is_quorum(&self.configs, &intact))
     }

@@ -1,6 +1,7 @@
 //! The task that takes a member through the [`VoterState`]s after a start.
 
 mod census;
+mod era;
 mod rollback;
 mod term;
 mod witness;
@@ -16,13 +17,14 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::census::Census;
+pub use self::era::era_of;
 pub(crate) use self::rollback::RollbackCheck;
 pub(crate) use self::witness::Witness;
 use crate::encoding::newest_membership;
 use crate::network::{Network, RepairSource};
 use crate::options::GroupOptions;
 use crate::types::{Raft, RaftState, Types, store_log_id};
-use crate::vote_keeper::VoteKeeper;
+use crate::vote_keeper::{VoteKeeper, spent_vote};
 use crate::voter_state::VoterState;
 
 /// How long a member leaves it to each member with a lower id to form the group, before it does so
@@ -163,10 +165,7 @@ impl VotingRecovery {
 
     async fn recover(&self) -> Option<()> {
         let options = &self.options;
-        if options.vote_despite_loss {
-            let floor = self.generation_floor();
-            self.set(VoterState::Salvaging { floor });
-        } else if self.store.log.last().is_some() {
+        if self.store.log.last().is_some() {
             tracing::warn!(group = %options.group, member = options.self_id,
                 "this member may lack entries it acknowledged: it does not vote until it has caught up");
         } else if !options.join {
@@ -192,7 +191,7 @@ impl VotingRecovery {
             // The vote does not tell whether there is a leader: it still names the last one when
             // that is gone, or was this member.
             let unled = self.heard.lock().elapsed();
-            if unled >= UNLED && asked.elapsed() >= COUNT_AGAIN && !options.vote_despite_loss {
+            if unled >= UNLED && asked.elapsed() >= COUNT_AGAIN {
                 self.salvage().await?;
                 asked = Instant::now();
             }
@@ -247,17 +246,30 @@ impl VotingRecovery {
     }
 
     /// Lets this member vote again, but only for candidates with the longest log, if the members
-    /// that have lost nothing are no quorum.
+    /// that have lost nothing are no quorum. With `raftVoteDespiteLoss`, any log will do.
     async fn salvage(&self) -> Option<()> {
         let census = self.census().await?;
-        let floor = census.longest_log().max(self.generation_floor());
+        let (longest, is_overridden) = (census.longest_log(), self.options.vote_despite_loss);
+        let floor = (longest.filter(|_| !is_overridden)).max(self.generation_floor());
         let voter_state = VoterState::Salvaging { floor };
         let is_outdated = self.vote.vote().is_some_and(|vote| census.predates(vote));
         let is_outdated = is_outdated || census.predates_takeover;
         let knows_voters = (census.has_membership || !self.options.join) && !is_outdated;
-        if knows_voters && census.needs_salvage() && *self.voter_state.borrow() != voter_state {
+        let is_needed = is_overridden || (knows_voters && census.needs_salvage());
+        let before = *self.voter_state.borrow();
+        if is_needed && before != voter_state {
+            // Entry 0 precedes every election, so a log that ends there has shown nobody an offset.
+            let last_term = longest.filter(|it| it.index > 0).map(|it| it.term);
+            // Once for each loss: the next leader's entries must not make this member depose it.
+            if before.abstains()
+                && let Some(term) = last_term.and_then(era::next_era)
+                && term > self.vote.term()
+                && census.is_voter()
+            {
+                self.raise_term(spent_vote(term)).await?;
+            }
             tracing::error!(group = %self.options.group, member = self.options.self_id,
-                longest = ?floor,
+                ?longest,
                     "too few members have all the entries that they acknowledged: continuing with \
                      the longest available log; entries may be lost");
             self.set(voter_state);

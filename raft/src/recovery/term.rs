@@ -74,6 +74,14 @@ impl VotingRecovery {
         if crate::sim::skips(crate::sim::Safeguard::TermRecovery) {
             return Some(());
         }
+        self.raise_term(floor).await?;
+        tracing::info!(group = %self.options.group, member = self.options.self_id,
+            term = floor.leader_id.term, "learned the current term from the other members");
+        Some(())
+    }
+
+    /// Returns once this member's saved vote has at least the term of `floor`.
+    pub(super) async fn raise_term(&self, floor: Vote) -> Option<()> {
         let term = floor.leader_id.term;
         // Neither this member's log nor a lease may cause a rejection.
         let index = u64::MAX;
@@ -85,8 +93,6 @@ impl VotingRecovery {
             metrics.changed().await.ok()?;
         }
         assert!(self.vote.term() >= term, "the term floor is not saved");
-        tracing::info!(group = %self.options.group, member = self.options.self_id, term,
-            "learned the current term from the other members");
         Some(())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, open_store, submit};
-use raftmq_raft::ProposeError;
+use raftmq_raft::{ProposeError, era_of};
 use raftmq_store::{ApplyObserver, Arrival};
 
 /// Puts a stopped member's store aside.
@@ -169,6 +169,40 @@ async fn a_group_that_flushes_late_survives_a_power_cut_of_all() {
     }
     assert_eq!(cluster.store("t", 0, b"after").await.queue_offset, 10);
     cluster.assert_equal().await;
+    assert_eq!(
+        era(&cluster, 0),
+        1,
+        "the log shows where entries may be lost"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_vote_despite_a_loss_begins_an_era() {
+    let mut cluster = Cluster::started("eras", 3).await;
+    cluster.store("t", 0, b"before").await;
+    cluster.settled().await;
+    cluster.tune = |options| options.vote_despite_loss = true;
+    // The other two are a quorum, so the override is not used.
+    let wiped = (cluster.leader().await + 1) % 3;
+    cluster.kill(wiped);
+    wipe(&cluster, wiped).await;
+    cluster.start(wiped).await;
+    cluster.store("t", 0, b"caught up").await;
+    cluster.assert_equal().await;
+    assert_eq!(era(&cluster, wiped), 0);
+
+    for id in 0..3 {
+        cluster.kill(id);
+    }
+    wipe(&cluster, 0).await;
+    cluster.start(1).await;
+    cluster.start(0).await;
+    cluster.store("t", 0, b"after").await;
+    assert_eq!(era(&cluster, cluster.leader().await), 1);
+}
+
+fn era(cluster: &Cluster, id: u64) -> u64 {
+    era_of(cluster.group(id).watermarks().last.unwrap().term)
 }
 
 /// A failed disk ends the member with its reason, and only that member.

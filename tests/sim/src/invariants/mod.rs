@@ -42,6 +42,7 @@ pub mod linked_once;
 pub mod lite_promises;
 pub mod liveness;
 pub mod log_matching;
+pub mod marked_loss;
 pub mod needed_records;
 pub mod needless_recovery;
 pub mod no_acknowledged_loss;

@@ -9,7 +9,7 @@ use super::{Due, Simulation};
 use crate::archive;
 use crate::history::Check;
 use crate::invariants::{
-    election_safety, leader_completeness, liveness, needed_records, needless_recovery,
+    election_safety, leader_completeness, liveness, marked_loss, needed_records, needless_recovery,
     state_machine_order,
 };
 use crate::link;
@@ -175,11 +175,13 @@ impl Simulation {
             life.role = Some((role.term, role.state));
             let begins = role.state == RoleState::Leader;
             if begins {
+                let committed = self.history.committed.len();
                 self.history
                     .remember(|index| match index < log.next_index() {
                         true => mark(log, index),
                         false => Ok(None),
                     })?;
+                marked_loss::check(&self.history, committed, id, role.term)?;
                 leader_completeness::check(&self.history, id, role.term, log)?;
                 needed_records::check(id, &life.store)?;
             }

@@ -1,4 +1,5 @@
-//! Where this log has left another history: at a takeover or a restore.
+//! Where this log has left another history: at a takeover, a restore, or an election despite lost
+//! entries.
 //!
 //! Every member finds a recent fork in its applied terms, so no request precedes its discovery. The
 //! leader also records it, because a trim removes those terms.
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftmq_proto::command::{DeleteKv, Op, PutKv};
-use raftmq_raft::generation_of;
+use raftmq_raft::era_of;
 use raftmq_store::{LogId, State};
 
 /// Key: the last term before a fork. Value: the fork's position as a big-endian `u64`, then the
@@ -18,12 +19,12 @@ const KEPT_MS: i64 = 3 * 24 * 3600 * 1000;
 
 /// The last terms before the forks among these terms, which are given by their last entries.
 ///
-/// An elected leader begins its term with a blank entry. Only a restore and a takeover begin one
-/// with a membership, and only the latest `membership` is known.
+/// A takeover and a loss of entries begin an era. A restore is known by its first entry, which is a
+/// membership where an elected leader writes a blank one. Only the latest `membership` is known.
 fn forked_terms(ends: &[LogId], membership: Option<LogId>) -> impl Iterator<Item = u64> {
     let pairs = ends.iter().zip(ends.iter().skip(1));
     let forks = pairs.filter(move |(last, next)| {
-        generation_of(last.term) != generation_of(next.term)
+        era_of(last.term) != era_of(next.term)
             || membership == Some(LogId::new(next.term, last.index + 1))
     });
     forks.map(|(last, _)| last.term)
@@ -83,5 +84,11 @@ mod tests {
             |term, index| Vec::from_iter(forked_terms(&ends, Some(LogId::new(term, index))));
         assert_eq!([forks(0, 0), forks(2, 12)], [[2], [2]]);
         assert_eq!(forks(2, 11), [1, 2]);
+    }
+
+    #[test]
+    fn an_election_despite_a_loss_is_a_fork() {
+        let ends = [(1, 10), (65_537, 20), (65_538, 30)].map(|it| LogId::new(it.0, it.1));
+        assert_eq!(Vec::from_iter(forked_terms(&ends, None)), [1]);
     }
 }

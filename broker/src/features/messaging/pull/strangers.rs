@@ -1,4 +1,4 @@
-//! Redirects pulls whose offset may be from the other history of a takeover or a restore.
+//! Redirects pulls whose offset may be from another history of the log.
 
 use std::sync::Arc;
 
