@@ -6,6 +6,24 @@ import { language } from "./texts.js";
 
 /** `{}` matches any text. The first pattern that matches counts. */
 const FINDINGS = [
+  [
+    "{}: member n{} has another log; one site was installed again",
+    "{0}：成员 n{1} 持有另一份日志；有一个站点被重新安装过",
+  ],
+  [
+    "if a standby has the original log, stop the new members and take over with the standby",
+    "如果备用区域持有原日志，请停止新成员，并由备用区域接管",
+  ],
+  [
+    "{} message(s) of topic {} in {} have expired before consumer group {} consumed them, some " +
+      "within the last 24 h",
+    "{2} 中主题 {1} 有 {0} 条消息在消费组 {3} 消费之前已过期，部分发生在最近 24 小时内",
+  ],
+  [
+    "speed up its consumers, raise its quota, or lengthen the retention; if the consumer group is " +
+      "unused, delete it",
+    "加快消费、提高其配额或延长保留时间；如该消费组已不再使用，请将其删除",
+  ],
   ["{}: it has {} of at most {} lite topics", "{0}：已有 {1} 个轻量主题，上限为 {2}"],
   [
     "at the limit, new names are rejected: set lite.topic.expiration, or raise " +

@@ -467,6 +467,11 @@ impl Group {
         self.inner.regions.is_idle_standby()
     }
 
+    /// A member whose log has another ID: it or this one was installed again with an empty store.
+    pub fn member_with_other_log(&self) -> Option<u64> {
+        self.inner.transfer.network.identity.member_with_other_log()
+    }
+
     /// Whether a switchover is in progress.
     pub fn switching(&self) -> watch::Receiver<bool> {
         self.inner.regions.is_switching.subscribe()

@@ -57,6 +57,8 @@ pub(crate) struct Identity {
     complaints: Mutex<HashMap<String, Instant>>,
     /// The first and the last of the current series of requests from other generations.
     separated: Mutex<Option<(Instant, Instant)>>,
+    /// The last member that was rejected for its log's ID, and when.
+    other_log: Mutex<Option<(u64, Instant)>>,
 }
 
 /// The processes that spoke for one member id.
@@ -89,6 +91,7 @@ impl Identity {
             peers: Mutex::default(),
             complaints: Mutex::default(),
             separated: Mutex::default(),
+            other_log: Mutex::default(),
         }
     }
 
@@ -151,6 +154,7 @@ impl Identity {
         if hello.log_id == 0 || [0, hello.log_id].contains(&self.lineage.log_id()) {
             return Ok(());
         }
+        *self.other_log.lock() = Some((hello.from, Instant::now()));
         let complaint = format!(
             "the logs of member {} and of member {} have different IDs: one of them belongs to a \
              group that was installed again with empty stores. If a standby has the original log, \
@@ -161,6 +165,12 @@ impl Identity {
             tracing::error!(group = %self.group, member = self.id, "rejected: {complaint}");
         }
         Err(Status::failed_precondition(complaint))
+    }
+
+    /// A member that keeps calling with a log of another ID.
+    pub(crate) fn member_with_other_log(&self) -> Option<u64> {
+        let (member, heard) = (*self.other_log.lock())?;
+        (heard.elapsed() < JOIN_WITHIN).then_some(member)
     }
 
     fn reject_generation(&self, hello: &pb::Hello, now: Instant) -> Status {

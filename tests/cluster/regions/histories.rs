@@ -169,6 +169,24 @@ fn consumers_from_before_a_restore_skip_nothing() -> Result<()> {
     cluster.passed()
 }
 
+/// Without its vote file, a member knows that its store may lack entries.
+#[test]
+fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
+    let mut cluster = Cluster::start(Options::single())?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, EAST, 10)?;
+    let broker = &mut connect(&cluster, EAST)?;
+    calls::call(broker, &calls::group_request("Shared", 16))?;
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    cluster.kill_all();
+    fs::remove_file(cluster.members[EAST].store.join("vote"))?;
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    require_no_skips(&mut cluster, EAST)?;
+    cluster.kill_all();
+    cluster.passed()
+}
+
 fn release_name(cluster: &Cluster) -> Result<()> {
     let release = ["deleteKvConfig", "-s", "BROKER_LOG_ID", "-k", GROUP];
     cluster.admin(&release).map(drop)
@@ -214,6 +232,8 @@ fn a_site_that_was_installed_again_is_fenced_salvaged_and_rejoins() -> Result<()
     send(&cluster, EAST, 3)?;
     cluster.start_member(WEST)?;
     cluster.wait_said(EAST, "have different IDs")?;
+    let said = String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?;
+    ensure!(said.contains("member n1 has another log"), "{said}");
     cluster.kill_all();
     release_name(&cluster)?;
     take_over(&mut cluster)?;

@@ -38,7 +38,11 @@ const CONSUMERS: &str = "consumers";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keys of the runtime information in which a member describes a problem, and the remedies.
-const REPORTED: [(&str, &str); 14] = [
+const REPORTED: [(&str, &str); 15] = [
+    (
+        "otherLog",
+        "if a standby has the original log, stop the new members and take over with the standby",
+    ),
     (
         "retentionOverruled",
         "correct the config file, or change the broker group's value with updateBrokerConfig",

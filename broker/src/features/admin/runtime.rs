@@ -56,6 +56,10 @@ impl Admin {
         self.add_queues(&mut table);
         table.extend(self.dedup.warnings());
         table.extend(self.settings.retention_warning());
+        table.extend(self.group.member_with_other_log().map(|id| {
+            let text = format!("member n{id} has another log; one site was installed again");
+            ("otherLog", text)
+        }));
         if self.group.serves() {
             table.extend(self.expiry.warnings());
             table.extend(self.lite_warnings());
