@@ -442,9 +442,9 @@ impl Simulation {
         if self.plan.takeover {
             return self.is_reunited(healed);
         }
-        // A slow bucket first gets a backlog of hundreds of tiny segments, one at a time, and their
-        // packs then wait for their retention and the backup window.
-        let periods = 1 + u64::from(self.archive.is_some());
+        // A slow bucket first gets a backlog of hundreds of tiny segments, each with its own claim,
+        // and their packs then wait for their retention and the backup window.
+        let periods = 1 + 4 * u64::from(self.archive.is_some());
         if os::now() > healed + periods * liveness::WITHIN {
             if self.closing {
                 self.check_pops()?;

@@ -4,10 +4,26 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raftmq_proto::command::{Op, TrimLog};
+use raftmq_raft::{Group, ProposeError};
 
 use super::{Said, Simulation};
 use crate::member::Member;
 use crate::run::Flaw;
+
+/// A trim waits until the archive has confirmed its copies, so a broker requests it repeatedly.
+const ATTEMPTS: usize = 10;
+const PAUSE: Duration = Duration::from_millis(100);
+
+async fn trim_until_done(group: &Group, position: u64) -> Result<(), ProposeError> {
+    for _ in 0..ATTEMPTS {
+        group.trim(position).await?;
+        if group.store().state.log_start() >= position {
+            break;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
 
 impl Simulation {
     /// Has the leader trim segments that every member has flushed, so that no member has to be seeded afterwards.
@@ -41,13 +57,14 @@ impl Simulation {
             true => last * segment,
             false => self.random.range(first, last) * segment,
         };
-        let (said, flaw) = (self.said.clone(), self.plan.flaw);
+        let (said, flaw, has_archive) = (self.said.clone(), self.plan.flaw, self.plan.archive);
         self.ask(id, move |group, alive| async move {
             let trimmed = match flaw {
                 Some(Flaw::Trimming | Flaw::ArchiveTrimming) => {
                     let ops = vec![Op::TrimLog(TrimLog { position })];
                     group.propose(ops, Duration::MAX).await.map(|_| ())
                 }
+                _ if has_archive => trim_until_done(&group, position).await,
                 _ => group.trim(position).await,
             };
             tracing::info!(position, ?trimmed, "the log was to be trimmed");
