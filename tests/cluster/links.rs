@@ -9,6 +9,7 @@ use raftmq_proto::retention;
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::figures::say;
+use raftmq_tests::lite;
 use raftmq_tests::suite::sized;
 use raftmq_tests::wait::{pause, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -280,6 +281,21 @@ fn status_says(to: &Cluster, text: &str) -> Result<()> {
         ensure!(printed.contains(text), "{printed}");
         Ok(())
     })
+}
+
+#[test]
+fn a_link_waits_at_the_limit_of_lite_topics() -> Result<()> {
+    let limited = Options::single().with("enableLmqQuota", "true");
+    let mut from = Cluster::start(Options::single())?;
+    let mut to = Cluster::start(limited.with("maxLmqConsumeQueueNum", "1"))?;
+    lite::create_parent(&mut connect(&from)?, TOPIC, "")?;
+    link(&from, &to, "-l east -t Orders")?;
+    send(&from, &lite::property("a"), "first")?;
+    status(&to, "copied", |copied| copied == 1)?;
+    send(&from, &lite::property("b"), "second")?;
+    status_says(&to, "lite topic b cannot be created")?;
+    has(&to, &["first"])?;
+    from.passed().and_then(|()| to.passed())
 }
 
 #[test]

@@ -27,7 +27,7 @@ const OVERRULED_MAX: usize = 16;
 /// Ranks a value: the higher, the more is kept. `None` for an invalid one.
 type Rank = fn(&str) -> Option<i64>;
 
-const KEYS: [(&str, Rank); 8] = [
+const KEYS: [(&str, Rank); 10] = [
     (RESERVED_TIME, number),
     ("cleanFileForciblyEnable", override_flag),
     ("diskSpaceCleanForciblyRatio", number),
@@ -36,6 +36,8 @@ const KEYS: [(&str, Rank); 8] = [
     (BACKUP_WINDOW, time),
     ("archiveDeleteDelaySeconds", number),
     ("archiveDropWhenFull", override_flag),
+    ("minLiteTTl", number),
+    ("transactionCheckMax", number),
 ];
 
 fn number(text: &str) -> Option<i64> {

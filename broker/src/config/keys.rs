@@ -498,7 +498,7 @@ pub const KEYS: &[Key] = &[
     key("enableLmqQuota", Flag, "false", Applied),
     key("maxLmqConsumeQueueNum", Int, "20000", Applied),
     key("maxLiteSubscriptionCount", Int, "1000000", Applied),
-    key("minLiteTTl", Int, "900000", Applied),
+    key("minLiteTTl", Int, "900000", Changeable),
     key("liteTtlCheckInterval", Int, "120000", Applied),
     key("liteSubscriptionCheckTimeoutMills", Int, "180000", Applied),
     key("liteActiveMax", Int, "200000", Applied),

@@ -18,8 +18,6 @@ pub struct LiteConfig {
     pub subscriptions_max: u64,
     /// `liteActiveMax`: lite topics with unconsumed messages that all groups keep in memory.
     pub active_max: usize,
-    /// `minLiteTTl`: a lite topic expires no sooner, whatever its parent says.
-    pub expiration_min: Duration,
     /// `liteTtlCheckInterval`: the pause between two passes over a parent's lite topics.
     pub sweep_interval: Duration,
     /// `liteSubscriptionCheckTimeoutMills`: a client that is silent for so long is unsubscribed.
@@ -40,7 +38,6 @@ pub(super) fn read(values: &mut Values) -> LiteConfig {
         topics_max: if has_quota { number(QUOTA) } else { TOPICS_MAX },
         subscriptions_max: number("maxLiteSubscriptionCount"),
         active_max: count(values, "liteActiveMax", 1, 10_000_000),
-        expiration_min: millis(values, "minLiteTTl", 0, 30 * DAY_MS),
         sweep_interval: millis(values, "liteTtlCheckInterval", 100, DAY_MS),
         client_timeout: millis(values, "liteSubscriptionCheckTimeoutMills", 1000, DAY_MS),
     }

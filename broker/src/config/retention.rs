@@ -16,6 +16,8 @@ pub struct RetentionSettings {
     pub period: Duration,
     /// `deleteCommitLogFilesInterval`, up to 1 min: pause after each segment that is removed.
     pub pause: Duration,
+    /// `minLiteTTl`, up to 30 days: a lite topic expires no sooner, whatever its parent says.
+    pub lite_expiration_min: Duration,
 }
 
 const HOURS: u8 = 24;
@@ -36,6 +38,7 @@ pub(super) fn retention(values: &mut Values) -> RetentionSettings {
         },
         period: millis(values, "cleanResourceInterval", 100, 3_600_000),
         pause: millis(values, "deleteCommitLogFilesInterval", 0, 60_000),
+        lite_expiration_min: millis(values, "minLiteTTl", 0, 30 * 24 * 3_600_000),
     }
 }
 

@@ -147,6 +147,7 @@ impl Texts {
             values.set(key, value.as_str());
         }
         state.retention = super::retention::retention(&mut values);
+        state.transactions = super::later::transactions(&mut values);
         // Both sources were validated, so this cannot fail.
         if let Ok(options) = super::archive::options(&mut values, state.retention.options.reserved)
         {

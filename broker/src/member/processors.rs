@@ -169,6 +169,7 @@ impl Processors {
         ));
         let lites = Arc::new(Lites {
             config: node.lite.clone(),
+            retention: node.retention.clone(),
             subscriptions: Arc::clone(&subscriptions),
             offsets: Arc::clone(&offsets),
             stats: Arc::clone(&stats),
@@ -286,6 +287,7 @@ impl Processors {
             metadata: metadata.clone(),
             registered: Arc::clone(&registered),
             stats: Arc::clone(&stats),
+            lites: Arc::clone(&lites),
             send: node.send.clone(),
             tls: node.tls.connector.clone(),
             term: Mutex::default(),

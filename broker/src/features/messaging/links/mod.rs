@@ -37,6 +37,7 @@ use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::stats::Stats;
+use crate::features::messaging::lite::Lites;
 use link::Running;
 
 /// How often the leader starts links whose rows it could not read before.
@@ -53,6 +54,7 @@ pub(crate) struct Links {
     pub(crate) metadata: MetadataWriter,
     pub(crate) registered: Arc<KnownTopics>,
     pub(crate) stats: Arc<Stats>,
+    pub(crate) lites: Arc<Lites>,
     pub(crate) send: Live<SendSettings>,
     /// From `tls.client.*`, if `tls.enable` is set.
     pub(crate) tls: Option<Connector>,

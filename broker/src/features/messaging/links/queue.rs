@@ -235,16 +235,18 @@ impl QueueTask {
             self.report(|progress| progress.is_rejected = batch.is_err());
             let batch = batch?;
             let queue_id = batch.cursor.target_queue_id.filter(|_| batch.count > 0);
-            match (queue_id, config) {
-                (None, _) => {}
+            let _reservation = match (queue_id, config) {
+                (None, _) => None,
                 (_, None) => {
                     link.create_topic(&self.queue, &to).await?;
                     continue;
                 }
                 (_, Some(it)) if queues > 0 && perm::is_writable(it.perm & settings.permission) => {
+                    let admitted = links.lites.admit_copies(&it, &batch.records).await;
+                    admitted.map_err(|refusal| refusal.remark)?
                 }
                 _ => return Err(format!("topic {topic} or its broker group is not writable")),
-            }
+            };
             let copies = |id| queues::batch(Arc::clone(&topic), id, batch.records, batch.count);
             self.store(batch.cursor, queue_id.map(copies)).await?;
             links.stats.put(&topic, batch.count);

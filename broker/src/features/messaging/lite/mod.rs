@@ -44,6 +44,8 @@ use tracing::Instrument as _;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::config::lite::LiteConfig;
+use crate::config::retention::RetentionSettings;
+use crate::config::running::Live;
 use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::require_level;
@@ -71,6 +73,7 @@ const TRIM_PAUSE: Duration = Duration::from_secs(5);
 /// See the module's description.
 pub(crate) struct Lites {
     pub(crate) config: LiteConfig,
+    pub(crate) retention: Live<RetentionSettings>,
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) stats: Arc<Stats>,

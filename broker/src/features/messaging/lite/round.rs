@@ -427,7 +427,8 @@ impl Desk {
         }
         let topic = self.lites.state().topic(&self.topic);
         let minutes = topic.map_or(-1, |it| lite::expiration_minutes(&it));
-        let age_ms = (i64::from(minutes) * 60_000).max(ms(config.expiration_min));
+        let age_min = self.lites.retention.get().lite_expiration_min;
+        let age_ms = (i64::from(minutes) * 60_000).max(ms(age_min));
         let expired_ms = (minutes > 0).then(|| self.now().wall_ms.saturating_sub(age_ms));
         if self.sweep.is_none() {
             let removed = store.removed();

@@ -134,6 +134,22 @@ impl Lites {
         })))
     }
 
+    /// Reserves room for the names in a link's copies. The index counts those without a name.
+    pub(crate) async fn admit_copies(
+        self: &Arc<Self>,
+        config: &TopicConfig,
+        records: &[u8],
+    ) -> Result<Option<Reservation>, Refusal> {
+        if !lite::is_parent(config) {
+            return Ok(None);
+        }
+        let records = record::records(records).map_while(Result::ok);
+        let names = records.filter_map(|it| it.property(NAME_PROPERTY).map(str::to_owned));
+        let names = BTreeSet::from_iter(names.filter(|it| check_name(it).is_ok()));
+        let (this, topic) = (Arc::clone(self), config.topic_name.clone());
+        this.admit(topic, Vec::from_iter(names), 0).await
+    }
+
     /// `None` if more than `max` names would be counted or reserved, or the parent has no owner.
     fn reserve_names(
         self: &Arc<Self>,
