@@ -30,7 +30,7 @@ NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200
 # Each of these seeds of the operator test finds a fault of release 0.9.0.
-OPERATOR_SEEDS = ["0", "3", "6", "100", "105", "136", "150", "169"]
+OPERATOR_SEEDS = ["0", "3", "6", "42", "100", "105", "136", "150", "169"]
 
 
 def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:

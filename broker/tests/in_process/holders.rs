@@ -240,6 +240,19 @@ async fn a_trim_counts_unread_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_with_its_own_offsets_is_counted_when_it_returns() {
+    let member = start("").await;
+    fill(&member, 5, 1).await;
+    let purge = command(request::RAFT_PURGE_TOPIC, &[("topic", "T")]);
+    succeeds(&member, purge).await;
+    for offset in [0, 2] {
+        pull(&member, &pull_header("T", offset)).await;
+    }
+    until("the count", async || unread(&member).await.is_some()).await;
+    assert_eq!(unread(&member).await, Some((3, 0)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn expiry_and_trims_wait_for_the_lite_index() {
     for (more, time, bytes) in [(TRIMS, "-1", 3 * MIB), ("", "1s", 1)] {
         let member = start(more).await;

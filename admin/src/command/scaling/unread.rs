@@ -1,5 +1,7 @@
 //! What `consumerProgress` says about messages that were removed unread.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_proto::body::ConsumeStats;
@@ -17,8 +19,9 @@ use crate::command::rollout::naming;
 pub(crate) struct Losses(Vec<(String, Unread)>);
 
 impl Losses {
-    /// Asks the broker groups that `stats` names, or else all. A failure is a warning, so that the
-    /// lag is still shown.
+    /// Asks the clusters of the queues in `stats`, or else all: the consumer group may never have
+    /// been in a broker group that has its messages. A failure is a warning, so that the lag is
+    /// still shown.
     pub(crate) async fn of(
         admin: &Admin,
         (group, topic): (&str, Option<&str>),
@@ -31,8 +34,10 @@ impl Losses {
         let info = admin.cluster_info().await;
         let mut info = info.map_err(|it| warn(it.into())).unwrap_or_default();
         if let Some(queues) = stats.map(|it| &it.offset_table).filter(|it| !it.is_empty()) {
-            let is_named = |name: &String| queues.keys().any(|it| it.broker_name == *name);
-            info.broker_addr_table.retain(|name, _| is_named(name));
+            let groups = &mut info.broker_addr_table;
+            let named = queues.keys().filter_map(|it| groups.get(&it.broker_name));
+            let clusters = BTreeSet::from_iter(named.map(|it| it.cluster.clone()));
+            groups.retain(|_, it| clusters.contains(&it.cluster));
         }
         let mut request =
             naming(GET_CONSUME_STATS, "consumerGroup", group).with_field(FIELD, "true");

@@ -1,6 +1,7 @@
 //! Adds this broker group to a cluster, retires it, and resizes ordered topics. Drives
 //! [`raftmq_scaling`].
 
+mod consumers;
 mod copy;
 mod inventory;
 mod neighbors;
@@ -134,7 +135,7 @@ impl LeaderService for Scaling {
     fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.join().await;
-            self.run_resizes().await;
+            tokio::join!(self.run_resizes(), self.learn_consumers());
         })
     }
 }

@@ -79,6 +79,11 @@ impl Neighbors {
             .await
     }
 
+    /// Without a nameserver, a broker group has none.
+    pub(super) fn may_exist(&self) -> bool {
+        !self.nameservers.is_empty()
+    }
+
     fn is_neighbor(&self, name: &str, cluster: &str) -> bool {
         cluster == self.names.cluster && name != self.names.broker
     }

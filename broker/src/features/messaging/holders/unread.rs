@@ -137,7 +137,8 @@ impl Holders {
         own.map(|(key, _)| key.1.clone()).collect()
     }
 
-    pub(super) fn remember(&self, topic: &str, group: &str) {
+    /// Keeps a consumer group a consumer of a topic until it has an offset there.
+    pub(crate) fn remember(&self, topic: &str, group: &str) {
         let (state, key) = (self.state(), (topic.to_owned(), group.to_owned()));
         let is_known = self.rows().all.contains_key(&key) || self.has_offset(group, topic);
         if !is_known && !name::is_system_group(group) && state.group(group).is_some() {
@@ -217,10 +218,14 @@ impl Holders {
             let (key, mut rows) = ((topic.clone(), group), self.rows());
             let counted = rows.all.get(&key).map(|it| it.gap);
             let loss = sample.add(&key.1, &offsets, before.as_ref(), counted.unwrap_or(0));
-            if (loss.count > 0 || counted.is_some_and(|it| it != loss.gap))
+            // The gap of a consumer that has just returned is counted when it pulls.
+            let gap = loss
+                .gap
+                .min(counted.unwrap_or(0).saturating_add(loss.count));
+            if (loss.count > 0 || counted.is_some_and(|it| it != gap))
                 && let Some(row) = rows.edit(topic, &key.1)
             {
-                row.gap = loss.gap;
+                row.gap = gap;
                 row.add(loss.count, is_purge, self.group.clock().now_ms());
             }
         }
@@ -237,6 +242,14 @@ impl Holders {
         for ((topic, group), count) in skipped {
             if let Some(row) = self.rows().edit(&topic, &group) {
                 row.add(count, false, self.group.clock().now_ms());
+            }
+        }
+        // The same holds for a consumer with its own offsets, apart from what samples have counted.
+        for ((topic, group), count) in self.offsets.take_passed() {
+            if let Some(row) = self.rows().edit(&topic, &group) {
+                let counted = row.gap.min(count);
+                row.gap -= counted;
+                row.add(count - counted, false, self.group.clock().now_ms());
             }
         }
         self.drop_obsolete_rows();
@@ -307,7 +320,7 @@ impl Holders {
         loop {
             // Minimums and offsets change only through the log.
             let (began, applied) = (Instant::now(), Some(self.state().applied_position()));
-            if counted_at != applied {
+            if counted_at != applied || self.offsets.has_passed() {
                 let counted = self.blocking(Holders::count_all).await;
                 counted_at = applied.filter(|_| counted.is_ok());
                 note_failure(counted);

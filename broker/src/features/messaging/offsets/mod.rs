@@ -9,6 +9,7 @@ mod delete;
 mod forks;
 mod marks;
 mod pass_on;
+mod passed;
 pub(crate) mod pending_offsets;
 mod pulled;
 mod reset;
@@ -86,6 +87,7 @@ pub(crate) struct Offsets {
     /// Changes whenever a batch was applied, or the pending offsets were given up.
     settled: watch::Sender<()>,
     pulled: Mutex<Pulled>,
+    passed: Mutex<passed::Passed>,
     resets: Resets,
     strangers: Strangers,
     recent_bytes: u64,
@@ -114,6 +116,7 @@ impl Offsets {
             hurry: Notify::new(),
             settled: watch::Sender::default(),
             pulled: Mutex::default(),
+            passed: Mutex::default(),
             resets: Resets::default(),
             strangers: Strangers::default(),
             recent_bytes,

@@ -98,6 +98,14 @@ impl PullProcessor {
             self.offsets
                 .note_next(&group, &topic, header.queue_id, next);
         }
+        if role == Role::Leader
+            && reading.status == Status::OffsetTooSmall
+            && (self.clients.registry().is_broadcasting(&group)
+                || (self.offsets.known(&group, &topic, header.queue_id)).is_none())
+        {
+            self.offsets
+                .note_passed(&group, &topic, header.queue_offset, next);
+        }
         match reading.status {
             Status::Found => self.stats.found(&group, &topic, &reading.records),
             _ => self.stats.missed(),

@@ -1,0 +1,92 @@
+//! Learns who consumes this broker group's topics in the other broker groups.
+//!
+//! A consumer group that is offline while its topic spreads to this broker group has never been
+//! here. It still needs the messages that arrive, so their expiry has to be counted for it. Any
+//! later consumer follows the topic's route, and comes here by itself.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raftmq_proto::code::request::RAFT_SCALING_STATUS;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
+use raftmq_remoting::log_limited;
+use raftmq_scaling::{Query, Status};
+use tokio::time::{Instant, sleep};
+
+use super::{Scaling, encode, parse};
+use crate::base::request::Refusal;
+
+const TICK: Duration = Duration::from_millis(250);
+/// The pause after a failure doubles from the first to the second.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+/// Pause after a round as a multiple of its duration, which grows with the topics.
+const IDLE_PER_ROUND: u32 = 10;
+const TOPICS_PER_REQUEST: usize = 500;
+
+impl Scaling {
+    /// Asks about each topic once in a leadership, and again after its deletion.
+    pub(super) async fn learn_consumers(&self) {
+        if !self.neighbors.may_exist() {
+            return;
+        }
+        let (mut version, mut known, mut retry) = (None, BTreeSet::new(), RETRY_MIN);
+        loop {
+            let (began, current) = (Instant::now(), Some(self.state().topic_version()));
+            if version != current {
+                let topics = self.state().topics();
+                let names = topics.iter().map(|it| it.topic_name.clone());
+                let is_shared =
+                    |it: &String| !self.is_system_topic(it) && name::group_of(it).is_none();
+                let names = BTreeSet::from_iter(names.filter(is_shared));
+                let new = Vec::from_iter(names.difference(&known).cloned());
+                if let Err(Refusal { remark, .. }) = self.ask_for_consumers(&new).await {
+                    log_limited!(debug, remark, "cannot learn the other groups' consumers");
+                    sleep(retry).await;
+                    retry = RETRY_MAX.min(retry * 2);
+                    continue;
+                }
+                (version, known, retry) = (current, names, RETRY_MIN);
+            }
+            sleep((began.elapsed() * IDLE_PER_ROUND).clamp(TICK, RETRY_MAX)).await;
+        }
+    }
+
+    /// Remembers what the broker groups that respond know. Fails unless all of them have.
+    async fn ask_for_consumers(&self, topics: &[String]) -> Result<(), Refusal> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let (directory, mut outcome) = (self.neighbors.directory().await?, Ok(()));
+        for neighbor in directory.keys() {
+            for topics in topics.chunks(TOPICS_PER_REQUEST) {
+                let query = Query {
+                    topics: topics.to_vec(),
+                    ..Query::default()
+                };
+                let request =
+                    RemotingCommand::request(RAFT_SCALING_STATUS).with_body(encode(&query)?);
+                let response = self.neighbors.call(&directory, neighbor, &request).await;
+                match response.and_then(|body| parse(&body)) {
+                    Ok(status) => self.remember_consumers(status),
+                    Err(refusal) => {
+                        outcome = Err(refusal);
+                        break;
+                    }
+                }
+            }
+        }
+        outcome?;
+        self.neighbors.check_complete(&directory).await
+    }
+
+    fn remember_consumers(&self, status: Status) {
+        for (name, topic) in status.topics {
+            // A group without an offset there may keep its own, and then never gets one here.
+            for group in topic.consumers.difference(&topic.uncommitted) {
+                self.admin.holders.remember(&name, group);
+            }
+        }
+    }
+}
