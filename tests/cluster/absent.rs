@@ -63,8 +63,19 @@ fn an_absent_group_is_reported_until_it_is_forgotten() -> Result<()> {
     let (done, text) = admin(&cluster, &forget)?;
     ensure!(!done && text.contains("stop all its members"), "{text}");
 
+    cluster.create_topic("Orders", 1)?;
     cluster.kill_all();
     wait_reported(&cluster)?;
+    for line in [
+        "consumerProgress",
+        "topicStatus -t Orders",
+        "brokerStatus -c RaftCluster",
+        "archiveStatus",
+    ] {
+        let (done, text) = admin(&cluster, &Vec::from_iter(line.split(' ')))?;
+        let names_it = text.contains(&format!("broker group {GROUP} is not registered"));
+        ensure!(!done && names_it, "{line}: {text}");
+    }
     wait_metrics(port, 1, Some(0))?;
     cluster.start_all()?;
     cluster.wait_serving()?;

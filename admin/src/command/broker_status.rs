@@ -19,7 +19,16 @@ pub(crate) const COMMAND: Command = Command {
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
 
-async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+async fn run(call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, cluster) = (call.admin, call.given.value("c"));
+    let shown = show(call).await;
+    match cluster {
+        Some(_) => clusters::explained(shown, clusters::require_all(admin, cluster).await),
+        None => shown,
+    }
+}
+
+async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
     let one = call.given.value("b").map(ToOwned::to_owned);
     let addresses: BTreeSet<String> = match &one {
         Some(address) => [address.clone()].into(),

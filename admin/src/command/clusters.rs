@@ -76,6 +76,20 @@ pub(crate) async fn require_all_of_topic(admin: &Admin, topic: &str) -> anyhow::
     none_skipped(&Vec::from_iter(groups.into_keys()))
 }
 
+/// The outcome of a command that has shown what it could. A failure stays the cause, and an absent
+/// broker group is named with it, because it may explain the failure.
+pub(crate) fn explained(
+    shown: anyhow::Result<()>,
+    complete: anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    match (shown, complete) {
+        (Err(error), Err(absent)) if !absent.is::<raftmq_client::Error>() => {
+            Err(error.context(absent))
+        }
+        (shown, complete) => shown.and(complete),
+    }
+}
+
 /// The leaders of a cluster's groups.
 pub(crate) struct Leaders {
     pub(crate) addresses: BTreeSet<String>,

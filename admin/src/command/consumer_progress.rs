@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use super::lite::progress::Progress;
 use super::query_msg_by_key::ROUTE_CLUSTER;
 use super::scaling::Losses;
-use super::{Call, Command, Running, one_line};
+use super::{Call, Command, Running, clusters, one_line};
 use crate::options::{Need, Opt};
 use crate::text::{front, version_name};
 
@@ -39,7 +39,18 @@ type Clients = BTreeMap<MessageQueue, String>;
 /// By topic and broker group.
 type Popped = BTreeMap<(String, String), PopLag>;
 
-async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+/// Without an absent broker group's queues, the lag would look smaller than it is.
+async fn run(call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, topic) = (call.admin, call.given.value("t"));
+    let shown = show(call).await;
+    let complete = match topic {
+        Some(topic) => clusters::require_all_of_topic(admin, topic).await,
+        None => clusters::require_all(admin, None).await,
+    };
+    clusters::explained(shown, complete)
+}
+
+async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
     let Some(group) = call.given.value("g") else {
         return run_all(call).await;
     };

@@ -4,7 +4,7 @@ use raftmq_client::local_time::LocalTime;
 use raftmq_proto::body::TopicStatsTable;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running};
+use super::{Call, Command, Running, clusters};
 use crate::options::{Need, Opt};
 use crate::text::front;
 
@@ -24,7 +24,15 @@ pub(crate) const COMMAND: Command = Command {
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
 
-async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+async fn run(call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, given) = (call.admin, call.given);
+    let shown = show(call).await;
+    let routed = given.value("c").or_else(|| given.value("t"));
+    let complete = clusters::require_all_of_topic(admin, routed.unwrap_or_default()).await;
+    clusters::explained(shown, complete)
+}
+
+async fn show(mut call: Call<'_>) -> anyhow::Result<()> {
     let topic = call.given.value("t").unwrap_or_default();
     let routed_by = call.given.value("c");
     let stats = call

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Group, Member, place, size, survey, time};
 use crate::command::message_text::visible;
-use crate::command::{Call, Command, Running, regions};
+use crate::command::{Call, Command, Running, clusters, regions};
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -62,7 +62,17 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             write_topics(call.out, &group.status.topics)?;
         }
     }
-    outcome
+    outcome?;
+    let silent = Vec::from_iter(groups.into_iter().flat_map(|it| it.silent));
+    anyhow::ensure!(
+        silent.is_empty(),
+        "the result is incomplete, because {} did not respond",
+        silent.join(" and ")
+    );
+    match given.value("b").or_else(|| given.value("g")) {
+        Some(_) => Ok(()),
+        None => clusters::require_all(admin, given.value("c")).await,
+    }
 }
 
 fn as_json(
