@@ -92,7 +92,7 @@ def retire(world: World, group: str, prepared: str, abandon: str, interrupt: str
         )
     ]
     options = ["--abandon", ",".join(f"Group:{it.name}" for it in abandoned)] if abandoned else []
-    command = "retireBrokerGroup", "-g", retiring.name, "-w", 0, "--timeoutSeconds", 2, *options
+    command = "retireBrokerGroup", "-g", retiring.name, "-w", 0, "--timeoutSeconds", 6, *options
     if not world.admin(cluster, *command, busy=True, interrupt=interrupt).ok:
         return
     world.find_copies()
@@ -118,6 +118,9 @@ def cancel_retirement(world: World, group: str) -> None:
 
 @closer(70)
 def finish_resizes(world: World) -> None:
+    """A consumer group without offsets would wait forever, so it is released as the tool says."""
     for topic in list(world.topics.values()):
         if topic.exists and topic.resize:
-            _resize(world, topic, *topic.resize)
+            readers = [it for it in world.consumers.values() if topic in it.topics]
+            names = ",".join(it.name for it in readers if it.kind == "external")
+            _resize(world, topic, *topic.resize, *(["--unordered", names] if names else []))

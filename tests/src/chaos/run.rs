@@ -225,7 +225,7 @@ struct Run {
     lite: Option<Lite>,
     /// `None` unless the disks are small.
     liveness: Option<Liveness>,
-    /// `None` with RocketMQ, and with a standby, which forwards sends while it is unavailable.
+    /// `None` with RocketMQ.
     health: Option<Health>,
     has_regions: bool,
     backups: Option<Backups>,
@@ -283,9 +283,10 @@ impl Run {
             .transpose()?;
         let needs_links = wanted.regions || kinds.iter().any(|kind| kind.needs_links());
         let links = needs_links.then(Links::new).transpose()?;
+        let options = health::options(options);
         let mut subject: Box<dyn Subject> = match &links {
             Some(links) if wanted.regions => Box::new(regions::start(options, links)?),
-            _ => start(wanted.original, health::options(options))?,
+            _ => start(wanted.original, options)?,
         };
         say(subject.name());
         subject.create_topic(TOPIC, QUEUES)?;
@@ -355,8 +356,7 @@ impl Run {
                 )
             })
             .transpose()?;
-        let health =
-            (!wanted.original && !wanted.regions).then(|| Health::start(ground.subject.as_mut()));
+        let health = (!wanted.original).then(|| Health::start(ground.subject.as_mut()));
         let intruder = wanted
             .secure
             .then(|| Intruder::start(ground.subject.as_mut()));

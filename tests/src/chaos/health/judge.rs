@@ -17,6 +17,9 @@ const GAP_MAX: Duration = Duration::from_millis(750);
 /// got through when it began.
 const PROMPT: Duration = Duration::from_secs(1);
 
+/// The reason that a standby gives.
+const STANDBY: &str = "this member is a standby";
+
 /// The time that a send took, or why it failed.
 pub type Outcome = Result<Duration, String>;
 
@@ -110,7 +113,8 @@ fn error_in(sample: &Sample, member: usize) -> Option<(Error, &String)> {
     let is_prompt = |send: &Outcome| send.as_ref().is_ok_and(|took| *took <= PROMPT);
     let own = &sample.members[member];
     if let Err(response) = &own.check {
-        let succeeds = own.sends.iter().all(is_prompt);
+        // A standby forwards sends, and keeps load balancers away on purpose.
+        let succeeds = own.sends.iter().all(is_prompt) && !response.contains(STANDBY);
         return succeeds.then_some((Error::FalselyUnavailable, response));
     }
     let failure = own.sends.iter().find_map(|send| send.as_ref().err())?;
