@@ -30,7 +30,13 @@ NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200
 # Each of these seeds of the operator test finds a fault of release 0.9.0.
-OPERATOR_SEEDS = ["0", "3", "6", "42", "100", "105", "136", "150", "169"]
+OPERATOR_SEEDS = ["0", "3", "6", "100", "105", "136", "150", "169"]
+# A topic spreads to another broker group and expires there, while its consumer group is offline.
+OPERATOR_REPLAY = (
+    "add-group group=one/b; create topic=one/Orders on=first; create topic=one/Events on=last; "
+    "consume topic=one/Orders group=pull; consume topic=one/Events group=pull; "
+    "offline group=one/pull; queues topic=one/Events count=2; trim group=one/a"
+)
 
 
 def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:
@@ -87,13 +93,14 @@ def programs(scratch: Path, full: bool) -> list[Job]:
     bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1", "--link", "100"]
     bench += ["--standby", "100", "--archive", "30"]
     pressure = [f"{BINARIES}/pressure", "--seconds", "1"]
-    operator = [sys.executable, "-B", "-u", "-m", "tests.operations", "--no-shrink", "--seeds"]
+    operator = [sys.executable, "-B", "-u", "-m", "tests.operations", "--no-shrink"]
     release = {"RAFTMQ_BIN_DIR": str(TARGET / "release")} if full else {}
     # Without this variable, run.sh builds the binaries itself.
     own = {"RAFTMQ_BIN_DIR": ""} if full else {}
     return [
         Job("system", "first command", [*run, "--dir", scratch / "run"], verdicts.program, env=own),
-        Job("system", "operator", [*operator, *OPERATOR_SEEDS], verdicts.compat),
+        Job("system", "operator", [*operator, "--seeds", *OPERATOR_SEEDS], verdicts.compat),
+        Job("system", "operator replay", [*operator, "--replay", OPERATOR_REPLAY], verdicts.compat),
         Job(
             "compat",
             "compat",
