@@ -169,14 +169,14 @@ impl Follower {
         let mut connection = Connection::open(address)?;
         while !self.stop.load(Ordering::Relaxed) {
             let hold = Duration::from_millis(500);
-            let pulled = calls::pull(
-                &mut connection,
-                "HARNESS_TAIL",
-                &self.topic,
-                self.queue,
-                self.at,
-                hold,
-            )?;
+            let (topic, queue) = (&self.topic, self.queue);
+            let mut pull =
+                |at| calls::pull(&mut connection, "HARNESS_TAIL", topic, queue, at, hold);
+            let pulled = pull(self.at)?;
+            if pulled.code == calls::response::PULL_RETRY_IMMEDIATELY && pulled.next < self.at {
+                // After a fork, a new connection has to return there once. Its repeats are dropped.
+                pull(pulled.next)?;
+            }
             if pulled.code == calls::response::PULL_OFFSET_MOVED {
                 self.moved(address, pulled.next, pulled.min);
             }
