@@ -101,10 +101,12 @@ fn read_queue(address: &str, topic: &str, queue: i32, own: bool) -> Result<Queue
         max,
         messages: Vec::new(),
     };
+    // After a fork, a follower forwards the first pull of every consumer but a tool.
+    let group = if own { "TOOLS_CONSUMER" } else { GROUP };
     let mut at = min;
     let mut standing = Instant::now();
     while at < max {
-        let pulled = calls::pull(&mut connection, GROUP, topic, queue, at, Duration::ZERO)?;
+        let pulled = calls::pull(&mut connection, group, topic, queue, at, Duration::ZERO)?;
         ensure!(
             !(own && pulled.forwarded),
             "another member answered for offset {at} of {max}"
