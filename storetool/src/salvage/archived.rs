@@ -146,6 +146,7 @@ impl<'a> Archive<'a> {
                 block => block?,
             };
             let chunk = Chunk::decode(&block, queue.key.queue_id, row);
+            let chunk = chunk.and_then(|it| it.of_topic(&queue.topic));
             return Ok(chunk.map_err(|defect| Error::corrupt(&object, defect)));
         }
         Ok(Err(Error::Missing(row.pack.object(&pack.prefix))))
