@@ -30,13 +30,17 @@ NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200
 # Each of these seeds of the operator test finds a fault of release 0.9.0.
-OPERATOR_SEEDS = ["0", "3", "6", "100", "105", "136", "150", "169"]
-# A topic spreads to another broker group and expires there, while its consumer group is offline.
-OPERATOR_REPLAY = (
-    "add-group group=one/b; create topic=one/Orders on=first; create topic=one/Events on=last; "
-    "consume topic=one/Orders group=pull; consume topic=one/Events group=pull; "
-    "offline group=one/pull; queues topic=one/Events count=2; trim group=one/a"
-)
+OPERATOR_SEEDS = ["0", "3", "6", "42", "100", "105", "136", "150", "169"]
+# A topic spreads to another broker group and is trimmed there, while its consumer group is offline.
+OPERATOR_REPLAYS = {
+    "pull": "add-group group=one/b; create topic=one/Orders on=first; "
+    "create topic=one/Events on=last; consume topic=one/Orders group=pull; "
+    "consume topic=one/Events group=pull; offline group=one/pull; "
+    "queues topic=one/Events count=2; trim group=one/a",
+    "POP": "add-group group=one/b; create topic=one/Orders on=last producer=keyless; "
+    "consume topic=one/Orders group=orderly; offline group=one/orderly; "
+    "queues topic=one/Orders count=2; trim group=one/a",
+}
 
 
 def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:
@@ -100,7 +104,10 @@ def programs(scratch: Path, full: bool) -> list[Job]:
     return [
         Job("system", "first command", [*run, "--dir", scratch / "run"], verdicts.program, env=own),
         Job("system", "operator", [*operator, "--seeds", *OPERATOR_SEEDS], verdicts.compat),
-        Job("system", "operator replay", [*operator, "--replay", OPERATOR_REPLAY], verdicts.compat),
+        *(
+            Job("system", f"operator {name}", [*operator, "--replay", steps], verdicts.compat)
+            for name, steps in OPERATOR_REPLAYS.items()
+        ),
         Job(
             "compat",
             "compat",

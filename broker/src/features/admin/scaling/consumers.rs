@@ -1,21 +1,25 @@
 //! Learns who consumes this broker group's topics in the other broker groups.
 //!
 //! A consumer group that is offline while its topic spreads to this broker group has never been
-//! here. It still needs the messages that arrive, so their expiry has to be counted for it. Any
-//! later consumer follows the topic's route, and comes here by itself.
+//! here. It still needs the messages that arrive: it has to start with the first of them, and their
+//! expiry has to be counted for it. Any later consumer follows the topic's route, and comes here by
+//! itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftmq_proto::code::request::RAFT_SCALING_STATUS;
+use raftmq_proto::body::SubscriptionGroupConfig;
+use raftmq_proto::code::request::{GET_SUBSCRIPTIONGROUP_CONFIG, RAFT_SCALING_STATUS};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 use raftmq_scaling::{Query, Status};
 use tokio::time::{Instant, sleep};
 
-use super::{Scaling, encode, parse};
+use super::neighbors::Directory;
+use super::{Scaling, encode, failed, parse};
 use crate::base::request::Refusal;
+use crate::features::cluster::metadata_writer::{Change, tombstones};
 
 const TICK: Duration = Duration::from_millis(250);
 /// The pause after a failure doubles from the first to the second.
@@ -68,12 +72,13 @@ impl Scaling {
                 let request =
                     RemotingCommand::request(RAFT_SCALING_STATUS).with_body(encode(&query)?);
                 let response = self.neighbors.call(&directory, neighbor, &request).await;
-                match response.and_then(|body| parse(&body)) {
-                    Ok(status) => self.remember_consumers(status),
-                    Err(refusal) => {
-                        outcome = Err(refusal);
-                        break;
-                    }
+                let remembered = match response.and_then(|body| parse(&body)) {
+                    Ok(status) => self.remember_consumers(&directory, neighbor, status).await,
+                    Err(refusal) => Err(refusal),
+                };
+                if remembered.is_err() {
+                    outcome = remembered;
+                    break;
                 }
             }
         }
@@ -81,12 +86,41 @@ impl Scaling {
         self.neighbors.check_complete(&directory).await
     }
 
-    fn remember_consumers(&self, status: Status) {
+    async fn remember_consumers(
+        &self,
+        directory: &Directory,
+        neighbor: &str,
+        status: Status,
+    ) -> Result<(), Refusal> {
+        let mut outcome = Ok(());
         for (name, topic) in status.topics {
             // A group without an offset there may keep its own, and then never gets one here.
             for group in topic.consumers.difference(&topic.uncommitted) {
+                outcome = outcome.and(self.auto_create(directory, neighbor, group).await);
                 self.admin.holders.remember(&name, group);
             }
         }
+        outcome
+    }
+
+    /// Creates a consumer group with a neighbor's settings, if its consumers could create it too.
+    async fn auto_create(
+        &self,
+        directory: &Directory,
+        neighbor: &str,
+        group: &str,
+    ) -> Result<(), Refusal> {
+        if self.state().group(group).is_some()
+            || !self.admin.clients.may_create(group)
+            || tombstones::check_group(self.state(), group).is_err()
+        {
+            return Ok(());
+        }
+        let request = RemotingCommand::request(GET_SUBSCRIPTIONGROUP_CONFIG);
+        let request = request.with_field("group", group);
+        let body = self.neighbors.call(directory, neighbor, &request).await?;
+        let config = SubscriptionGroupConfig::from_json(&body).map_err(failed)?;
+        let missing = Change::MissingGroup(config);
+        self.admin.metadata.apply(vec![missing]).await
     }
 }

@@ -26,9 +26,10 @@ use super::{Holders, failed};
 use crate::base::request::Refusal;
 use crate::base::time::next_tick;
 use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
+use crate::features::messaging::offsets::KNOWN_CONSUMERS;
 
 /// Key: `topic@group`. Value: [`Unread`] as JSON.
-const NAMESPACE: &str = "unread";
+const NAMESPACE: &str = KNOWN_CONSUMERS;
 /// Rows of deleted topics may fill half of this, and are dropped beyond that.
 const ROWS_MAX: usize = 100_000;
 /// With the longest names, these fit the smallest segment.

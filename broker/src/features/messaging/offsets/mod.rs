@@ -14,6 +14,7 @@ pub(crate) mod pending_offsets;
 mod pulled;
 mod reset;
 mod reset_state;
+mod starts;
 mod strangers;
 mod usage;
 
@@ -44,6 +45,7 @@ pub(crate) use marks::{add_client_id, client_id, mark_progress, mark_rewind};
 use pending_offsets::{OffsetKey, PendingOffsets, Saved};
 use pulled::Pulled;
 use reset_state::Resets;
+pub(crate) use starts::KNOWN_CONSUMERS;
 use strangers::Strangers;
 pub(crate) use strangers::{Admission, Consumer};
 use usage::OffsetQuota;
@@ -413,6 +415,10 @@ impl Offsets {
         let header: QueryConsumerOffsetRequestHeader = header(request)?;
         let (group, topic) = (&header.consumer_group, &header.topic);
         let key = OffsetKey::new(group, topic, header.queue_id);
+        let wants_start = header.set_zero_if_not_found != Some(false);
+        if wants_start && self.known(group, topic, header.queue_id).is_none() {
+            self.start_if_known(group, topic)?;
+        }
         let offset = match self.known(group, topic, header.queue_id) {
             // The offset of an open reset needs no wait: it was applied when the reset began.
             Some(offset) if self.reset_of(&key).is_some() => offset,
@@ -427,11 +433,7 @@ impl Offsets {
                 offset
             }
             // A new group on a young queue starts at its beginning, whatever its consumers ask for.
-            None if header.set_zero_if_not_found != Some(false)
-                && self.is_young(topic, header.queue_id) =>
-            {
-                0
-            }
+            None if wants_start && self.is_young(topic, header.queue_id) => 0,
             None => {
                 let text = "Not found, maybe this group consumer boot first";
                 return Err(Refusal::new(response::QUERY_NOT_FOUND, text));

@@ -43,6 +43,7 @@ impl Owner {
             return Ok(());
         }
         let (offsets, stored) = (&self.pops.offsets, self.stored());
+        offsets.start_if_known(&self.group, &self.topic)?;
         // A queue that was added later has only messages that the group has not seen.
         let from_min = poll.starts_at_min || core.queue_ids().next().is_some();
         for id in (0..topic.read_queue_nums).chain(self.retry_queues(poll.is_from_front)) {
