@@ -70,11 +70,13 @@ fn lose_power(cluster: &Cluster, member: usize) -> Result<()> {
     Ok(file.set_len(8192)?)
 }
 
+/// As a disk snapshot, the copy does not show that it is one.
 fn snapshot(cluster: &mut Cluster, member: usize) -> Result<PathBuf> {
     cluster.kill(member)?;
     let (store, copy) = (&cluster.members[member].store, cluster.root().join("copy"));
     let copied = Command::new("cp").arg("-a").args([store, &copy]).status()?;
     ensure!(copied.success(), "cp failed");
+    std::fs::remove_file(copy.join("birth"))?;
     cluster.start_member(member)?;
     Ok(copy)
 }

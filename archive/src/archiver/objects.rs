@@ -39,6 +39,12 @@ pub(super) fn generation(term: u64) -> u64 {
     term >> 32
 }
 
+/// The era of a term. A takeover raises it, and so does an election despite a loss of entries,
+/// which includes the first one among file copies of the stores.
+pub(super) fn era(term: u64) -> u64 {
+    term >> 16
+}
+
 impl<H: Host> Archiver<H> {
     /// Fails unless the prefix is this leader's. Returns a pin that forbids deleting packs, if any.
     ///

@@ -1,6 +1,6 @@
 //! Gives each history of a broker group a prefix of its own.
 //!
-//! A group leaves its prefix after a restore, after a takeover, and when it finds another history
+//! A group leaves its prefix after a restore, in a new era, and when it finds another history
 //! there. All three are the same move: the former prefix becomes an origin, whose packs it copies.
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use raftmq_proto::random::random;
 use raftmq_proto::table;
 use tokio::time::Instant;
 
-use super::objects::generation;
+use super::objects::{era, generation};
 use super::{Archiver, Progress};
 use crate::backup::Directory;
 use crate::claim::{self, Standing};
@@ -98,10 +98,15 @@ impl<H: Host> Archiver<H> {
     ) -> Result<Option<String>> {
         let (state, term) = (&self.storage.state, self.host.term());
         let known = claim::row(state)?;
-        // The former site may still run, as in a rehearsal. No bucket can show that it does not.
-        if (known.as_ref()).is_some_and(|it| generation(it.term) != generation(term)) {
+        // The former site or the original stores may still run, or start again later. No bucket can
+        // show that they do not.
+        if let Some(claim) = known.as_ref().filter(|it| era(it.term) != era(term)) {
             self.unless_urgent(self.require_origin(settings)).await?;
-            return Ok(Some("this site has taken over".to_owned()));
+            let cause = match generation(claim.term) == generation(term) {
+                true => "this group runs on copied stores, or may have lost entries",
+                false => "this site has taken over",
+            };
+            return Ok(Some(cause.to_owned()));
         }
         let mut rival = self.unless_urgent(self.rival(settings)).await?;
         let is_made = claim::is_made(state, term);

@@ -99,6 +99,18 @@ async fn an_original_moves_away_from_a_copy_that_started_first() {
 }
 
 #[tokio::test]
+async fn a_copy_that_has_begun_an_era_moves_away_even_if_it_starts_first() {
+    let original = claimed().await;
+    let (copy, before) = (original.copy(), objects(&original, "first"));
+    copy.term.store(1 << 16, SeqCst);
+    move_away(&copy).await;
+    copy.delete_topic("T");
+    collect(&copy, 0).await;
+    assert!(objects(&original, "first") == before);
+    assert_eq!(original.history("T").await, original.sent("T", 0));
+}
+
+#[tokio::test]
 async fn a_rehearsed_takeover_only_pauses_the_primarys_deletions() {
     let primary = claimed().await;
     let standby = primary.copy();

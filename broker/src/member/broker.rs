@@ -33,6 +33,7 @@ use crate::listeners::grpc::{self, EndpointPort, FrontMember};
 use crate::listeners::peers::FromPeers;
 use crate::listeners::ports::{ClientPorts, ENDPOINT_KEY};
 use crate::listeners::start_error::StartError;
+use crate::member::copied_store;
 use crate::member::metrics::MemberFigures;
 use crate::member::options::{group_options, prepare_store, restrict_store, store_options};
 use crate::member::processors::Processors;
@@ -112,6 +113,7 @@ impl Broker {
             let directories = store_options(&group_config, &node);
             prepare_store(&directories);
             let store = open_store(&options, directories.clone()).await?;
+            copied_store::check(&store, &options)?;
             for warning in restrict_store(&directories) {
                 tracing::warn!("{warning}");
             }

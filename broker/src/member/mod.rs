@@ -2,6 +2,7 @@
 
 pub(crate) mod background;
 pub(crate) mod broker;
+mod copied_store;
 pub mod metrics;
 pub mod options;
 pub mod process;

@@ -51,7 +51,7 @@ def run_copy(world: World, group: str) -> None:
         if group in state.standbys:
             state.standbys.remove(group)
             until(lambda: world.run(*takeover).ok, 5, 0.4)
-        until(lambda: any(it.metric("raftmq_raft_serving") for it in copies), 4)
+        until(lambda: any(it.metric("raftmq_raft_serving") for it in copies), 8)
         # Nothing is to happen in this time, which covers two listings of the bucket.
         time.sleep(seconds)
         for copy in copies:

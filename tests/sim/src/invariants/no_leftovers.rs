@@ -88,20 +88,21 @@ fn find(state: &State, bucket: &Memory, goal: &Goal) -> Result<(), Box<dyn std::
     )?;
 
     let Settings { prefix, marker, .. } = rows::settings(state)?.unwrap_or_default();
-    let generation = state.applied().map_or(0, |it| it.term >> 32);
+    let term = state.applied().map_or(0, |it| it.term);
+    let (generation, may_move) = (term >> 32, raftmq_raft::era_of(term) > 0);
     require(
-        generation > 0 || prefix == PREFIX,
-        format!("the group has moved to {prefix} without a takeover"),
+        may_move || prefix == PREFIX,
+        format!("the group has moved to {prefix} without a takeover or a loss"),
     )?;
     for name in bucket.0.lock().keys() {
         let own = name.strip_prefix(&format!("{prefix}/"));
         let is_known = match own.and_then(|it| it.split('/').next()) {
             // Another site's prefix stays, and a pin only if that site has made it.
-            None => generation > 0 && !name.ends_with(&format!("/{prefix}")),
+            None => may_move && !name.ends_with(&format!("/{prefix}")),
             // The packs of another generation are kept for a salvage.
             Some("pack") => PackId::of_object(name)
                 .is_some_and(|id| packs.contains_key(&id) || id.term >> 32 != generation),
-            Some("group") => *name == marker || generation > 0,
+            Some("group") => *name == marker || may_move,
             Some("generation" | "backup" | "claim") => true,
             _ => false,
         };

@@ -92,6 +92,8 @@ impl FaultInjector {
         let directory = tempfile::tempdir_in(self.subject.cluster()?.root())?;
         self.kill(vec![member])?;
         copy(&store, directory.path())?;
+        // As a disk snapshot, the copy does not show that it is one. Older versions lack the file.
+        drop(std::fs::remove_file(directory.path().join("birth")));
         self.start(member)?;
         let other = self.others(member).find(|other| *other != leader);
         if new_term {
