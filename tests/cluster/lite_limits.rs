@@ -75,3 +75,23 @@ fn a_retirement_waits_for_lite_topics_without_a_subscriber() -> Result<()> {
     ensure!(found.is_empty(), "{found:?}");
     cluster.passed()
 }
+
+#[test]
+fn one_parent_cannot_use_up_the_limit_for_another() -> Result<()> {
+    let limited = Options::single().with("enableLmqQuota", "true");
+    let mut cluster = Cluster::start(limited.with("maxLmqConsumeQueueNum", "100"))?;
+    let broker = &mut Connection::open(&cluster.members[0].address())?;
+    for parent in ["Greedy", "Modest"] {
+        lite::create_parent(broker, parent, "")?;
+    }
+    // Each parent has an owner once it has been asked about.
+    lite::bounds(broker, "Modest", "a")?;
+    for name in 0..99 {
+        lite::send(broker, "Greedy", &format!("n{name}"), 0..1)?;
+    }
+    lite::wait_bounds(broker, "Greedy", "n98", 0..1)?;
+    let rejected = format!("{:?}", lite::send(broker, "Greedy", "more", 0..1));
+    ensure!(rejected.contains("kept for other parents"), "{rejected}");
+    lite::send(broker, "Modest", "a", 0..1)?;
+    cluster.passed()
+}

@@ -118,6 +118,10 @@ impl Lites {
         };
         // Far from the limit, all names count as new, which saves the lookup.
         let half_full = self.config.topics_max.midpoint(self.lite_topics());
+        let half_full = match self.lite_topics() > self.config.topics_max / 2 {
+            true => half_full.min(self.limit_for(topic)),
+            false => half_full,
+        };
         if due_ms.is_none()
             && unplaced.is_none()
             && let Some(all) = self.reserve_names(topic, names.len(), due, half_full)
@@ -148,6 +152,20 @@ impl Lites {
         let names = BTreeSet::from_iter(names.filter(|it| check_name(it).is_ok()));
         let (this, topic) = (Arc::clone(self), config.topic_name.clone());
         this.admit(topic, Vec::from_iter(names), 0).await
+    }
+
+    /// The number of lite topics up to which a parent may create more. Each other parent keeps room
+    /// for 1% of the limit, and all of them for at most a quarter, so that none is locked out.
+    fn limit_for(&self, topic: &str) -> u64 {
+        let (max, owners) = (self.config.topics_max, self.shared.owners.read());
+        let Some(parents) = owners.as_ref().map(|it| &it.mailboxes) else {
+            return max;
+        };
+        let share = max / (4 * parents.len() as u64).max(100);
+        let others = parents.iter().filter(|(name, _)| &***name != topic);
+        let unused =
+            others.map(|(_, it)| share.saturating_sub(it.status.lock().counts.lite_topics));
+        max - unused.sum::<u64>()
     }
 
     /// `None` if more than `max` names would be counted or reserved, or the parent has no owner.
@@ -181,7 +199,7 @@ impl Lites {
         mut names: Vec<String>,
         due: i64,
     ) -> Result<Option<Reservation>, Refusal> {
-        let (max, until) = (self.config.topics_max, Instant::now() + ROOM_WITHIN);
+        let (max, until) = (self.limit_for(&topic), Instant::now() + ROOM_WITHIN);
         loop {
             // Before the lookup, so that no name is both counted and new.
             let counted = self.lite_topics();
@@ -192,9 +210,13 @@ impl Lites {
                 return Ok(None);
             };
             if counted + names.len() as u64 > max {
+                let kept = match self.config.topics_max - max {
+                    0 => String::new(),
+                    kept => format!(", less {kept} that are kept for other parents"),
+                };
                 let text = format!(
                     "lite topic {name} cannot be created: the broker group has reached its limit \
-                     of {max} (maxLmqConsumeQueueNum); set {} on topic {topic}, or add a broker \
+                     of {max} (maxLmqConsumeQueueNum{kept}); set {} on topic {topic}, or add a broker \
                      group",
                     lite::EXPIRATION
                 );
