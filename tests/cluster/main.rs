@@ -29,3 +29,4 @@ mod registers;
 mod rewind;
 mod rocketmq_metrics;
 mod simple_consumer;
+mod starts;

@@ -308,6 +308,7 @@ impl Processors {
                 addresses: Arc::clone(&addresses),
                 lookup: GroupLookup::new(group.clone(), Arc::clone(&locks)),
                 metadata: metadata.clone(),
+                offsets: Arc::clone(&offsets),
                 spread: Arc::new(
                     TopicPropagation::new(
                         names.clone(),

@@ -71,6 +71,9 @@ impl PullProcessor {
         {
             return self.hold_from(pull, u64::MAX, until);
         }
+        if reading.status == Status::OffsetOverflowBadly {
+            reading.next = self.return_point(&pull, &reading);
+        }
         let Pull {
             pending,
             header,

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use raftmq_proto::body::MessageModel;
+use raftmq_proto::message::{name, pull_sys_flag};
 
 use super::farewell::pull_again;
+use super::read::Reading;
 use super::{Pull, PullProcessor, Role};
 use crate::base::request::Refusal;
 use crate::features::messaging::offsets::{Admission, Consumer, client_id};
@@ -26,6 +28,26 @@ impl PullProcessor {
     /// comparing the source's messages with its copies.
     pub(super) fn is_settled(&self, pull: &Pull) -> bool {
         pull.is_link() || self.offsets.is_settled(pull.consumer())
+    }
+
+    /// Where a pull beyond the end of its queue continues.
+    ///
+    /// A running consumer can only have that offset from a history that this log does not know,
+    /// such as the one before a reinstallation. So it has not read this queue beyond its group's
+    /// offset. A single pull at a chosen offset is sent to the end, as in RocketMQ.
+    pub(super) fn return_point(&self, pull: &Pull, reading: &Reading) -> u64 {
+        let Consumer { group, topic, .. } = pull.consumer();
+        let is_running = pull_sys_flag::has_suspend(pull.header.sys_flag)
+            && self.clients.registered(group, topic).is_some()
+            && !pull.is_link()
+            && !name::is_system_group(group);
+        if !is_running {
+            return reading.next;
+        }
+        let committed = self.offsets.known(group, topic, pull.header.queue_id);
+        let committed = committed.filter(|_| !self.clients.registry().is_broadcasting(group));
+        let offset = committed.and_then(|it| u64::try_from(it).ok());
+        offset.unwrap_or(0).max(reading.min).min(reading.max)
     }
 
     /// Returns the pull if it is to be served, and otherwise responds to it.

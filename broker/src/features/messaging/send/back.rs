@@ -70,7 +70,7 @@ impl SendProcessor {
             let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
-        if raftmq_raft::generation_of(self.group.role().borrow().term) > 0 {
+        if self.offsets.has_forks() {
             check_same(&record, header.origin_msg_id.as_deref())?;
         }
         let max = checks::max_reconsume_times(
@@ -200,8 +200,8 @@ fn check_consumed(record: &RecordRef<'_>, group: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// After a takeover, the position of a lost message may hold another one. The consumer then resends
-/// its own copy, as after any rejection.
+/// After a fork, the position of a lost message may hold another one. The consumer then resends its
+/// own copy, as after any rejection.
 fn check_same(record: &RecordRef<'_>, named: Option<&str>) -> Result<(), Refusal> {
     let key = record.property(properties::UNIQ_KEY);
     let (Some(named), Some(key)) = (named.filter(|it| !it.is_empty()), key) else {
@@ -213,7 +213,7 @@ fn check_same(record: &RecordRef<'_>, named: Option<&str>) -> Result<(), Refusal
         return Ok(());
     }
     Err(Refusal::error(format!(
-        "the message at offset {} is {key}; the one sent back was lost in a takeover",
+        "the message at offset {} is {key}; the one sent back was lost in a takeover or a restore",
         record.physical_offset()
     )))
 }

@@ -44,6 +44,7 @@ use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::{Dedup, Held};
 use crate::features::messaging::lite::{Admitted, Lites, Reservation};
+use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::quota::Quotas;
 use crate::features::messaging::send::lookup::GroupLookup;
 use crate::features::messaging::timers::Timers;
@@ -77,6 +78,7 @@ pub(crate) struct SendProcessor {
     pub(crate) spread: Arc<TopicPropagation>,
     pub(crate) unique_keys: UniqueKeys,
     pub(crate) stats: Arc<Stats>,
+    pub(crate) offsets: Arc<Offsets>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) lites: Arc<Lites>,

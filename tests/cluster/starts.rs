@@ -1,0 +1,138 @@
+//! A consumer that returns to a queue which has changed meanwhile skips none of its messages.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use raftmq_tests::calls::{self, response};
+use raftmq_tests::cluster::{Cluster, Options};
+use raftmq_tests::later;
+use raftmq_tests::wire::Connection;
+
+const TOPIC: &str = "Orders";
+const GROUP: &str = "Readers";
+const HOLD: Duration = Duration::from_secs(1);
+
+fn connect(cluster: &mut Cluster) -> Result<Connection> {
+    let leader = cluster.wait_leader()?;
+    Connection::open(&cluster.members[leader].address())
+}
+
+/// Returns the position of the last message.
+fn send(broker: &mut Connection, queue: i32, key: &str, count: usize) -> Result<i64> {
+    let properties = later::properties(&[("UNIQ_KEY", key)]);
+    let request = calls::send_request(TOPIC, queue, &properties, b"order");
+    (0..count).try_fold(0, |_, _| {
+        Ok(calls::send(broker, &request)?.ids[0].physical_offset)
+    })
+}
+
+/// Where a consumer of this group is told to start. With `None`, it starts at the end.
+fn start_of(broker: &mut Connection, group: &str, queue: i32) -> Result<Option<i64>> {
+    let request = calls::query_offset_request(group, TOPIC, queue);
+    calls::queried_offset(broker, &request.with("setZeroIfNotFound", true))
+}
+
+#[test]
+fn an_offline_group_starts_an_added_queue_at_its_beginning() -> Result<()> {
+    // No message counts as recent.
+    let options = Options::default().with("accessMessageInMemoryMaxRatio", "0");
+    let mut cluster = Cluster::start(options)?;
+    cluster.create_topic(TOPIC, 1)?;
+    let broker = &mut connect(&mut cluster)?;
+    calls::call(broker, &calls::group_request(GROUP, 16))?;
+    calls::update_offset(broker, GROUP, TOPIC, 0, 0)?;
+    calls::create_topic(broker, TOPIC, 2)?;
+    send(broker, 1, "KEY", 3)?;
+
+    let former = cluster.wait_leader()?;
+    cluster.kill(former)?;
+    let broker = &mut connect(&mut cluster)?;
+    let starts = [start_of(broker, GROUP, 1)?, start_of(broker, "New", 1)?];
+    ensure!(starts == [Some(0), None], "{starts:?}");
+    cluster.passed()
+}
+
+/// Such as one that has outlived the reinstallation of its cluster.
+#[test]
+fn a_running_consumer_beyond_the_end_returns_to_its_groups_offset() -> Result<()> {
+    let mut cluster = Cluster::start(Options::single())?;
+    cluster.create_topic(TOPIC, 1)?;
+    let broker = &mut connect(&mut cluster)?;
+    send(broker, 0, "KEY", 5)?;
+    calls::call(broker, &calls::heartbeat_request("reader", GROUP, TOPIC))?;
+    let require_moved = |broker: &mut Connection, hold, to| {
+        let pulled = calls::pull(broker, GROUP, TOPIC, 0, 100, hold)?;
+        let moved = (pulled.code, pulled.next);
+        ensure!(moved == (response::PULL_OFFSET_MOVED, to), "{moved:?}");
+        Ok(())
+    };
+    require_moved(broker, HOLD, 0)?;
+    calls::update_offset(broker, GROUP, TOPIC, 0, 2)?;
+    require_moved(broker, HOLD, 2)?;
+    require_moved(broker, Duration::ZERO, 5)?;
+    cluster.passed()
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status()?;
+    ensure!(copied.success(), "cp failed");
+    Ok(())
+}
+
+fn roll_back_with_file_copies(options: Options) -> Result<()> {
+    let mut cluster = Cluster::start(options)?;
+    cluster.create_topic(TOPIC, 1)?;
+    let broker = &mut connect(&mut cluster)?;
+    calls::call(broker, &calls::group_request(GROUP, 16))?;
+    send(broker, 0, "KEPT", 2)?;
+    calls::update_offset(broker, GROUP, TOPIC, 0, 2)?;
+    cluster.wait_all_vote()?;
+    cluster.kill_all();
+    let stores = Vec::from_iter(cluster.members.iter().map(|it| it.store.clone()));
+    for store in &stores {
+        copy(store, &store.with_extension("copy"))?;
+    }
+
+    // A restart is no fork, so a consumer continues where it is.
+    cluster.start_all()?;
+    let broker = &mut connect(&mut cluster)?;
+    send(broker, 0, "LOST", 5)?;
+    let pulled = calls::pull(broker, GROUP, TOPIC, 0, 6, HOLD)?;
+    ensure!((pulled.code, pulled.next) == (0, 7), "{}", pulled.code);
+
+    cluster.kill_all();
+    for store in &stores {
+        std::fs::remove_dir_all(store)?;
+        std::fs::rename(store.with_extension("copy"), store)?;
+    }
+    cluster.start_all()?;
+    let broker = &mut connect(&mut cluster)?;
+    let position = send(broker, 0, "NEW", 10)?;
+    let pulled = calls::pull(broker, GROUP, TOPIC, 0, 7, HOLD)?;
+    let moved = (pulled.code, pulled.next);
+    ensure!(moved == (response::PULL_OFFSET_MOVED, 2), "{moved:?}");
+
+    let back = later::give_back_request(GROUP, position, 0, 16);
+    let rejected = format!(
+        "{:?}",
+        calls::call(broker, &back.with("originMsgId", "LOST"))
+    );
+    ensure!(
+        rejected.contains("the one sent back was lost"),
+        "{rejected}"
+    );
+    cluster.wait_all_vote()?;
+    cluster.passed()
+}
+
+#[test]
+fn consumers_are_moved_back_after_a_rollback_with_file_copies() -> Result<()> {
+    roll_back_with_file_copies(Options::default())
+}
+
+#[test]
+fn a_single_member_notices_its_file_copy_too() -> Result<()> {
+    roll_back_with_file_copies(Options::single())
+}
