@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use raftmq_tests::calls::{self, response};
-use raftmq_tests::cluster::{Cluster, Options};
-use raftmq_tests::later;
+use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN};
+use raftmq_tests::later::{self, Half};
+use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::Connection;
 
 const TOPIC: &str = "Orders";
@@ -51,6 +52,26 @@ fn an_offline_group_starts_an_added_queue_at_its_beginning() -> Result<()> {
     let broker = &mut connect(&mut cluster)?;
     let starts = [start_of(broker, GROUP, 1)?, start_of(broker, "New", 1)?];
     ensure!(starts == [Some(0), None], "{starts:?}");
+    cluster.passed()
+}
+
+#[test]
+fn pending_messages_of_a_removed_queue_go_to_a_remaining_one() -> Result<()> {
+    let mut cluster = Cluster::start(Options::single())?;
+    cluster.create_topic(TOPIC, 4)?;
+    let broker = &mut connect(&mut cluster)?;
+    let open = later::properties(&[("UNIQ_KEY", "OPEN")]);
+    let half = calls::send(broker, &later::half_request("P", TOPIC, 3, &open, b"open"))?;
+    let delayed = later::properties(&[("TIMER_DELAY_MS", "3000")]);
+    calls::send(broker, &calls::send_request(TOPIC, 3, &delayed, b"delayed"))?;
+    calls::create_topic(broker, TOPIC, 2)?;
+    let commit = later::end_request("P", Half::of(&half)?, later::COMMIT);
+    calls::call(broker, &commit)?;
+    wait_ok("both messages", SERVING_WITHIN, HOLD / 10, || {
+        let count = calls::max_offset(broker, TOPIC, 1)?;
+        ensure!(count == 2, "queue 1 has {count}");
+        Ok(())
+    })?;
     cluster.passed()
 }
 

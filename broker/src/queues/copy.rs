@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use raftmq_proto::message::properties::{self, PropertiesBuilder};
 use raftmq_proto::message::record::{NewRecord, RecordError, RecordRef};
 use raftmq_raft::Messages;
+use raftmq_store::State;
 
 use super::batch;
 
@@ -42,6 +43,17 @@ impl<'a> MessageCopy<'a> {
         let topic = record.property(properties::REAL_TOPIC)?;
         let queue_id = record.property(properties::REAL_QID)?.parse().ok()?;
         Some(MessageCopy::new(record, Arc::from(topic), queue_id))
+    }
+
+    /// Chooses another queue if the topic has lost this one while the message was pending. No
+    /// consumer would read it there.
+    pub(crate) fn keep_readable(&mut self, state: &State) {
+        if let Some(topic) = state.topic(&self.topic)
+            && topic.read_queue_nums > 0
+            && self.queue_id >= topic.read_queue_nums.max(topic.write_queue_nums)
+        {
+            self.queue_id %= topic.read_queue_nums;
+        }
     }
 
     /// Sets an informational property if there is room for it. A message whose properties were

@@ -243,7 +243,13 @@ fn message(
         }
         Err(error) => return Err(error),
     };
-    let message = to_queue(&bytes, due_of(key).unwrap_or_default(), now_ms, store_host);
+    let message = to_queue(
+        state,
+        &bytes,
+        due_of(key).unwrap_or_default(),
+        now_ms,
+        store_host,
+    );
     if message.is_none() {
         tracing::error!(place, "dropping a delayed message that has no target queue");
     }
@@ -252,9 +258,16 @@ fn message(
 
 /// The delivered message keeps its delay, as in RocketMQ. A retry replaces the level, and
 /// `TIMER_OUT_MS` tells that a timer has fired, so neither delays the message again.
-fn to_queue(record: &[u8], due_ms: i64, now_ms: i64, store_host: SocketAddr) -> Option<Messages> {
+fn to_queue(
+    state: &State,
+    record: &[u8],
+    due_ms: i64,
+    now_ms: i64,
+    store_host: SocketAddr,
+) -> Option<Messages> {
     let record = RecordRef::parse(record).ok()?;
     let mut copy = MessageCopy::to_real_queue(record)?;
+    copy.keep_readable(state);
     if record.topic() == name::TIMER_TOPIC {
         copy.annotate(properties::TIMER_OUT_MS, due_ms);
         copy.annotate(properties::TIMER_ENQUEUE_MS, record.store_timestamp());

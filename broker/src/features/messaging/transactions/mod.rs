@@ -264,6 +264,7 @@ impl Transactions {
         let copy = MessageCopy::to_real_queue(*half_message);
         let mut copy =
             copy.ok_or_else(|| Refusal::error("the half message has no target queue"))?;
+        copy.keep_readable(&self.group.store().state);
         copy.sys_flag =
             sys_flag::with_transaction_type(copy.sys_flag, sys_flag::TRANSACTION_COMMIT_TYPE);
         copy.half = half;
