@@ -265,7 +265,7 @@ class World:
                 target = self.name_topic(link.target, source.name)
                 bodies = self.locate(target)
                 if bodies and not target.exists:
-                    target.exists, target.retention = True, "default"
+                    target.exists, target.retention = True, self._retention_of(target)
                 if bodies:
                     self.refresh(target)
                 for body in bodies:
@@ -274,6 +274,12 @@ class World:
                         self.subscribe_link(link, source)
                         self.ledger.subscriptions[link.id, source.id].owed.discard(original)
                         original.consumed = True
+
+    def _retention_of(self, topic: Topic) -> str:
+        """A link takes over a retention that is longer than the default, which is 0 here."""
+        configs = self.configs(topic).values()
+        is_short = any(it["attributes"].get("reserve.time") == "1s" for it in configs)
+        return "short" if is_short else "default"
 
     def subscribe_link(self, link: Link, topic: Topic) -> None:
         if not self.ledger.is_subscribed(link.id, topic.id):

@@ -92,8 +92,12 @@ def retire(world: World, group: str, prepared: str, abandon: str, interrupt: str
         )
     ]
     options = ["--abandon", ",".join(f"Group:{it.name}" for it in abandoned)] if abandoned else []
-    command = "retireBrokerGroup", "-g", retiring.name, "-w", 0, "--timeoutSeconds", 6, *options
-    if not world.admin(cluster, *command, busy=True, interrupt=interrupt).ok:
+    command = "retireBrokerGroup", "-w", 0, "--timeoutSeconds", 6, *options
+    done = world.admin(cluster, *command, "-g", retiring.name, busy=True, interrupt=interrupt)
+    if retiring.is_up and "specify a member with -b" in done.text:
+        # The interrupted attempt may have finished, and a retired group does not register.
+        done = world.admin(cluster, *command, "-b", retiring.primary[0].address, busy=True)
+    if not done.ok:
         return
     world.find_copies()
     for member in retiring.primary + retiring.standby:
