@@ -89,8 +89,10 @@ mod tests {
         fs::rename(&path, &moved).unwrap();
         assert!(!is_copy(&moved));
         // File times advance in ticks of the kernel's clock.
-        std::thread::sleep(std::time::Duration::from_millis(20));
-        fs::copy(&moved, &copy).unwrap();
+        while created(&copy).ok() <= created(&moved).ok() {
+            drop(fs::remove_file(&copy));
+            fs::copy(&moved, &copy).unwrap();
+        }
         assert!(is_copy(&copy));
         renew(&path).unwrap();
         fs::write(&path, fs::read(&copy).unwrap()).unwrap();

@@ -34,7 +34,7 @@ impl Offsets {
     pub(crate) fn start_if_known(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let state = &self.group.store().state;
         let row = state.kv(KNOWN_CONSUMERS, &format!("{topic}@{group}"));
-        match row.and(state.topic(topic)) {
+        match row.and_then(|_| state.topic(topic)) {
             Some(config) => self.start_at_min(group, topic, 0..config.read_queue_nums),
             None => Ok(()),
         }
