@@ -238,14 +238,7 @@ impl Holders {
     /// One round over all topics. Reads the disk.
     fn count_all(&self) -> Result<(), Refusal> {
         self.remember_resets()?;
-        // A lite group notices a removal only when it reaches the message, and not its cause.
-        let skipped = std::mem::take(&mut *self.lites.shared.unread.lock());
-        for ((topic, group), count) in skipped {
-            if let Some(row) = self.rows().edit(&topic, &group) {
-                row.add(count, false, self.group.clock().now_ms());
-            }
-        }
-        // The same holds for a consumer with its own offsets, apart from what samples have counted.
+        // A consumer with its own offsets shows its losses when it pulls. Samples may have some.
         for ((topic, group), count) in self.offsets.take_passed() {
             if let Some(row) = self.rows().edit(&topic, &group) {
                 let counted = row.gap.min(count);
@@ -315,8 +308,25 @@ impl Holders {
         self.ledger.trimmed.notify_one();
     }
 
-    /// Runs the rounds of one leadership.
+    /// Counts for one leadership.
     pub(crate) async fn run_counting(self: &Arc<Self>) {
+        tokio::join!(self.run_rounds(), self.count_lite_skips());
+    }
+
+    /// A lite group notices a removal only when it reaches the message, and not its cause.
+    async fn count_lite_skips(&self) {
+        while let Some(report) = self.lites.shared.skips.next().await {
+            for (group, count) in report.by_group {
+                if let Some(row) = self.rows().edit(&report.topic, &group) {
+                    row.add(count, false, self.group.clock().now_ms());
+                }
+            }
+            note_failure(self.save().await);
+            drop(report.saving);
+        }
+    }
+
+    async fn run_rounds(self: &Arc<Self>) {
         let mut counted_at = None;
         loop {
             // Minimums and offsets change only through the log.

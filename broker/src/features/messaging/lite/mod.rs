@@ -17,6 +17,7 @@ mod polls;
 mod receive;
 mod round;
 mod sends;
+mod skips;
 mod store;
 mod subscribe;
 
@@ -101,8 +102,7 @@ pub(crate) struct Shared {
     subscriptions: AtomicU64,
     pub(crate) expired: AtomicU64,
     pub(crate) skipped: AtomicU64,
-    /// By parent and group, the skipped messages that the replicated counts do not have yet.
-    pub(crate) unread: Mutex<HashMap<(String, String), u64>>,
+    pub(crate) skips: skips::Skips,
     pub(crate) redelivered: AtomicU64,
     pub(crate) dead_letters: AtomicU64,
 }
@@ -121,7 +121,7 @@ impl Default for Shared {
             subscriptions: 0.into(),
             expired: 0.into(),
             skipped: 0.into(),
-            unread: Mutex::default(),
+            skips: skips::Skips::default(),
             redelivered: 0.into(),
             dead_letters: 0.into(),
         }

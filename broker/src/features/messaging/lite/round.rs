@@ -64,6 +64,8 @@ pub(super) struct Desk {
 pub(super) struct Round {
     pub(super) writes: Option<Result<Vec<Write>, Refusal>>,
     pub(super) polls: Vec<(Box<Poll>, Polled)>,
+    /// By lite group, the removed messages that it passes.
+    pub(super) skipped: Vec<(Arc<str>, u64)>,
     settled: Vec<(Reply<Settled>, Result<Settled, Refusal>)>,
     synced: Vec<(Reply<Evicted>, Result<Evicted, Refusal>)>,
     readers: Vec<Reply<()>>,
@@ -195,7 +197,7 @@ impl Desk {
             .and_then(|mut parent| {
                 self.work(&mut parent, &mut txn, &mut round)?;
                 self.sweep(&mut parent, &mut txn, &store)?;
-                self.count_skipped(&mut parent);
+                round.skipped = self.count_skipped(&mut parent);
                 self.parent = Some(parent);
                 Ok(txn.into_writes())
             });
@@ -203,7 +205,7 @@ impl Desk {
         round
     }
 
-    fn count_skipped(&self, parent: &mut Parent) {
+    fn count_skipped(&self, parent: &mut Parent) -> Vec<(Arc<str>, u64)> {
         let (topic, Missed { removed, unnamed }) = (&*self.topic, parent.take_missed());
         if removed + unnamed > 0 {
             log_limited!(
@@ -215,13 +217,10 @@ impl Desk {
                  were indexed, or have no lite topic"
             );
         }
-        let mut skipped = removed + unnamed;
-        for (group, count) in parent.take_skipped() {
-            let key = (topic.to_owned(), group.to_string());
-            *self.lites.shared.unread.lock().entry(key).or_default() += count;
-            skipped += count;
-        }
+        let by_group = parent.take_skipped();
+        let skipped = removed + unnamed + by_group.iter().map(|it| it.1).sum::<u64>();
         self.lites.shared.skipped.fetch_add(skipped, Relaxed);
+        by_group
     }
 
     /// The parent, with the current limits and settings.
