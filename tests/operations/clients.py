@@ -48,6 +48,8 @@ class Topic:
     resize: tuple[object, ...] = ()
     # The step that last declared it.
     declared: int = 0
+    # Its nameserver was wiped while one of its broker groups was down, so a client may create it.
+    forgotten: bool = False
 
     @property
     def id(self) -> str:

@@ -227,7 +227,9 @@ class World:
     def check_homes(self) -> None:
         """Traffic must not create an existing topic in a further broker group."""
         for topic in self.topics.values():
-            if topic.exists and topic.homes and not topic.resize and topic.id not in self.linked:
+            if topic.forgotten:
+                topic.homes |= set(self.configs(topic))
+            elif topic.exists and topic.homes and not topic.resize and topic.id not in self.linked:
                 for name in set(self.configs(topic)) - topic.homes:
                     text = f"a client created it in {name}, although {min(topic.homes)} has it"
                     self.ledger.flag(Kind.CREATED, topic.id, text)

@@ -1,5 +1,6 @@
 """Topic links between clusters."""
 
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -78,6 +79,14 @@ def unlink(world: World, to: str) -> None:
     del world.links[found.id]
 
 
+def _counted_at_source(found: Link, now: list[dict[str, Any]]) -> int:
+    """Only the source has the whole count if it was rewound and then trimmed."""
+    groups = "|".join(f"link-{found.name}-{it['config'].get('id')}" for it in now)
+    pattern = rf'raftmq_consumer_removed_unread_total{{.*consumer_group="(?:{groups})".*}} (\d+)'
+    pages = (it.leader().metrics() for it in found.source.running())
+    return sum(int(count) for page in pages for count in re.findall(pattern, page))
+
+
 @closer(50)
 def resume_links(world: World) -> None:
     """From now on, the operator follows the links' status."""
@@ -86,7 +95,7 @@ def resume_links(world: World) -> None:
     def follow() -> None:
         for found in world.links.values():
             now = statuses(world, found.target, found.name)
-            count = sum(it["skipped"] for it in now)
+            count = max(sum(it["skipped"] for it in now), _counted_at_source(found, now))
             world.ledger.reported(found.id, count - skipped.get(found, 0))
             skipped[found] = count
             if any(it["divergedQueues"] for it in now):

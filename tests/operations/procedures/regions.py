@@ -10,7 +10,7 @@ from ..sites import DEADLINE, BrokerGroup, Inapplicable, Member, until
 from ..world import World
 from .recovery import declare_consumers, repeat_changes
 from .registry import INTERRUPTS, Role, broker_groups, closer, named, procedure
-from .topics import declare
+from .topics import declare, disorder
 
 _with_standby = named("standby", "group")
 
@@ -162,6 +162,11 @@ def reinstall(world: World, group: str) -> None:
     cluster = lost.cluster
     if group not in state.replicated or lost.primary[0].host != lost.installed[0].host:
         raise Inapplicable("the standby has never caught up, or has become the primary")
+    absent = set(cluster.groups) - {it.name for it in cluster.running()} - {lost.name}
+    for topic in world.topics.values():
+        if topic.cluster is cluster and topic.homes & absent:
+            topic.forgotten = True
+            disorder(world, topic)
     lost.kill()
     _strand(world, lost, Excuse("the loss of a site"))
     before = set(world.ledger.messages.values())
