@@ -31,6 +31,7 @@ pub mod seed;
 mod small_file;
 pub mod state;
 pub mod store;
+pub mod term;
 pub mod vote;
 
 pub use committed::CommittedMark;

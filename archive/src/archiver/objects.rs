@@ -11,6 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 use raftmq_proto::archive::{self, BackupRow, PackId, PackRow, Settings};
 use raftmq_proto::command::Write;
 use raftmq_proto::table;
+use raftmq_store::term::generation_of;
 use tokio::time::sleep;
 
 use super::{Archiver, EXPIRY_PERIOD_MAX, Job, Progress, RETRY_PAUSE, UPLOADS};
@@ -30,28 +31,18 @@ const LISTED: usize = 1000;
 /// step that only a standby has, until all members follow this leader.
 fn may_be_committed(id: PackId, term: u64, settled: u64, all_follow: bool) -> bool {
     (id.term, id.number) >= (term, settled)
-        || generation(id.term) != generation(term)
+        || generation_of(id.term) != generation_of(term)
         || (id.term < term && !all_follow)
 }
 
 /// The upper half of a term, which a takeover raises.
-pub(super) fn generation(term: u64) -> u64 {
-    term >> 32
-}
-
-/// The era of a term. A takeover raises it, and so does an election despite a loss of entries,
-/// which includes the first one among file copies of the stores.
-pub(super) fn era(term: u64) -> u64 {
-    term >> 16
-}
-
 impl<H: Host> Archiver<H> {
     /// Fails unless the prefix is this leader's. Returns a pin that forbids deleting packs, if any.
     ///
     /// Both sides of a takeover without claims have one prefix, so the new side records it in the
     /// bucket. The old side may reach the bucket for long without hearing of the new one.
     async fn claim_deletions(&self, settings: &Settings) -> Result<Option<String>> {
-        let (bucket, own) = (&self.storage.bucket, generation(self.host.term()));
+        let (bucket, own) = (&self.storage.bucket, generation_of(self.host.term()));
         self.require_claim(settings).await?;
         if let Some(pin) = self.unpin(settings).await? {
             return Ok(Some(pin));
@@ -289,7 +280,7 @@ impl<H: Host> Archiver<H> {
         self.suspects.lock().extend(unlisted);
         let directory = marker::directory(&settings.prefix);
         let markers: Vec<_> = bucket.list(&directory).try_collect().await?;
-        let is_over = |of: u64| all_follow && of < term && generation(of) == generation(term);
+        let is_over = |of: u64| all_follow && of < term && generation_of(of) == generation_of(term);
         for name in markers.into_iter().map(|it| it.name) {
             if name != settings.marker && marker::term_of(&name).is_some_and(is_over) {
                 bucket.delete(&name).await?;

@@ -11,9 +11,9 @@ use raftmq_proto::archive::{self, BackupRow, Claim, PackId, Settings};
 use raftmq_proto::command::Write;
 use raftmq_proto::random::random;
 use raftmq_proto::table;
+use raftmq_store::term::{era_of, generation_of};
 use tokio::time::Instant;
 
-use super::objects::{era, generation};
 use super::{Archiver, Progress};
 use crate::backup::Directory;
 use crate::claim::{self, Standing};
@@ -100,9 +100,9 @@ impl<H: Host> Archiver<H> {
         let known = claim::row(state)?;
         // The former site or the original stores may still run, or start again later. No bucket can
         // show that they do not.
-        if let Some(claim) = known.as_ref().filter(|it| era(it.term) != era(term)) {
+        if let Some(claim) = known.as_ref().filter(|it| era_of(it.term) != era_of(term)) {
             self.unless_urgent(self.require_origin(settings)).await?;
-            let cause = match generation(claim.term) == generation(term) {
+            let cause = match generation_of(claim.term) == generation_of(term) {
                 true => "this group runs on copied stores, or may have lost entries",
                 false => "this site has taken over",
             };
@@ -149,9 +149,9 @@ impl<H: Host> Archiver<H> {
     async fn foreign_upload(&self, settings: &Settings, is_first: bool) -> Result<Option<String>> {
         let (state, bucket) = (&self.storage.state, &self.storage.bucket);
         if is_first {
-            let own = generation(self.host.term());
+            let own = generation_of(self.host.term());
             let is_later =
-                |id: PackId| generation(id.term) == own && id.segment > state.applied_position();
+                |id: PackId| generation_of(id.term) == own && id.segment > state.applied_position();
             let directory = format!("{}/pack", settings.prefix);
             let mut packs = bucket.list(&directory);
             while let Some(pack) = packs.next().await.transpose()? {

@@ -1,6 +1,7 @@
 //! Generations, and what a member does when it learns of a later one. Pure.
 
 use raftmq_store::LogId;
+pub use raftmq_store::term::generation_of;
 
 use crate::pb;
 
@@ -11,11 +12,6 @@ const FOUNDER_BITS: u32 = 10;
 pub(super) const FOUNDER_MAX: u64 = (1 << FOUNDER_BITS) - 1;
 /// Nameservers take the term as a signed number.
 pub(super) const ROUND_MAX: u32 = i32::MAX as u32 >> FOUNDER_BITS;
-
-/// The generation of a term: its upper 32 bits.
-pub fn generation_of(term: u64) -> u32 {
-    (term >> 32) as u32
-}
 
 /// The lowest ID that an entry of a generation can have.
 pub(crate) fn floor(generation: u32) -> LogId {

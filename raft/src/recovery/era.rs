@@ -6,20 +6,12 @@
 //!
 //! Invariant: a leader that needed such a vote leads a later era than that of the longest log.
 
-use crate::generation::generation_of;
-
-/// Ordinary elections also fill an era in the end. That only makes consumers repeat messages.
-const TERM_BITS: u32 = 16;
-
-/// The era of a term. Entries of one era continue each other without a loss. A takeover begins a
-/// new era too.
-pub fn era_of(term: u64) -> u64 {
-    term >> TERM_BITS
-}
+pub use raftmq_store::term::era_of;
+use raftmq_store::term::{first_of_era, generation_of};
 
 /// The first term of the era after that of `term`. `None` if the generation has no further era.
 pub(super) fn next_era(term: u64) -> Option<u64> {
-    let first = (era_of(term) + 1) << TERM_BITS;
+    let first = first_of_era(era_of(term) + 1);
     (generation_of(first) == generation_of(term)).then_some(first)
 }
 
