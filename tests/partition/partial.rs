@@ -10,6 +10,7 @@ use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::fault::{Flush, Hang};
 use raftmq_tests::filter::{Filter, Rule};
+use raftmq_tests::link::Links;
 use raftmq_tests::network::{Network, host};
 use raftmq_tests::suite::{Case, leave_out};
 use raftmq_tests::wait::{pause, wait_ok};
@@ -19,6 +20,7 @@ use raftmq_tests::wire::Connection;
 pub(crate) const ALL: &[(&str, Case)] = &[
     ("a_leader_without_large_packets_gives_way", stuck_leader),
     ("a_follower_without_large_packets_is_named", stuck_follower),
+    ("broken_connections_are_no_overload", broken_connections),
     ("a_leader_with_a_frozen_disk_is_unavailable", frozen_leader),
     ("hung_disks_everywhere_depose_nobody", hung_disks),
 ];
@@ -128,6 +130,37 @@ fn stuck_follower() -> Result<()> {
     drop(hole);
     wait_status(1, "/readyz", 200)?;
     ensure!(cluster.said(0, "is stepping down") == 0);
+    cluster.passed()
+}
+
+/// Each new connection to the leader carries small sends, until a large request blocks it.
+fn broken_connections() -> Result<()> {
+    if lacks_nft() {
+        return leave_out("there is no nft");
+    }
+    let network = Network::new(3)?;
+    let mut cluster = start(network.options())?;
+    let mut links = Links::new()?;
+    links.take_over(&network, 0, cluster.members[0].raft_port)?;
+    // Only new connections go through the proxy.
+    cluster.kill(1)?;
+    cluster.start_member(1)?;
+    wait_status(1, "/readyz", 200)?;
+
+    let hole = Filter::add(&network, [Rule::Large(1, 0)])?;
+    let small = calls::send_request(TOPIC, 0, "", b"small");
+    wait_ok("n1 to be unavailable", WITHIN, STEP / 10, || {
+        links.reset(0, 1);
+        for _ in 0..3 {
+            let mut connection = Connection::open(&cluster.members[1].address())?;
+            drop(calls::call_within(&mut connection, &small, STEP / 5));
+            pause(STEP / 10);
+        }
+        page(1, "/availz", 503)
+    })?;
+    drop(hole);
+    wait_status(1, "/availz", 200)?;
+    send_large(&cluster, 1)?;
     cluster.passed()
 }
 

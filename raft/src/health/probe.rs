@@ -126,6 +126,7 @@ impl Prober {
         };
         let request = RemotingCommand::request(PROBE_CODE).with_body(Bytes::from_static(padding));
         let origin = Origin::member(parts.local);
+        let began = Instant::now();
         let sent = parts
             .forwarder
             .send(leader, &request, origin, PROBE_TIMEOUT, false);
@@ -139,7 +140,12 @@ impl Prober {
                 Ok(applied.and_then(|index| index.parse().ok()))
             }
             // Overload is no fault as long as requests complete.
-            Err(_) if health.lock().link_is_busy(Instant::now()) => Ok(None),
+            Err(error)
+                if may_be_overload(&error, began.elapsed())
+                    && health.lock().link_is_busy(Instant::now()) =>
+            {
+                Ok(None)
+            }
             Err(ForwardError::Unknown { cause, .. }) => Err(format!(
                 "a full-size request to leader n{leader} got no response ({cause})"
             )),
@@ -220,4 +226,14 @@ impl Prober {
         let reply = reply.inspect_err(|status| link.failed(&address, status));
         Some((member, reply.ok()?.into_inner()))
     }
+}
+
+/// Whether a probe was rejected by a limit or was late. A connection that breaks is no overload,
+/// even if small requests get through on each new one.
+fn may_be_overload(error: &ForwardError, took: Duration) -> bool {
+    let has_broken = matches!(
+        error,
+        ForwardError::Unknown { .. } | ForwardError::Unreachable { .. }
+    );
+    !has_broken || took >= PROBE_TIMEOUT
 }
