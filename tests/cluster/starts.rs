@@ -56,6 +56,45 @@ fn an_offline_group_starts_an_added_queue_at_its_beginning() -> Result<()> {
 }
 
 #[test]
+fn a_group_that_is_created_after_its_topic_has_spread_starts_at_the_beginning() -> Result<()> {
+    let options = || {
+        let options = Options::single().with("accessMessageInMemoryMaxRatio", "0");
+        options.with("autoCreateSubscriptionGroup", "false")
+    };
+    let mut cluster = Cluster::start(options())?;
+    cluster.create_topic(TOPIC, 1)?;
+    let first = &mut connect(&mut cluster)?;
+    for group in [GROUP, "Witness"] {
+        calls::call(first, &calls::group_request(group, 16))?;
+        calls::update_offset(first, group, TOPIC, 0, 0)?;
+    }
+    let second = options().with("namesrvAddr", &cluster.nameserver_addresses());
+    let mut second = Cluster::prepare(second.with("brokerName", "Second"))?;
+    second.start_all()?;
+    let broker = &mut connect(&mut second)?;
+    calls::call(broker, &calls::group_request("Witness", 16))?;
+    calls::create_topic(broker, TOPIC, 1)?;
+    send(broker, 0, "KEY", 3)?;
+
+    // The witness shows that the first broker group was asked while the other group was missing.
+    for group in ["Witness", GROUP] {
+        calls::call(broker, &calls::group_request(group, 16))?;
+        wait_ok(
+            "a start at the beginning",
+            SERVING_WITHIN,
+            HOLD / 10,
+            || {
+                let start = start_of(broker, group, 0)?;
+                ensure!(start == Some(0), "{group}: {start:?}");
+                Ok(())
+            },
+        )?;
+    }
+    second.passed()?;
+    cluster.passed()
+}
+
+#[test]
 fn pending_messages_of_a_removed_queue_go_to_a_remaining_one() -> Result<()> {
     let mut cluster = Cluster::start(Options::single())?;
     cluster.create_topic(TOPIC, 4)?;
@@ -96,7 +135,7 @@ fn a_running_consumer_beyond_the_end_returns_to_its_groups_offset() -> Result<()
     cluster.passed()
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     let copied = Command::new("cp").arg("-a").args([from, to]).status()?;
     ensure!(copied.success(), "cp failed");
     Ok(())

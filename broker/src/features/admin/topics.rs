@@ -1,7 +1,6 @@
 //! Topics: create, change, list, bounds (requests 17, 18, 21, 202, 305, 351).
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use raftmq_proto::body::{
@@ -145,16 +144,18 @@ impl Admin {
             self.check_layout(config)?;
             let known = self.group.store().state.topic(&config.topic_name);
             if known.as_deref() != Some(config) {
-                let before = known.map_or(0, |it| it.read_queue_nums);
+                let before = known.map_or(config.read_queue_nums, |it| it.read_queue_nums);
                 added.push((&config.topic_name, before..config.read_queue_nums));
                 changes.push(Change::Do(metadata_writer::put_topic(config)));
             }
         }
         if !changes.is_empty() {
+            for (topic, queue_ids) in &added {
+                self.offsets.prepare_queues(topic, queue_ids).await?;
+            }
             self.metadata.apply(changes).await?;
-            for (topic, queue_ids) in added {
+            for (topic, _) in added {
                 log_limited!(info, topic, "topic created or updated");
-                self.extend_consumers(topic, queue_ids).await?;
             }
             // A client that gets this answer may ask a nameserver next, and expects to find the
             // change there.
@@ -162,20 +163,6 @@ impl Admin {
             self.registered.wait_until_known(changed).await;
         }
         Ok(RemotingCommand::success())
-    }
-
-    /// Gives a topic's consumer groups an offset in its added queues. One that is offline would
-    /// otherwise count as new there, and skip what arrives until it returns.
-    async fn extend_consumers(&self, topic: &str, queue_ids: Range<i32>) -> Result<(), Refusal> {
-        let groups = self.group.store().state.groups_of_topic(topic);
-        if queue_ids.is_empty() || groups.is_empty() {
-            return Ok(());
-        }
-        for group in &groups {
-            (self.offsets).start_at_min(group, topic, queue_ids.clone())?;
-        }
-        self.offsets.save_all().await;
-        Ok(())
     }
 
     pub(super) fn check_topic(&self, config: &TopicConfig) -> Result<(), Refusal> {

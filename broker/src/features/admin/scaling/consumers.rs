@@ -30,14 +30,16 @@ const IDLE_PER_ROUND: u32 = 10;
 const TOPICS_PER_REQUEST: usize = 500;
 
 impl Scaling {
-    /// Asks about each topic once in a leadership, and again after its deletion.
+    /// Asks about each topic once in a leadership, and again after its deletion. While one of its
+    /// consumer groups does not exist here, it also asks whenever the consumer groups change.
     pub(super) async fn learn_consumers(&self) {
         if !self.neighbors.may_exist() {
             return;
         }
         let (mut version, mut known, mut retry) = (None, BTreeSet::new(), RETRY_MIN);
         loop {
-            let (began, current) = (Instant::now(), Some(self.state().topic_version()));
+            let began = Instant::now();
+            let current = Some((self.state().topic_version(), self.state().group_version()));
             if version != current {
                 let topics = self.state().topics();
                 let names = topics.iter().map(|it| it.topic_name.clone());
@@ -45,20 +47,27 @@ impl Scaling {
                     |it: &String| !self.is_system_topic(it) && name::group_of(it).is_none();
                 let names = BTreeSet::from_iter(names.filter(is_shared));
                 let new = Vec::from_iter(names.difference(&known).cloned());
-                if let Err(Refusal { remark, .. }) = self.ask_for_consumers(&new).await {
+                let mut incomplete = BTreeSet::new();
+                let asked = self.ask_for_consumers(&new, &mut incomplete).await;
+                if let Err(Refusal { remark, .. }) = asked {
                     log_limited!(debug, remark, "cannot learn the other groups' consumers");
                     sleep(retry).await;
                     retry = RETRY_MAX.min(retry * 2);
                     continue;
                 }
-                (version, known, retry) = (current, names, RETRY_MIN);
+                (version, known, retry) = (current, &names - &incomplete, RETRY_MIN);
             }
             sleep((began.elapsed() * IDLE_PER_ROUND).clamp(TICK, RETRY_MAX)).await;
         }
     }
 
     /// Remembers what the broker groups that respond know. Fails unless all of them have.
-    async fn ask_for_consumers(&self, topics: &[String]) -> Result<(), Refusal> {
+    /// Adds to `incomplete` the topics with a consumer group that does not exist here.
+    async fn ask_for_consumers(
+        &self,
+        topics: &[String],
+        incomplete: &mut BTreeSet<String>,
+    ) -> Result<(), Refusal> {
         if topics.is_empty() {
             return Ok(());
         }
@@ -73,7 +82,10 @@ impl Scaling {
                     RemotingCommand::request(RAFT_SCALING_STATUS).with_body(encode(&query)?);
                 let response = self.neighbors.call(&directory, neighbor, &request).await;
                 let remembered = match response.and_then(|body| parse(&body)) {
-                    Ok(status) => self.remember_consumers(&directory, neighbor, status).await,
+                    Ok(status) => {
+                        self.remember_consumers(&directory, neighbor, status, incomplete)
+                            .await
+                    }
                     Err(refusal) => Err(refusal),
                 };
                 if remembered.is_err() {
@@ -91,12 +103,16 @@ impl Scaling {
         directory: &Directory,
         neighbor: &str,
         status: Status,
+        incomplete: &mut BTreeSet<String>,
     ) -> Result<(), Refusal> {
         let mut outcome = Ok(());
         for (name, topic) in status.topics {
             // A group without an offset there may keep its own, and then never gets one here.
             for group in topic.consumers.difference(&topic.uncommitted) {
                 outcome = outcome.and(self.auto_create(directory, neighbor, group).await);
+                if self.state().group(group).is_none() {
+                    incomplete.insert(name.clone());
+                }
                 self.admin.holders.remember(&name, group);
             }
         }

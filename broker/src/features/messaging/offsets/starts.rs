@@ -7,7 +7,9 @@
 
 use std::ops::Range;
 
-use super::Offsets;
+use tokio::time::timeout;
+
+use super::{Offsets, SAVED_WITHIN};
 use crate::base::request::{Refusal, wire};
 
 /// Key: `topic@group`. A row shows that the group consumes the topic, also without an offset in
@@ -15,13 +17,41 @@ use crate::base::request::{Refusal, wire};
 pub(crate) const KNOWN_CONSUMERS: &str = "unread";
 
 impl Offsets {
-    /// Has a consumer group start at the minimum of each of these queues in which it has no offset.
-    pub(crate) fn start_at_min(
+    /// Gives a topic's consumer groups an offset in the queues that it is about to gain.
+    ///
+    /// The queues are added only after this has succeeded. So no crash leaves a queue without the
+    /// offsets, and an offset without its queue has no effect.
+    pub(crate) async fn prepare_queues(
         &self,
-        group: &str,
         topic: &str,
-        queue_ids: Range<i32>,
+        queue_ids: &Range<i32>,
     ) -> Result<(), Refusal> {
+        let state = &self.group.store().state;
+        if queue_ids.is_empty() {
+            return Ok(());
+        }
+        let groups = state.groups_of_topic(topic);
+        for group in &groups {
+            self.start_at_min(group, topic, queue_ids.clone())?;
+        }
+        let is_saved = |group: &str| {
+            let mut ids = queue_ids.clone();
+            ids.all(|id| state.consumer_offset(group, topic, id).is_some())
+        };
+        let mut settled = self.settled.subscribe();
+        self.hurry.notify_one();
+        let saved = settled.wait_for(|()| groups.iter().all(|group| is_saved(group)));
+        match timeout(SAVED_WITHIN, saved).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Refusal::busy(format!(
+                "the offsets of topic {topic} in its new queues are not saved yet; no topic was \
+                 changed, try again"
+            ))),
+        }
+    }
+
+    /// Has a consumer group start at the minimum of each of these queues in which it has no offset.
+    fn start_at_min(&self, group: &str, topic: &str, queue_ids: Range<i32>) -> Result<(), Refusal> {
         let state = &self.group.store().state;
         let mut missing = queue_ids.filter(|id| self.known(group, topic, *id).is_none());
         missing.try_for_each(|id| {
@@ -30,7 +60,7 @@ impl Offsets {
         })
     }
 
-    /// The same for all queues of a topic, if the consumer group is known to consume it.
+    /// Does the same for all queues of a topic, if the consumer group is known to consume it.
     pub(crate) fn start_if_known(&self, group: &str, topic: &str) -> Result<(), Refusal> {
         let state = &self.group.store().state;
         let row = state.kv(KNOWN_CONSUMERS, &format!("{topic}@{group}"));
