@@ -299,5 +299,8 @@ async fn a_subscribed_lite_group_has_its_own_count() {
     member
         .ask(command(request::POP_LITE_MESSAGE, &fields))
         .await;
+    // The count is in the log by now, so that a failover cannot lose it.
+    let row = member.group().store().state.kv("unread", "T@g").unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&row).unwrap()["expired"], 3);
     until("the count", async || unread(&member).await == Some((3, 0))).await;
 }

@@ -316,14 +316,20 @@ impl Holders {
     /// A lite group notices a removal only when it reaches the message, and not its cause.
     async fn count_lite_skips(&self) {
         while let Some(report) = self.lites.shared.skips.next().await {
-            for (group, count) in report.by_group {
-                if let Some(row) = self.rows().edit(&report.topic, &group) {
-                    row.add(count, false, self.group.clock().now_ms());
-                }
-            }
-            note_failure(self.save().await);
-            drop(report.saving);
+            let outcome = self.add_lite_skips(&report.topic, &report.by_group).await;
+            drop(report.saved.send(outcome));
         }
+    }
+
+    async fn add_lite_skips(&self, topic: &str, counts: &[(Arc<str>, u64)]) -> Result<(), Refusal> {
+        // A failed report is repeated. Its counts must not grow for as long as saving fails.
+        self.save().await?;
+        for (group, count) in counts {
+            if let Some(row) = self.rows().edit(topic, group) {
+                row.add(*count, false, self.group.clock().now_ms());
+            }
+        }
+        self.save().await
     }
 
     async fn run_rounds(self: &Arc<Self>) {

@@ -137,7 +137,10 @@ impl Owner {
     /// Applies a round's rows, and responds.
     async fn conclude(&self, desk: &mut Desk, mut round: Round) -> Result<(), Refusal> {
         let skipped = std::mem::take(&mut round.skipped);
-        self.lites.shared.skips.report(&self.topic, skipped).await;
+        if let Err(refusal) = self.lites.shared.skips.report(&self.topic, skipped).await {
+            round.reject(&refusal);
+            return Err(refusal);
+        }
         let outcome = match round.writes.take() {
             Some(Err(refusal)) => Err(refusal),
             Some(Ok(writes)) if !writes.is_empty() => self.apply(writes).await,

@@ -212,12 +212,13 @@ impl Lites {
             if counted + names.len() as u64 > max {
                 let kept = match self.config.topics_max - max {
                     0 => String::new(),
-                    kept => format!(", less {kept} that are kept for other parents"),
+                    kept => format!(", of which {kept} are kept for other parents"),
                 };
                 let text = format!(
                     "lite topic {name} cannot be created: the broker group has reached its limit \
-                     of {max} (maxLmqConsumeQueueNum{kept}); set {} on topic {topic}, or add a broker \
-                     group",
+                     of {} (maxLmqConsumeQueueNum{kept}); set {} on topic {topic}, or add a \
+                     broker group",
+                    self.config.topics_max,
                     lite::EXPIRATION
                 );
                 return Err(Refusal::new(response::LMQ_QUOTA_EXCEEDED, text));

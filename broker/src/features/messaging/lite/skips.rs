@@ -1,25 +1,23 @@
 //! Hands the numbers of removed messages that lite groups pass to the module `holders`.
 //!
-//! Invariant: a count is proposed before the step that moves its group past those messages. So a
-//! failover may repeat a count, and does not lose it.
+//! Invariant: a count is saved before the step that moves its group past those messages. So a
+//! failure may repeat a count, and does not lose it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::{Mutex, mpsc, oneshot};
-use tokio::time::timeout;
+
+use crate::base::request::Refusal;
 
 /// Each parent has one report at a time.
 const QUEUED_MAX: usize = 1024;
-/// Deliveries do not wait longer for a count.
-const SAVED_WITHIN: Duration = Duration::from_secs(3);
 
 /// What the lite groups of a parent pass in one round.
 pub(crate) struct Report {
     pub(crate) topic: Arc<str>,
     pub(crate) by_group: Vec<(Arc<str>, u64)>,
-    /// To be dropped once the counts are saved.
-    pub(crate) saving: oneshot::Sender<()>,
+    /// Takes the outcome of saving the counts.
+    pub(crate) saved: oneshot::Sender<Result<(), Refusal>>,
 }
 
 pub(crate) struct Skips {
@@ -36,20 +34,24 @@ impl Default for Skips {
 }
 
 impl Skips {
-    /// Returns once the counts are saved, or that has failed.
-    pub(super) async fn report(&self, topic: &Arc<str>, by_group: Vec<(Arc<str>, u64)>) {
+    /// Succeeds once the counts are saved.
+    pub(super) async fn report(
+        &self,
+        topic: &Arc<str>,
+        by_group: Vec<(Arc<str>, u64)>,
+    ) -> Result<(), Refusal> {
         if by_group.is_empty() {
-            return;
+            return Ok(());
         }
-        let ((saving, saved), topic) = (oneshot::channel(), Arc::clone(topic));
+        let (saved, outcome) = oneshot::channel();
         let report = Report {
-            topic,
+            topic: Arc::clone(topic),
             by_group,
-            saving,
+            saved,
         };
-        if self.sender.send(report).await.is_ok() {
-            drop(timeout(SAVED_WITHIN, saved).await);
-        }
+        let sent = self.sender.send(report).await;
+        sent.map_err(|_closed| Refusal::ending())?;
+        outcome.await.map_err(|_dropped| Refusal::ending())?
     }
 
     pub(crate) async fn next(&self) -> Option<Report> {
