@@ -19,7 +19,9 @@ mod rules;
 
 pub use copy::{Marked, Target, without_mark};
 pub use reader::{Batch, Pull, Pulled, Reader, Reading, reset};
-pub use rules::{Rules, consumer_group, is_consumer_group, own_consumer_group, owner, updated};
+pub use rules::{
+    Rules, consumer_group, is_consumer_group, next_id, own_consumer_group, owner, updated,
+};
 
 #[cfg(test)]
 mod tests;

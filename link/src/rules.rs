@@ -135,6 +135,15 @@ pub fn own_consumer_group(link: &LinkConfig) -> Option<String> {
     (!link.id.is_empty()).then(|| format!("{}-{}", consumer_group(&link.name), link.id))
 }
 
+/// A new ID for a link, which sorts after `id` and after the hexadecimal IDs of new links.
+pub fn next_id(id: &str, random: u64) -> String {
+    let count = id
+        .strip_prefix('r')
+        .and_then(|it| it.get(..4)?.parse().ok());
+    let count: u32 = count.unwrap_or(0);
+    format!("r{:04}{:08x}", (count + 1).min(9999), random >> 32)
+}
+
 /// Whether a consumer group is named like that of a link.
 pub fn is_consumer_group(group: &str) -> bool {
     group.starts_with(GROUP_PREFIX)
@@ -172,10 +181,8 @@ pub fn updated(old: LinkConfig, change: LinkChange, own: &str) -> Result<LinkCon
         groups: Some(old.groups)
             .filter(|it| !it.is_empty())
             .unwrap_or(groups),
-        id: Some(old.id)
-            .filter(|it| !it.is_empty())
-            .or(change.id)
-            .unwrap_or_default(),
+        // The newest of the broker groups' IDs wins: see `next_id`.
+        id: old.id.max(change.id.unwrap_or_default()),
         copies: change.copies.or(old.copies),
         ..old
     };

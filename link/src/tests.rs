@@ -409,3 +409,26 @@ fn stored_hashes_stay_valid() {
         .unwrap();
     assert_eq!(batch.cursor.anchor, Some(0xCB9B_4038_9049_210F));
 }
+
+#[test]
+fn all_broker_groups_adopt_the_newest_id() {
+    let first = crate::next_id("ffffffff", u64::MAX);
+    let second = crate::next_id(&first, 0);
+    assert_eq!([&*first, &*second], ["r0001ffffffff", "r000200000000"]);
+    let after = |old: &str, given: &str| {
+        let old = LinkConfig {
+            name: "east".to_owned(),
+            id: old.to_owned(),
+            ..LinkConfig::default()
+        };
+        let change = LinkChange {
+            source: Some(vec!["ns:9876".to_owned()]),
+            topics: Some(vec!["T".to_owned()]),
+            id: Some(given.to_owned()),
+            ..LinkChange::default()
+        };
+        updated(old, change, "a").unwrap().id
+    };
+    assert_eq!(after("ffffffff", &first), first);
+    assert_eq!(after(&second, &first), second);
+}

@@ -313,20 +313,50 @@ fn copies_in_the_source_are_counted_or_copied() -> Result<()> {
     from.passed().and_then(|()| to.passed())
 }
 
+/// The consumer group that has the offsets of the link `east` alone.
+fn own_group(to: &Cluster) -> Result<String> {
+    let id = status(to, "copied", |_| true)?["config"]["id"].take();
+    Ok(format!("link-east-{}", id.as_str().context("no ID")?))
+}
+
+fn wait_offset(from: &Cluster, group: &str, expected: i64) -> Result<()> {
+    until("the link's own offset", || {
+        let offset = calls::query_offset(&mut connect(from)?, group, TOPIC, 0)?;
+        ensure!(offset == Some(expected), "{group} is at {offset:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_copy_of_the_destination_does_not_move_the_offset_of_the_original() -> Result<()> {
+    let (mut from, mut to) = (single(Options::default())?, single(Options::default())?);
+    send(&from, "", "first")?;
+    link(&from, &to, "-l east -t Orders")?;
+    let original = own_group(&to)?;
+    to.kill_all();
+    to.start_all()?;
+    ensure!(own_group(&to)? == original, "a restart has changed the ID");
+    wait_offset(&from, &original, 1)?;
+
+    to.kill_all();
+    let store = to.members[0].store.clone();
+    let moved = store.with_extension("original");
+    std::fs::rename(&store, &moved)?;
+    crate::starts::copy(&moved, &store)?;
+    send(&from, "", "second")?;
+    to.start_all()?;
+    wait_offset(&from, &own_group(&to)?, 2)?;
+    wait_offset(&from, &original, 1)?;
+    from.passed()?;
+    to.passed()
+}
+
 #[test]
 fn links_of_one_name_have_their_own_offsets_in_the_source() -> Result<()> {
     let start = || single(Options::default());
     let mut all = [start()?, start()?, start()?];
     let [from, fast, slow] = &all;
-    let is_at = |to: &Cluster, expected| {
-        let id = status(to, "copied", |_| true)?["config"]["id"].take();
-        let group = format!("link-east-{}", id.as_str().context("no ID")?);
-        until("the link's own offset", || {
-            let offset = calls::query_offset(&mut connect(from)?, &group, TOPIC, 0)?;
-            ensure!(offset == Some(expected), "{group} is at {offset:?}");
-            Ok(())
-        })
-    };
+    let is_at = |to: &Cluster, expected| wait_offset(from, &own_group(to)?, expected);
     send(from, "", "first")?;
     for to in [fast, slow] {
         link(from, to, "-l east -t Orders")?;

@@ -55,10 +55,14 @@ impl Survey {
 
     /// Each group copies only its share, so all of them need the link, with the same settings.
     fn disagreement(&self, parts: &[LinkStatus]) -> Option<Finding> {
+        // A group that lacks an ID has a warning of its own.
+        let have_ids = parts.iter().all(|it| !it.config.id.is_empty());
         let settings = |it: &LinkStatus| LinkConfig {
             created_ms: 0,
-            // A group that lacks it has a warning of its own.
-            id: String::new(),
+            id: match have_ids {
+                true => it.config.id.clone(),
+                false => String::new(),
+            },
             ..it.config.clone()
         };
         parts.iter().find_map(|part| {

@@ -206,6 +206,7 @@ impl Links {
                 config,
                 secret_key,
                 dropped: old.dropped,
+                history: old.history,
             });
         };
         Err(Refusal::invalid(why))

@@ -10,6 +10,7 @@
 mod changes;
 mod destination;
 mod discovery;
+mod identity;
 mod link;
 mod queue;
 mod report;
@@ -78,9 +79,10 @@ impl Links {
 
     /// Starts the stored links that are not running. The caller holds the gate for writing.
     async fn start_missing(self: &Arc<Self>, term: &Term) -> Result<(), Refusal> {
-        for stored in rows::links(&self.group).await? {
+        for mut stored in rows::links(&self.group).await? {
             let name = stored.config.name.clone();
             if !term.running.lock().contains_key(&name) {
+                self.claim(term, &mut stored).await?;
                 let cursors = rows::cursors(&self.group, &name).await?;
                 let running = Running::start(self, term, stored, cursors)?;
                 term.running.lock().insert(name, running);

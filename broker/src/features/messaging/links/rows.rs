@@ -22,6 +22,8 @@ pub(super) struct StoredLink {
     pub(super) config: LinkConfig,
     pub(super) secret_key: String,
     pub(super) dropped: Totals,
+    /// The history in which the link got its ID; empty until it has run with one.
+    pub(super) history: String,
 }
 
 /// The sums over cursors. Those of dropped cursors are stored, so that no count ever falls.
