@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use raftmq_client::Admin;
 use raftmq_proto::body::{ClusterInfo, TopicConfig, perm};
-use raftmq_proto::dedup::{self, WINDOW};
+use raftmq_proto::dedup;
 
 use super::concurrently;
-use super::live::doctor::{Finding, finding};
 use super::live::unchecked::Unchecked;
 use super::message_text::visible;
+use crate::command::findings::{Finding, catalog};
 
 /// For each topic, its window in seconds (0 for none) in each broker group that takes its sends.
 #[derive(Default)]
@@ -74,23 +74,9 @@ impl Windows {
                     .iter()
                     .map(|(name, it)| format!("{it} in {}", visible(name)));
                 let each = each.collect::<Vec<_>>().join(", ");
-                problems.push(finding(
-                    format!("the broker groups of topic {topic} differ in {WINDOW}: {each}"),
-                    format!(
-                        "mqadmin updateTopic -c CLUSTER -t {topic} -r QUEUES -w QUEUES -a \
-                         +{WINDOW}={longest}"
-                    ),
-                ));
+                problems.push(catalog::dedup_windows_differ(&topic, &each, longest));
             } else if *longest > 0 && groups.len() > 1 {
-                advice.push(finding(
-                    format!(
-                        "topic {topic} has {WINDOW} in {} broker groups; a remoting producer \
-                         retries in another group, which stores the duplicate",
-                        groups.len()
-                    ),
-                    "keep the topic in one broker group, send to a fixed queue, or use a gRPC \
-                     client",
-                ));
+                advice.push(catalog::dedup_spread(&topic, &groups.len()));
             }
         }
         (problems, advice)
@@ -115,7 +101,9 @@ mod tests {
             ("spread", "b", 6, "60"),
         ] {
             let mut config = TopicConfig::new(topic, 4, perm);
-            config.attributes.insert(WINDOW.into(), seconds.into());
+            config
+                .attributes
+                .insert(dedup::WINDOW.into(), seconds.into());
             windows.add(group, &config);
         }
         let (problems, advice) = windows.findings();

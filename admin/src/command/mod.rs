@@ -10,6 +10,7 @@ mod clusters;
 mod consumer_progress;
 mod dedup;
 mod delete_topic;
+mod findings;
 mod groups;
 mod links;
 mod list_file;

@@ -15,10 +15,10 @@ use raftmq_proto::region::{
 };
 use serde_json::json;
 
-use super::live::doctor::{Finding, finding};
 use super::live::unchecked::Unchecked;
 use super::message_text::visible;
 use super::{Call, Command, Running, clusters};
+use crate::command::findings::{Finding, catalog};
 use crate::options::{Given, Need, Opt};
 
 const RESPOND_WITHIN: Duration = Duration::from_secs(3);
@@ -311,16 +311,13 @@ fn write(out: &mut dyn Write, groups: &[GroupRegions]) -> anyhow::Result<()> {
 fn notes(group: &GroupRegions) -> Vec<Finding> {
     let (name, mut notes) = (visible(&group.broker_name), Vec::new());
     if let Some(switchover) = &group.switchover {
-        let (region, progress) = (visible(&switchover.region), visible(&switchover.progress));
-        notes.push(finding(
-            format!("broker group {name} is switching to {region}: {progress}"),
-            "wait, or cancel it with switchRegion to the old region",
+        notes.push(catalog::switchover_running(
+            &name,
+            &switchover.region,
+            &switchover.progress,
         ));
     } else if group.lag_max_ms.is_some() && !group.is_lag_limited {
-        notes.push(finding(
-            format!("standbyLagMax of broker group {name} is suspended"),
-            "it applies once a majority of the standby has caught up",
-        ));
+        notes.push(catalog::lag_limit_suspended(&name));
     }
     notes
 }
@@ -338,16 +335,12 @@ pub(super) async fn findings(
     let (groups, outcome) = survey(admin, &groups).await;
     gaps.ok("regions", outcome);
     let mut advice: Vec<_> = groups.iter().flat_map(notes).collect();
-    advice.extend(groups.iter().filter(|it| !it.is_raft_secured).map(|group| {
-        finding(
-            format!(
-                "broker group {} replicates between regions without raftTlsMode=enforcing",
-                visible(&group.broker_name)
-            ),
-            "anyone who reaches its Raft port can read all messages and passwords, and take it \
-             over",
-        )
-    }));
+    advice.extend(
+        groups
+            .iter()
+            .filter(|it| !it.is_raft_secured)
+            .map(|group| catalog::regions_without_tls(&group.broker_name)),
+    );
     let absent = groups.iter().flat_map(|group| {
         let members = group.members.iter().filter(|it| is_absent(group, it));
         members.map(|it| (group.broker_name.clone(), it.id))
@@ -366,50 +359,30 @@ fn is_absent(group: &GroupRegions, member: &MemberRegion) -> bool {
 fn problems(group: &GroupRegions) -> Vec<Finding> {
     let limit = group.lag_max_ms.map_or(LAG_MS_MAX, |it| it.min(LAG_MS_MAX));
     let behind = |member: &MemberRegion| {
-        let (name, region) = (visible(&group.broker_name), visible(&member.region));
+        let (name, region) = (&group.broker_name, &member.region);
         if is_absent(group, member) {
-            return Some(finding(
-                format!(
-                    "n{} of {name} in {region} is absent after a takeover",
-                    member.id
-                ),
-                "do not wipe or replace it yet: if its log says that it is fenced, it has \
-                 acknowledged messages that storetool salvage recovers",
-            ));
+            return Some(catalog::absent_after_takeover(&member.id, name, region));
         }
         let seconds = member.lag_ms.filter(|lag| *lag > limit)? / 1000;
-        Some(finding(
-            format!(
-                "standby n{} of {name} in {region} is {seconds} s behind",
-                member.id
-            ),
-            "check the link between the regions, and that member's disk and log",
-        ))
+        Some(catalog::standby_behind(&member.id, name, region, &seconds))
     };
     let clock = |member: &MemberRegion| {
-        let (name, seconds) = (visible(&group.broker_name), member.wrong_clock_ms? / 1000);
-        Some(finding(
-            format!(
-                "the clock of standby n{} of {name} is off by {seconds} s",
-                member.id
-            ),
-            "check NTP: after a takeover, timers and retention follow that region's clocks",
+        let seconds = member.wrong_clock_ms? / 1000;
+        Some(catalog::standby_clock(
+            &member.id,
+            &group.broker_name,
+            &seconds,
         ))
     };
     let regions = BTreeSet::from_iter(group.members.iter().map(|it| it.region.as_str()));
     let alone = |member: &MemberRegion| {
         let neighbors = group.members.iter().filter(|it| it.region == member.region);
         (member.is_standby && regions.len() > 2 && neighbors.count() == 1).then(|| {
-            finding(
-                format!(
-                    "standby n{} of {} is the only member in region '{}'; the regions are {}",
-                    member.id,
-                    visible(&group.broker_name),
-                    visible(&member.region),
-                    visible(&Vec::from_iter(regions.iter().copied()).join(", "))
-                ),
-                "if its regionId is mistyped, correct it and restart that member; otherwise add \
-                 members to its region",
+            catalog::standby_alone(
+                &member.id,
+                &group.broker_name,
+                &member.region,
+                &Vec::from_iter(regions.iter().copied()).join(", "),
             )
         })
     };

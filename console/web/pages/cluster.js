@@ -252,10 +252,10 @@ function timeline(groups) {
   );
 }
 
-/** @param {{findings: Array<{problem: string, remedy: string}>}} report */
+/** @param {{findings: Array<import("../findings.js").Finding>}} report */
 function findings({ findings }) {
   if (findings.length === 0) return notice("good", t("noFindings"));
-  return findings.map((it) => notice("warn", translated(it.problem), [translated(it.remedy)]));
+  return findings.map(translated).map(([problem, remedy]) => notice("warn", problem, [remedy]));
 }
 
 /** @param {Group} group */

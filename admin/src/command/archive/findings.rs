@@ -8,17 +8,14 @@ use raftmq_proto::body::ClusterInfo;
 use raftmq_proto::table::FEATURE_LEVEL_ARCHIVE;
 
 use super::{Group, Member, survey};
-use crate::command::live::doctor::{Finding, finding};
+use crate::command::findings::{Finding, catalog};
 use crate::command::live::unchecked::Unchecked;
-use crate::command::message_text::visible;
 
 /// A sealed segment that waits for longer is no ordinary upload.
 const BACKLOG_SECONDS_MAX: u64 = 900;
 const BACKUP_SECONDS_MAX: i64 = 120;
 /// Each queue adds a row for every segment in which it has a message.
 const QUEUES_MAX: u64 = 10_000;
-const CHECK_BUCKET: &str = "check the bucket, and the member's archive keys; until then the log is \
-                            not trimmed, and a full disk rejects sends";
 
 /// Problems, and advice.
 pub(crate) async fn findings(
@@ -37,34 +34,23 @@ pub(crate) async fn findings(
 }
 
 fn problems(group: &Group, now_ms: i64) -> Vec<Finding> {
-    let (name, status, mut found) = (visible(&group.name), &group.status, Vec::new());
+    let (name, status, mut found) = (&group.name, &group.status, Vec::new());
     if status.prefix.is_empty() {
         found.extend(not_created(group));
     } else {
-        found.extend(group.members.iter().filter_map(|it| unusable(&name, it)));
+        found.extend(group.members.iter().filter_map(|it| unusable(name, it)));
     }
     if !group.is_from_leader {
-        found.push(finding(
-            format!("the archive's uploads of {name} were not checked: no leader has responded"),
-            "run mqadmin archiveStatus once the broker group has a leader",
-        ));
+        found.push(catalog::archive_unchecked(name));
     }
     let seconds = status.backlog_ms / 1000;
     match &status.upload_error {
         // The leader's own finding has the cause.
         Some(_) if status.bucket_error.is_some() => {}
-        Some(error) => found.push(finding(
-            format!(
-                "the leader of {name} fails to write to the archive: {}",
-                visible(error)
-            ),
-            CHECK_BUCKET,
-        )),
-        None if seconds > BACKLOG_SECONDS_MAX => found.push(finding(
-            format!("a segment of {name} has waited {seconds} s for the archive"),
-            "raise archiveRateMax, or check the bandwidth to the bucket; the log is not trimmed \
-             meanwhile",
-        )),
+        Some(error) => found.push(catalog::archive_upload_fails(name, error)),
+        None if seconds > BACKLOG_SECONDS_MAX => {
+            found.push(catalog::archive_behind(name, &seconds))
+        }
         None => {}
     }
     // With the wrong bucket every object seems missing, and nothing must be skipped for that.
@@ -73,39 +59,22 @@ fn problems(group: &Group, now_ms: i64) -> Vec<Finding> {
         .iter()
         .filter(|it| it.status.bucket_error.is_none());
     let bad = BTreeSet::from_iter(usable.flat_map(|it| &it.status.bad_objects));
-    found.extend(bad.first().map(|first| {
-        finding(
-            format!(
-                "{name} cannot read {} archived object(s): {}",
-                bad.len(),
-                visible(first)
-            ),
-            "restore the objects from a copy or an earlier version; or skip their messages with \
-             resetOffsetByTime or purgeTopic -e",
-        )
-    }));
+    found.extend(
+        bad.first()
+            .map(|first| catalog::archive_bad_objects(name, &bad.len(), first)),
+    );
     let queues: u64 = status.topics.iter().map(|it| it.queues).sum();
     if queues > QUEUES_MAX {
-        found.push(finding(
-            format!("{name} archives {queues} queues, so its state grows quickly"),
-            format!(
-                "archive at most {QUEUES_MAX} queues per broker group: choose topics with \
-                     reserve.time"
-            ),
-        ));
+        found.push(catalog::archive_many_queues(name, &queues, &QUEUES_MAX));
     }
     if let Some(backup) = &status.backup {
         let seconds = now_ms.saturating_sub(backup.latest_timestamp) / 1000;
         let is_behind = backup.latest_timestamp > 0 && backup.backlog_bytes > 0;
         match &backup.error {
-            Some(error) => found.push(finding(
-                format!("the continuous backup of {name} fails: {}", visible(error)),
-                CHECK_BUCKET,
-            )),
-            None if is_behind && seconds > BACKUP_SECONDS_MAX => found.push(finding(
-                format!("the continuous backup of {name} is {seconds} s behind"),
-                "check the bandwidth to the bucket; a restore would lose that much",
-            )),
+            Some(error) => found.push(catalog::backup_fails(name, error)),
+            None if is_behind && seconds > BACKUP_SECONDS_MAX => {
+                found.push(catalog::backup_behind(name, &seconds))
+            }
             None => {}
         }
     }
@@ -113,48 +82,33 @@ fn problems(group: &Group, now_ms: i64) -> Vec<Finding> {
 }
 
 fn not_created(group: &Group) -> Option<Finding> {
-    let name = visible(&group.name);
+    let name = &group.name;
     if let Some(level) = group.feature_level.filter(|it| *it < FEATURE_LEVEL_ARCHIVE) {
-        return Some(finding(
-            format!("{name} has archiveUrl, but archives nothing at feature level {level}"),
-            format!(
-                "upgrade all members, and let raftFeatureLevelMax allow {FEATURE_LEVEL_ARCHIVE}"
-            ),
+        return Some(catalog::archive_feature_level(
+            name,
+            &level,
+            &FEATURE_LEVEL_ARCHIVE,
         ));
     }
-    group.status.url.is_empty().then(|| {
-        finding(
-            format!("only some members of {name} have archiveUrl, so it archives nothing"),
-            "set archiveUrl on all members, and restart them one by one",
-        )
-    })
+    group
+        .status
+        .url
+        .is_empty()
+        .then(|| catalog::archive_partly_configured(name))
 }
 
 fn unusable(name: &str, Member { address, status }: &Member) -> Option<Finding> {
     if status.url.is_empty() {
-        return Some(finding(
-            format!("{name} has an archive, but its member at {address} has no archiveUrl"),
-            "set archiveUrl there and restart it; to discard the history instead: mqadmin \
-             detachArchive",
-        ));
+        return Some(catalog::archive_url_missing(&name, address));
     }
-    let error = visible(status.bucket_error.as_ref()?);
-    Some(finding(
-        format!("the member of {name} at {address} cannot use the archive: {error}"),
-        "check the bucket, and the member's archive keys; if the archive is permanently lost: \
-         mqadmin detachArchive",
-    ))
+    let error = status.bucket_error.as_ref()?;
+    Some(catalog::archive_unusable(&name, address, error))
 }
 
 /// The count never falls, so it is not a problem that could be solved.
 fn advice(group: &Group) -> Option<Finding> {
-    let (name, count) = (visible(&group.name), group.status.dropped_messages);
-    (count > 0).then(|| {
-        finding(
-            format!("{name} has dropped {count} message(s) before they were archived"),
-            "enlarge the disks to outlast an outage of the bucket, or turn off archiveDropWhenFull",
-        )
-    })
+    let (name, count) = (&group.name, group.status.dropped_messages);
+    (count > 0).then(|| catalog::archive_dropped(name, &count))
 }
 
 #[cfg(test)]

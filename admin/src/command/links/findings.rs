@@ -5,9 +5,8 @@ use raftmq_proto::body::ClusterInfo;
 use raftmq_proto::link::{LinkConfig, LinkStatus};
 
 use super::Survey;
-use crate::command::live::doctor::{Finding, finding};
+use crate::command::findings::{Finding, catalog};
 use crate::command::live::unchecked::Unchecked;
-use crate::command::message_text::visible;
 
 /// A longer lag is no failover.
 const LAG_SECONDS_MAX: u64 = 60;
@@ -30,21 +29,15 @@ impl Survey {
         let (mut problems, mut advice) = (Vec::new(), Vec::new());
         for link in &self.links {
             let (name, broker) = (&link.config.name, &link.broker_name);
-            let place = format!("link {name} in {}", visible(broker));
-            problems.extend(trouble(link, &place));
+            problems.extend(trouble(link));
             if link.skipped > 0 {
-                advice.push(finding(
-                    format!("{place} has skipped {} message(s)", link.skipped),
-                    format!("see linkStatus -l {name}; keep messages in the source for longer"),
-                ));
+                advice.push(catalog::link_skipped(name, broker, &link.skipped));
             }
             for warning in &link.warnings {
-                let what = format!("{place}: {}", visible(warning));
-                advice.push(finding(what, format!("see linkStatus -l {name}")));
+                advice.push(catalog::link_warning(name, broker, warning));
             }
             if link.config.paused {
-                let what = format!("{place} is paused");
-                advice.push(finding(what, "resume it with updateLink --paused false"));
+                advice.push(catalog::link_paused(name, broker));
             }
         }
         for parts in self.links.chunk_by(|a, b| a.config.name == b.config.name) {
@@ -74,35 +67,19 @@ impl Survey {
                     None => self.failure.is_none() || self.addresses.contains_key(*group),
                 }
             })?;
-            Some(finding(
-                format!(
-                    "link {name} is missing or has other settings in {}",
-                    visible(group)
-                ),
-                format!("repeat updateLink -l {name}, with its password if it has one"),
-            ))
+            Some(catalog::link_differs(name, group))
         })
     }
 }
 
-fn trouble(link: &LinkStatus, place: &str) -> Option<Finding> {
-    let status = format!("see linkStatus -l {}", link.config.name);
+fn trouble(link: &LinkStatus) -> Option<Finding> {
+    let (name, group) = (&link.config.name, &link.broker_name);
     Some(match &link.error {
-        _ if link.diverged_queues > 0 => finding(
-            format!(
-                "{place}: the source of {} queue(s) was rewound",
-                link.diverged_queues
-            ),
-            format!("{status}, and choose with resetLink where they continue"),
-        ),
-        Some(error) => finding(
-            format!("{place}: {}", visible(error)),
-            format!("{status}; the link continues when the cause is removed"),
-        ),
-        None if link.lag_seconds > LAG_SECONDS_MAX && !link.config.paused => finding(
-            format!("{place} is {} s behind", link.lag_seconds),
-            format!("{status}; check the bandwidth and the source's maxTransfer… keys"),
-        ),
+        _ if link.diverged_queues > 0 => catalog::link_diverged(name, group, &link.diverged_queues),
+        Some(error) => catalog::link_fails(name, group, error),
+        None if link.lag_seconds > LAG_SECONDS_MAX && !link.config.paused => {
+            catalog::link_behind(name, group, &link.lag_seconds)
+        }
         None => return None,
     })
 }

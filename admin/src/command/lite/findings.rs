@@ -1,16 +1,16 @@
 //! What `doctor` says about lite groups, and `updateTopic` about parents.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use raftmq_client::Admin;
 use raftmq_proto::body::{ClusterInfo, TopicConfig, TopicRouteData, perm};
 use raftmq_proto::code::response;
-use raftmq_proto::lite::{BIND_TOPIC, bound_topic, is_parent};
+use raftmq_proto::lite::{bound_topic, is_parent};
 
 use crate::command::concurrently;
-use crate::command::live::doctor::{Finding, finding};
+use crate::command::findings::{Finding, catalog};
 use crate::command::live::unchecked::Unchecked;
-use crate::command::message_text::visible;
 
 /// A topic's settings in its first broker group. If others differ, `doctor` reports that.
 async fn config(admin: &Admin, topic: &str, route: &TopicRouteData) -> Option<TopicConfig> {
@@ -44,29 +44,22 @@ pub(crate) async fn findings(admin: &Admin, info: &ClusterInfo, gaps: &Unchecked
     let (defects, mut findings) = (concurrently(requests).await, Vec::new());
     for ((topic, groups), defect) in bound.iter().zip(defects) {
         let Some(defect) = defect else { continue };
-        findings.extend(groups.iter().map(|group| {
-            let (group, topic) = (visible(group), visible(topic));
-            finding(
-                format!("consumer group {group} is bound to topic {topic}, {defect}"),
-                format!(
-                    "create the parent with updateTopic -a +message.type=LITE, or correct \
-                     {BIND_TOPIC} with updateSubGroup"
-                ),
-            )
-        }));
+        findings.extend(groups.iter().map(|group| defect(group, topic)));
     }
     findings
 }
 
-async fn defect(admin: &Admin, topic: &str) -> Option<&'static str> {
+/// Makes the finding for a consumer group and the topic to which it is bound.
+type Defect = fn(&dyn Display, &dyn Display) -> Finding;
+
+async fn defect(admin: &Admin, topic: &str) -> Option<Defect> {
     match admin.topic_route(topic).await {
         Ok(route) => {
             let config = config(admin, topic, &route).await?;
-            (!is_parent(&config)).then_some("whose message type is not LITE")
+            (!is_parent(&config)).then_some(catalog::lite_parent_not_lite)
         }
-        Err(error) => {
-            (error.code() == Some(response::TOPIC_NOT_EXIST)).then_some("which has no route")
-        }
+        Err(error) => (error.code() == Some(response::TOPIC_NOT_EXIST))
+            .then_some(catalog::lite_parent_missing),
     }
 }
 

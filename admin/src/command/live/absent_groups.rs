@@ -1,38 +1,20 @@
 //! `doctor`'s findings about broker groups that are missing from the routes. Pure.
 
-use super::doctor::{Finding, finding};
-use crate::command::message_text::visible;
+use crate::command::findings::{Finding, catalog};
 use crate::known_groups::Survey;
 
 /// A nameserver that has not responded is left out: it has a finding of its own.
 pub(super) fn findings(survey: &Survey<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, cluster) in &survey.absent() {
-        let (name, cluster) = (visible(name), visible(cluster));
-        findings.push(finding(
-            format!(
-                "broker group {name} of cluster {cluster} has no registered member: its messages \
-                 are unreachable"
-            ),
-            format!(
-                "start its members, which register once they have a leader; if it was retired or \
-                 renamed: mqadmin forgetBrokerGroup -g {name}"
-            ),
-        ));
+        findings.push(catalog::group_absent(name, cluster));
     }
     for (address, view) in survey.views() {
         for name in view.remembered.keys() {
             if !view.registered.contains(name)
                 && let Some(other) = survey.registered_at(name)
             {
-                findings.push(finding(
-                    format!(
-                        "broker group {} is registered at nameserver {other}, but not at {address}",
-                        visible(name)
-                    ),
-                    "check namesrvAddr of its members and their logs; after a restart of the \
-                     nameserver, wait a few seconds",
-                ));
+                findings.push(catalog::group_partly_registered(name, &other, &address));
             }
         }
     }

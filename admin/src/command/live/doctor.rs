@@ -1,6 +1,7 @@
 //! `doctor`: looks for what is wrong in a cluster, and says what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
@@ -10,7 +11,6 @@ use raftmq_proto::address::is_loopback;
 use raftmq_proto::body::{ClusterInfo, GroupMember, GroupMembers, KvTable, SecurityStatus};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use serde_json::json;
 
 use super::exposure::{self, Server};
 use super::lag::Sample;
@@ -19,7 +19,7 @@ use super::trouble::Troubles;
 use super::unchecked::Unchecked;
 use super::{Call, Command, Running, absent_groups};
 use crate::command::dedup::Windows;
-use crate::command::message_text::visible;
+use crate::command::findings::{Finding, catalog};
 use crate::command::regions::Absent;
 use crate::command::{archive, concurrently, links, lite, one_line, regions, scaling};
 use crate::known_groups::Survey;
@@ -37,79 +37,30 @@ const ENTRIES_BEHIND_MAX: u64 = 10_000;
 const CONSUMERS: &str = "consumers";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Keys of the runtime information in which a member describes a problem, and the remedies.
-const REPORTED: [(&str, &str); 15] = [
-    (
-        "otherLog",
-        "if a standby has the original log, stop the new members and take over with the standby",
-    ),
-    (
-        "retentionOverruled",
-        "correct the config file, or change the broker group's value with updateBrokerConfig",
-    ),
-    (
-        "quotaInert",
-        "turn on authenticationEnabled, or remove the quota with deleteQuota",
-    ),
-    (
-        "quotaRejects",
-        "raise the rate with updateQuota, or have its producers keep fewer sends in flight",
-    ),
-    (
-        "reserveTimeInert",
-        "updateTopic -a +reserve.time=HOURS enforces it, which deletes older messages; \
-         -a -reserve.time removes it",
-    ),
-    (
-        "reserveTimeTooLong",
-        "raise fileReservedTime, or lower the attribute with updateTopic",
-    ),
-    (
-        "dedupFull",
-        "at the limit, new messages to these topics are rejected: raise dedupMemoryMax with \
-         updateBrokerConfig, or shorten the window",
-    ),
-    (
-        "dedupTrimmed",
-        "keep messages for longer than the window: raise fileReservedTime, or enlarge the disks",
-    ),
-    (
-        "storeFull",
-        "free space, enlarge the disk, or shorten fileReservedTime; sends resume automatically",
-    ),
-    (
-        "retentionPinned",
-        "remove the cause named above, or enlarge the disks; the log is then trimmed automatically",
-    ),
-    (
-        "pendingFull",
-        "new ones are rejected: wait for deliveries, recall timers, end transactions, or enlarge \
-         the disks",
-    ),
-    (
-        "liteTopicsNearLimit",
-        "at the limit, new names are rejected: set lite.topic.expiration, or raise \
-         maxLmqConsumeQueueNum with enableLmqQuota",
-    ),
+/// Makes a finding from a broker group, a member's address, and that member's description.
+type Reported = fn(&dyn Display, &dyn Display, &dyn Display) -> Finding;
+
+/// Keys of the runtime information in which a member describes a problem.
+const REPORTED: [(&str, Reported); 15] = [
+    ("otherLog", catalog::other_log),
+    ("retentionOverruled", catalog::retention_overruled),
+    ("quotaInert", catalog::quota_inert),
+    ("quotaRejects", catalog::quota_rejects),
+    ("reserveTimeInert", catalog::reserve_time_inert),
+    ("reserveTimeTooLong", catalog::reserve_time_too_long),
+    ("dedupFull", catalog::dedup_full),
+    ("dedupTrimmed", catalog::dedup_trimmed),
+    ("storeFull", catalog::store_full),
+    ("retentionPinned", catalog::retention_pinned),
+    ("pendingFull", catalog::pending_full),
+    ("liteTopicsNearLimit", catalog::lite_topics_near_limit),
     (
         "liteSubscriptionsNearLimit",
-        "at the limit, new ones are rejected: have clients unsubscribe, or raise \
-         maxLiteSubscriptionCount",
+        catalog::lite_subscriptions_near_limit,
     ),
-    (
-        "liteOverflow",
-        "add consumers, or raise liteActiveMax; until then the group's lag is understated in \
-         metrics and lists",
-    ),
-    (
-        "liteFault",
-        "see the leader's log; the messages are stored, and are delivered once the cause is gone",
-    ),
+    ("liteOverflow", catalog::lite_overflow),
+    ("liteFault", catalog::lite_fault),
 ];
-
-/// The remedies for a group that clients can only find by its route. Servers cannot fix that.
-const WITHOUT_ENDPOINT: &str = "set leaderEndpoint to a load balancer over all members \
-    (haproxy.cfg) or to a virtual IP; or call setPollNameServerInterval(1000) in Java clients";
 
 pub(super) const COMMAND: Command = Command {
     name: "doctor",
@@ -122,20 +73,6 @@ pub(super) const COMMAND: Command = Command {
     )],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
-
-/// Something wrong, and its remedy.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Finding {
-    pub(crate) what: String,
-    pub(crate) remedy: String,
-}
-
-pub(crate) fn finding(what: impl Into<String>, remedy: impl Into<String>) -> Finding {
-    Finding {
-        what: what.into(),
-        remedy: remedy.into(),
-    }
-}
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let info = call.admin.cluster_info().await?;
@@ -212,11 +149,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(of_archives);
     findings.extend(bindings);
     if info.broker_addr_table.is_empty() {
-        findings.push(finding(
-            "no broker is registered at the nameserver",
-            "start the brokers with this nameserver in namesrvAddr; if they run, their logs show \
-             where they register",
-        ));
+        findings.push(catalog::no_broker());
     }
     let mut without_endpoint = Vec::new();
     for ((name, group), members) in info.broker_addr_table.iter().zip(&groups) {
@@ -235,14 +168,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(not_checked(&locked_out));
     let mut exposure = exposure::assess(&servers, now_ms());
     if !without_account.is_empty() {
-        exposure.advice.push(finding(
-            format!(
-                "the security of nameserver {} was not checked: it has its own accounts, and does \
-                 not accept this user",
-                without_account.join(", ")
-            ),
-            "to check it too, run doctor with an account of its namesrvAclFile",
-        ));
+        exposure
+            .advice
+            .push(catalog::nameserver_unchecked(&without_account.join(", ")));
     }
     findings.extend(exposure.problems);
     let (differing, spread) = windows.findings();
@@ -261,9 +189,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let absent_names = Vec::from_iter(survey.absent().keys().map(ToString::to_string));
     let report = facts.map(|facts| Report::of(facts, &absent_names));
     let as_json = || {
-        let findings = findings.iter();
-        let findings = findings.map(|found| json!({"problem": found.what, "remedy": found.remedy}));
-        let problems = findings.collect();
+        let problems = findings.iter().map(Finding::json).collect();
         match &report {
             Some(report) => report.json(&problems),
             None => problems,
@@ -271,11 +197,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     };
     if !call.json(as_json)? {
         for found in &findings {
-            writeln!(
-                call.out,
-                "problem: {}\n     do: {}",
-                found.what, found.remedy
-            )?;
+            writeln!(call.out, "{}", found.text("problem"))?;
         }
         if findings.is_empty() {
             let groups = info.broker_addr_table.len();
@@ -283,21 +205,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
         // Advice is not a problem: it changes neither the exit code nor the JSON.
         if !without_endpoint.is_empty() {
-            writeln!(
-                call.out,
-                " advice: if the leader's host of {} is lost, clients fail for up to 30 s, until \
-                 they poll their route\n     do: {WITHOUT_ENDPOINT}",
-                without_endpoint.join(", ")
-            )?;
+            let found = catalog::no_leader_endpoint(&without_endpoint.join(", "));
+            writeln!(call.out, "{}", found.text("advice"))?;
         }
         let advice = spread.iter().chain(&link_advice).chain(&region_advice);
         let advice = advice.chain(&archive_advice).chain(&gap_advice);
         for found in advice.chain(&scaling_advice).chain(&exposure.advice) {
-            writeln!(
-                call.out,
-                " advice: {}\n     do: {}",
-                found.what, found.remedy
-            )?;
+            writeln!(call.out, "{}", found.text("advice"))?;
         }
         if let Some(report) = &report {
             report.write(call.out)?;
@@ -313,8 +227,14 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
 }
 
-/// By address, why a server did not let this tool in.
-type LockedOut = BTreeMap<String, Finding>;
+/// Why a server did not let this tool in.
+struct Obstacle {
+    cause: String,
+    remedy: String,
+}
+
+/// The obstacles by the servers' addresses.
+type LockedOut = BTreeMap<String, Obstacle>;
 
 /// Asks every server how it is protected. One that is down has another finding, and one of an older
 /// version has nothing to report. The last part of the result lists the nameservers that do not
@@ -362,16 +282,20 @@ async fn security_status(
                 });
                 continue;
             }
-            Ok(Err(error)) => Some(finding(
-                format!("unreadable security status: {error}"),
-                "use the mqadmin of the server's version",
-            )),
+            Ok(Err(error)) => Some(Obstacle {
+                cause: format!("unreadable security status: {error}"),
+                remedy: "use the mqadmin of the server's version".to_owned(),
+            }),
             Err(error) if group.is_none() && is_broker_user && error.is_access_denied() => {
                 without_account.push(address);
                 continue;
             }
-            Err(error) => security::remedy(&error, admin.instance().security())
-                .map(|remedy| finding(error.to_string(), remedy)),
+            Err(error) => {
+                security::remedy(&error, admin.instance().security()).map(|remedy| Obstacle {
+                    cause: error.to_string(),
+                    remedy,
+                })
+            }
         };
         locked_out.extend(failure.map(|failure| (address, failure)));
     }
@@ -381,17 +305,14 @@ async fn security_status(
 /// One finding for each remedy, with the cause at its first server.
 fn not_checked(locked_out: &LockedOut) -> Vec<Finding> {
     let mut by_remedy = BTreeMap::<&str, (&str, Vec<&str>)>::new();
-    for (address, Finding { what, remedy }) in locked_out {
+    for (address, Obstacle { cause, remedy }) in locked_out {
         let (_, addresses) = by_remedy
             .entry(remedy)
-            .or_insert_with(|| (what, Vec::new()));
+            .or_insert_with(|| (cause, Vec::new()));
         addresses.push(address);
     }
     let merged = by_remedy.into_iter().map(|(remedy, (cause, addresses))| {
-        finding(
-            format!("cannot check {}: {}", addresses.join(", "), visible(cause)),
-            remedy,
-        )
+        catalog::locked_out(&addresses.join(", "), &cause, &remedy)
     });
     merged.collect()
 }
@@ -405,13 +326,8 @@ async fn nameservers(admin: &Admin) -> Vec<(&String, Finding)> {
     let (outcomes, mut findings) = (join_all(requests).await, Vec::new());
     for (address, outcome) in addresses.iter().zip(outcomes) {
         if let Some(error) = outcome.err().filter(|it| !it.is_access_denied()) {
-            let what = format!(
-                "nameserver {address} does not respond: {}",
-                one_line(&error.into())
-            );
-            let remedy = "start it, or remove it from namesrvAddr and NAMESRV_ADDR: clients that try it \
-                 wait for a timeout";
-            findings.push((address, finding(what, remedy)));
+            let cause = one_line(&error.into());
+            findings.push((address, catalog::nameserver_silent(address, &cause)));
         }
     }
     findings
@@ -454,10 +370,7 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
     let mut findings = Vec::new();
     let members = responses.iter().find_map(|it| it.status.as_ref());
     let Some(members) = members else {
-        findings.push(finding(
-            format!("no member of broker group {name} responds"),
-            "start its members; their logs show why they exited",
-        ));
+        findings.push(catalog::group_silent(&name));
         return findings;
     };
     let mut troubles = Troubles::default();
@@ -495,40 +408,31 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
         };
         let disk = text("commitLogDiskRatio").parse::<f64>().unwrap_or(0.0);
         if disk > DISK_HIGH {
-            findings.push(finding(
-                format!(
-                    "the disk of {name} at {address} is {:.0} % full",
-                    disk * 100.0
-                ),
-                "free space, enlarge the disk, or lower fileReservedTime",
+            findings.push(catalog::disk_high(
+                &name,
+                &address,
+                &format_args!("{:.0}", disk * 100.0),
             ));
         }
-        for (key, remedy) in REPORTED {
+        for (key, reported) in REPORTED {
             // Above `DISK_HIGH` the full disk already has its finding.
             if !text(key).is_empty() && (key != "storeFull" || disk <= DISK_HIGH) {
-                findings.push(finding(
-                    format!("{name} at {address}: {}", text(key)),
-                    remedy,
-                ));
+                findings.push(reported(&name, &address, &text(key)));
             }
         }
         let version = text("brokerVersionDesc").to_owned();
         versions.entry(version).or_default().insert(address);
     }
     findings.splice(..0, of_members(name, members, &troubles, absent));
-    findings.extend(differing.into_iter().map(|(key, values)| {
-        finding(
-            format!("the members of {name} differ in {key}: {values}"),
-            format!(
-                "mqadmin updateBrokerConfig -c CLUSTER -k {key} -v VALUE, or if it cannot change \
-                 at run time, set it in every member's config file and restart them one by one"
-            ),
-        )
-    }));
+    findings.extend(
+        differing
+            .into_iter()
+            .map(|(key, values)| catalog::settings_differ(&name, &key, &values)),
+    );
     if versions.len() > 1 {
-        findings.push(finding(
-            format!("the members of {name} run different versions: {versions:?}"),
-            "finish the upgrade: features of the new version wait for the last member",
+        findings.push(catalog::versions_differ(
+            &name,
+            &format_args!("{versions:?}"),
         ));
     }
     findings
@@ -548,71 +452,39 @@ fn of_members(
         .filter(|member| member.role != "learner");
     let voters = voters.count();
     if !group.members.iter().any(|member| member.role == "leader") {
-        findings.push(finding(
-            format!("broker group {name} has no leader, so it rejects sends"),
-            format!(
-                "start its members until a majority of the {voters} voters run and can reach each \
-                 other's Raft ports"
-            ),
-        ));
+        findings.push(catalog::no_leader(&name, &voters));
     }
     if voters < 3 {
-        findings.push(finding(
-            format!(
-                "broker group {name} has {voters} voter(s), so it cannot tolerate the failure of \
-                 one"
-            ),
-            "start another with raftJoin=true, then mqadmin addMember and promoteMember",
-        ));
+        findings.push(catalog::too_few_voters(&name, &voters));
     }
-    let place = |member: &GroupMember| format!("n{} of {name} ({})", member.id, member.address);
     let (local, others): (Vec<_>, Vec<_>) = group.members.iter().partition(|member| {
         let host = member.address.rsplit_once(':').map(|(host, _port)| host);
         host.is_some_and(is_loopback)
     });
     if !others.is_empty() {
-        findings.extend(local.into_iter().map(|member| {
-            finding(
-                format!(
-                    "member {} has a loopback address, unlike others: members on other hosts \
-                     cannot reach it",
-                    place(member)
-                ),
-                format!(
-                    "set an address that other hosts can reach: mqadmin updateMember -g {name} -i \
-                     n{} -a HOST:PORT",
-                    member.id
-                ),
-            )
-        }));
+        findings.extend(
+            local
+                .into_iter()
+                .map(|member| catalog::member_loopback(&member.id, &name, &member.address)),
+        );
     }
     // One that is absent after a takeover has its own finding, which warns against replacing it.
     let is_expected = |member: &&GroupMember| !absent.contains(&(name.to_owned(), member.id));
     for member in group.members.iter().filter(is_expected) {
+        let (id, address) = (&member.id, &member.address);
         // A member whose Raft thread is blocked does not respond to the others, although it runs.
         if let Some(trouble) = troubles.of(name, member, group.told_by) {
             findings.push(trouble);
         } else if !member.answers {
-            findings.push(finding(
-                format!("member {} does not respond", place(member)),
-                match member.role.as_str() {
-                    "learner" => "start it; if its host is permanently lost: mqadmin removeMember",
-                    _ => "start it; if its host is permanently lost: mqadmin replaceMember",
-                },
-            ));
+            let command = match member.role.as_str() {
+                "learner" => "removeMember",
+                _ => "replaceMember",
+            };
+            findings.push(catalog::member_silent(id, &name, address, &command));
         } else if member.recovering {
-            findings.push(finding(
-                format!(
-                    "member {} is catching up and does not vote yet",
-                    place(member)
-                ),
-                "wait; mqadmin memberStatus shows its progress",
-            ));
+            findings.push(catalog::member_recovering(id, &name, address));
         } else if let Some(behind) = member.lag_entries.filter(|lag| *lag > ENTRIES_BEHIND_MAX) {
-            findings.push(finding(
-                format!("member {} is {behind} entries behind", place(member)),
-                "check whether its disk or network is slower than those of the others",
-            ));
+            findings.push(catalog::member_behind(id, &name, address, &behind));
         }
     }
     findings
@@ -634,12 +506,10 @@ async fn consumers(admin: &Admin, gaps: &Unchecked) -> Vec<Finding> {
     let offline = concurrently(queries).await;
     for (lag, is_offline) in lags.iter().zip(offline) {
         if is_offline {
-            findings.push(finding(
-                format!(
-                    "{} messages of {} wait for consumer group {}, which has no connected consumer",
-                    lag.waiting, lag.topic, lag.group
-                ),
-                "start its consumers, or if it is no longer needed: mqadmin deleteSubGroup",
+            findings.push(catalog::consumers_offline(
+                &lag.waiting,
+                &lag.topic,
+                &lag.group,
             ));
         }
     }

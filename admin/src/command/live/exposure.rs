@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_proto::body::SecurityStatus;
 
-use super::doctor::{Finding, finding};
-use crate::command::message_text::visible;
+use crate::command::findings::{Finding, catalog};
 
 const DAY_MS: i64 = 86_400_000;
 const EXPIRY_NOTICE_DAYS: i64 = 30;
@@ -32,11 +31,7 @@ pub(super) fn assess(servers: &[Server], now_ms: i64) -> Exposure {
         exposure.problems.extend(differences(servers));
         exposure.advice = merged(servers, advice);
     } else if !servers.is_empty() {
-        exposure.advice.push(finding(
-            "there is no access control: anyone who reaches a port can read, change and delete \
-             everything",
-            "keep the ports behind a firewall, or start with mqadmin initSecurity",
-        ));
+        exposure.advice.push(catalog::no_security());
     }
     exposure
 }
@@ -58,10 +53,9 @@ fn merged(servers: &[Server], of: impl Fn(&Server) -> Vec<Finding>) -> Vec<Findi
             all.entry((kind, found)).or_default().push(&server.address);
         }
     }
-    let with_addresses = all.into_iter().map(|((kind, found), addresses)| {
-        let what = format!("{kind} {}: {}", addresses.join(", "), visible(&found.what));
-        finding(what, found.remedy)
-    });
+    let with_addresses = all
+        .into_iter()
+        .map(|((kind, found), addresses)| found.at(&format!("{kind} {}", addresses.join(", "))));
     with_addresses.collect()
 }
 
@@ -69,46 +63,24 @@ fn problems(server: &Server, now_ms: i64) -> Vec<Finding> {
     let (status, is_broker) = (&server.status, server.group.is_some());
     let mut found = Vec::new();
     match status.access.as_str() {
-        "off" if is_broker => found.push(finding(
-            "no access control, so anyone can read, send and delete",
-            "set authenticationEnabled=true and authorizationEnabled=true, or aclEnable=true",
-        )),
-        "off" => found.push(finding(
-            "no access control, so anyone can register a broker or delete routes",
-            "set namesrvAclFile, and innerClientAuthenticationCredentials on the brokers",
-        )),
-        "audit" => found.push(finding(
-            format!(
-                "audit mode allows every request; {} would have been rejected since the start",
-                status.would_reject
-            ),
-            "fix the clients that its log names, then remove accessAuditOnly and restart",
-        )),
+        "off" if is_broker => found.push(catalog::broker_open()),
+        "off" => found.push(catalog::nameserver_open()),
+        "audit" => found.push(catalog::audit_only(&status.would_reject)),
         _ => {}
     }
     if is_broker && status.raft_tls_mode != "enforcing" {
-        found.push(finding(
-            format!(
-                "the Raft port does not require TLS (raftTlsMode={}), so anyone who reaches it \
-                 bypasses access control",
-                status.raft_tls_mode
-            ),
-            "set raftTlsMode to permissive, preferred, then enforcing, with a rolling restart each",
-        ));
+        found.push(catalog::raft_port_open(&status.raft_tls_mode));
     }
     for certificate in &status.certificates {
         let left = certificate.not_after_ms.saturating_sub(now_ms);
-        let when = match left / DAY_MS {
-            _ if left < 0 => "has expired".to_owned(),
-            days @ ..EXPIRY_NOTICE_DAYS => format!("expires within {} day(s)", days + 1),
-            _ => continue,
-        };
         let (subject, setting) = (&certificate.subject, &certificate.setting);
-        found.push(finding(
-            format!("the certificate '{subject}' in {setting} {when}"),
-            "replace the file, which needs no restart; mqadmin initSecurity --renew reissues its \
-             host certificates",
-        ));
+        found.push(match left / DAY_MS {
+            _ if left < 0 => catalog::certificate_expired(subject, setting),
+            days @ ..EXPIRY_NOTICE_DAYS => {
+                catalog::certificate_expiring(subject, setting, &(days + 1))
+            }
+            _ => continue,
+        });
     }
     // Servers warn of the Raft port and of expiry too, in lines that start with the setting.
     let is_new = |warning: &&String| {
@@ -117,13 +89,12 @@ fn problems(server: &Server, now_ms: i64) -> Vec<Finding> {
             && !settings
                 .any(|setting| warning.starts_with(&format!("{setting}: the certificate '")))
     };
-    let remedy = "change that setting or file";
     found.extend(
         status
             .warnings
             .iter()
             .filter(is_new)
-            .map(|it| finding(it, remedy)),
+            .map(|it| catalog::security_warning(it)),
     );
     found
 }
@@ -133,21 +104,12 @@ fn advice(server: &Server) -> Vec<Finding> {
     let status = &server.status;
     let mut found = Vec::new();
     if status.plain_connections > 0 {
-        found.push(finding(
-            format!("{} connection(s) without TLS", status.plain_connections),
-            "move these clients to TLS, then set tls.server.mode=enforcing",
-        ));
+        found.push(catalog::plain_connections(&status.plain_connections));
     } else if status.tls_mode != "enforcing" {
-        found.push(finding(
-            "connections without TLS are accepted, and there is none now",
-            "set tls.server.mode=enforcing",
-        ));
+        found.push(catalog::tls_optional());
     }
     if status.access == "authenticate" {
-        found.push(finding(
-            "every authenticated user has all permissions",
-            "create policies with mqadmin createAcl, then set authorizationEnabled=true",
-        ));
+        found.push(catalog::no_authorization());
     }
     found
 }
@@ -173,12 +135,10 @@ fn differences(servers: &[Server]) -> Vec<Finding> {
             let values = members
                 .iter()
                 .map(|it| (it.address.as_str(), field(&it.status)));
-            found.extend(listed_if_different(values.collect()).map(|values| {
-                finding(
-                    format!("the members of {group} differ in {what}: {values}"),
-                    "give all members the same settings and files: clients can use any of them",
-                )
-            }));
+            found.extend(
+                listed_if_different(values.collect())
+                    .map(|values| catalog::security_differs(group, &what, &values)),
+            );
         }
         // The first member is the leader, if there is one. Followers may lag.
         if let Some(first) = members.first().filter(|it| it.status.access != "off") {
@@ -187,12 +147,9 @@ fn differences(servers: &[Server]) -> Vec<Finding> {
         }
     }
     for (cluster, digests) in clusters {
-        found.extend(listed_if_different(digests).map(|values| {
-            finding(
-                format!("the broker groups of {cluster} differ in users and policies: {values}"),
-                "mqadmin syncMetadata -f BROKERNAME copies them, and with --dry-run compares them",
-            )
-        }));
+        found.extend(
+            listed_if_different(digests).map(|values| catalog::users_differ(&cluster, &values)),
+        );
     }
     found
 }

@@ -1,7 +1,7 @@
 //! Commands that watch a cluster: its statistics, live views of them, and what is wrong.
 
 mod absent_groups;
-pub(super) mod doctor;
+mod doctor;
 mod exposure;
 mod lag;
 mod production;

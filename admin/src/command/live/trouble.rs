@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_proto::body::GroupMember;
 
-use super::doctor::{Finding, finding};
-use crate::command::message_text::visible;
+use crate::command::findings::{Finding, catalog};
 
 /// What the runtime information of a group's members says.
 #[derive(Default)]
@@ -31,40 +30,20 @@ impl Troubles {
     pub(super) fn of(&self, group: &str, member: &GroupMember, told_by: u64) -> Option<Finding> {
         let (id, address) = (member.id, &member.address);
         if let Some((cause, text)) = self.reports.get(&id).and_then(|it| it.split_once(": ")) {
-            let what = format!("member n{id} of {group}: {}", visible(text));
-            return Some(finding(what, remedy(cause)?));
+            let finding = match cause {
+                "blocked" | "disk" => catalog::member_disk_hangs,
+                "sends" => catalog::member_sends_fail,
+                "commit" => catalog::member_cannot_commit,
+                "replication" => catalog::member_not_replicating,
+                // The member status reports this, also for members of earlier versions.
+                "recovering" => return None,
+                _ => catalog::member_impaired,
+            };
+            return Some(finding(&id, &group, &text));
         }
-        (!member.answers && self.running.contains(&id)).then(|| {
-            finding(
-                format!("member n{id} of {group} runs, but n{told_by} does not reach it"),
-                format!("check n{told_by}, and the firewall between it and {address}"),
-            )
-        })
+        (!member.answers && self.running.contains(&id))
+            .then(|| catalog::member_unreached(&id, &group, &told_by, address))
     }
-}
-
-fn remedy(cause: &str) -> Option<&'static str> {
-    Some(match cause {
-        "blocked" | "disk" => {
-            "check its disk and file system; it resumes when they do. Otherwise stop it, and \
-             mqadmin replaceMember"
-        }
-        "sends" => {
-            "check its disk, and its link to the leader's Raft port with full-size packets \
-             (firewall, MTU); it recovers automatically"
-        }
-        "commit" => {
-            "no other member can take over: check the followers' disks, and the links to them \
-             with full-size packets (firewall, MTU)"
-        }
-        "replication" => {
-            "check its disk, and the leader's link to its Raft port with full-size packets \
-             (firewall, MTU); until then the group tolerates one failure less"
-        }
-        // The member status reports this, also for members of earlier versions.
-        "recovering" => return None,
-        _ => "see its log",
-    })
 }
 
 #[cfg(test)]

@@ -7,8 +7,7 @@ use std::time::Duration;
 use raftmq_client::Error;
 use raftmq_proto::code::response;
 
-use super::doctor::{Finding, finding};
-use crate::command::message_text::visible;
+use crate::command::findings::{Finding, catalog};
 use crate::command::one_line;
 
 /// For each subject, the first reason why it was not checked.
@@ -48,12 +47,9 @@ impl Unchecked {
     /// One finding for all of them, because they usually have one cause.
     pub(super) fn finding(&self) -> Option<Finding> {
         let causes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let cause = visible(causes.values().next()?);
+        let cause = causes.values().next()?;
         let subjects = Vec::from_iter(causes.keys().copied()).join(", ");
-        Some(finding(
-            format!("these checks have no result: {subjects}; the first cause: {cause}"),
-            "remove that cause, and run doctor again",
-        ))
+        Some(catalog::checks_incomplete(&subjects, cause))
     }
 }
 

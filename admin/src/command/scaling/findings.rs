@@ -13,8 +13,7 @@ use raftmq_scaling::{Query, Status, layout};
 
 use super::cluster::Group;
 use super::status::{resizes, survey};
-use super::visible;
-use crate::command::live::doctor::{Finding, finding};
+use crate::command::findings::{Finding, catalog};
 use crate::command::live::unchecked::Unchecked;
 
 /// A stage before the draining takes well under a second.
@@ -59,37 +58,23 @@ pub(crate) async fn findings(
 }
 
 fn of_status(status: &Status, problems: &mut Vec<Finding>, advice: &mut Vec<Finding>) {
-    let name = visible(&status.broker_name);
-    advice.extend(status.retirement.map(|_| {
-        finding(
-            format!("broker group {name} is retiring"),
-            "repeat retireBrokerGroup until it succeeds, or add --cancel",
-        )
-    }));
+    let name = &status.broker_name;
+    advice.extend(status.retirement.map(|_| catalog::group_retiring(name)));
     for it in &status.unread {
-        problems.push(finding(
-            visible(&format!(
-                "{} message(s) of topic {} in {name} have expired before consumer group {} \
-                 consumed them, some within the last 24 h",
-                it.expired, it.topic, it.group
-            )),
-            "speed up its consumers, raise its quota, or lengthen the retention; if the consumer \
-             group is unused, delete it",
+        problems.push(catalog::expired_unread(
+            &it.expired,
+            &it.topic,
+            name,
+            &it.group,
         ));
     }
     for (topic, report) in resizes(status) {
         let is_early = report.state.stage < Stage::Draining;
         if (is_early || report.error.is_some()) && status.now_ms - report.state.since_ms > STUCK_MS
         {
-            problems.push(finding(
-                format!("the resize of topic {topic} is stuck in {name}"),
-                "scalingStatus shows why; repeat resizeTopic, or if a broker group is lost, add --force",
-            ));
+            problems.push(catalog::resize_stuck(&topic, name));
         } else {
-            advice.push(finding(
-                format!("topic {topic} is being resized in {name}"),
-                "scalingStatus shows what it waits for",
-            ));
+            advice.push(catalog::resize_running(&topic, name));
         }
     }
 }
@@ -133,10 +118,7 @@ fn of_cluster(
         .iter()
         .filter(|(_, (numbers, is_resizing))| numbers.len() > 1 && !is_resizing)
     {
-        problems.push(finding(
-            format!("the broker groups disagree on the queues of the ordered topic {topic}"),
-            "its keys may be reordered or rejected: run resizeTopic",
-        ));
+        problems.push(catalog::layouts_differ(topic));
     }
     let (others, mut reported) = (Vec::from_iter(all.values()), BTreeSet::new());
     for (from, source) in &all {
@@ -152,15 +134,7 @@ fn of_cluster(
                 if !items.is_empty() {
                     let (count, first) =
                         (items.len(), items[..items.len().min(LISTED_MAX)].join(", "));
-                    list.push(finding(
-                        visible(&format!(
-                            "broker group {name} differs from {from} in {count} item(s): {first}"
-                        )),
-                        visible(&format!(
-                            "check mqadmin syncMetadata -f {from} --dry-run, and run it from the \
-                             group with the correct settings"
-                        )),
-                    ));
+                    list.push(catalog::metadata_differs(name, from, &count, &first));
                 }
                 found.extend(items);
             }

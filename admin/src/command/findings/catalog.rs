@@ -1,0 +1,339 @@
+//! Every finding of `doctor`: its identifier, its values, the problem and the remedy.
+//!
+//! Identifiers and the names of values are in `--json`, so they never change. The texts may.
+
+use raftmq_proto::dedup::WINDOW;
+use raftmq_proto::lite::BIND_TOPIC;
+
+findings! {
+    // Servers and members
+    no_broker():
+        "no broker is registered at the nameserver",
+        "start the brokers with this nameserver in namesrvAddr; if they run, their logs show \
+         where they register";
+    nameserver_silent(address, cause):
+        "nameserver {address} does not respond: {cause}",
+        "start it, or remove it from namesrvAddr and NAMESRV_ADDR: clients that try it wait for a \
+         timeout";
+    group_absent(group, cluster):
+        "broker group {group} of cluster {cluster} has no registered member: its messages are \
+         unreachable",
+        "start its members, which register once they have a leader; if it was retired or renamed: \
+         mqadmin forgetBrokerGroup -g {group}";
+    group_partly_registered(group, known_at, unknown_at):
+        "broker group {group} is registered at nameserver {known_at}, but not at {unknown_at}",
+        "check namesrvAddr of its members and their logs; after a restart of the nameserver, wait \
+         a few seconds";
+    group_silent(group):
+        "no member of broker group {group} responds",
+        "start its members; their logs show why they exited";
+    no_leader(group, voters):
+        "broker group {group} has no leader, so it rejects sends",
+        "start its members until a majority of the {voters} voters run and can reach each other's \
+         Raft ports";
+    too_few_voters(group, voters):
+        "broker group {group} has {voters} voter(s), so it cannot tolerate the failure of one",
+        "start another with raftJoin=true, then mqadmin addMember and promoteMember";
+    no_leader_endpoint(groups):
+        "if the leader's host of {groups} is lost, clients fail for up to 30 s, until they poll \
+         their route",
+        "set leaderEndpoint to a load balancer over all members (haproxy.cfg) or to a virtual IP; \
+         or call setPollNameServerInterval(1000) in Java clients";
+    member_loopback(member, group, address):
+        "member n{member} of {group} ({address}) has a loopback address, unlike others: members \
+         on other hosts cannot reach it",
+        "set an address that other hosts can reach: mqadmin updateMember -g {group} -i n{member} \
+         -a HOST:PORT";
+    member_silent(member, group, address, command):
+        "member n{member} of {group} ({address}) does not respond",
+        "start it; if its host is permanently lost: mqadmin {command}";
+    member_unreached(member, group, observer, address):
+        "member n{member} of {group} runs, but n{observer} does not reach it",
+        "check n{observer}, and the firewall between it and {address}";
+    member_recovering(member, group, address):
+        "member n{member} of {group} ({address}) is catching up and does not vote yet",
+        "wait; mqadmin memberStatus shows its progress";
+    member_behind(member, group, address, entries):
+        "member n{member} of {group} ({address}) is {entries} entries behind",
+        "check whether its disk or network is slower than those of the others";
+    member_disk_hangs(member, group, report):
+        "member n{member} of {group}: {report}",
+        "check its disk and file system; it resumes when they do. Otherwise stop it, and mqadmin \
+         replaceMember";
+    member_sends_fail(member, group, report):
+        "member n{member} of {group}: {report}",
+        "check its disk, and its link to the leader's Raft port with full-size packets (firewall, \
+         MTU); it recovers automatically";
+    member_cannot_commit(member, group, report):
+        "member n{member} of {group}: {report}",
+        "no other member can take over: check the followers' disks, and the links to them with \
+         full-size packets (firewall, MTU)";
+    member_not_replicating(member, group, report):
+        "member n{member} of {group}: {report}",
+        "check its disk, and the leader's link to its Raft port with full-size packets (firewall, \
+         MTU); until then the group tolerates one failure less";
+    member_impaired(member, group, report):
+        "member n{member} of {group}: {report}",
+        "see its log";
+    settings_differ(group, key, values):
+        "the members of {group} differ in {key}: {values}",
+        "mqadmin updateBrokerConfig -c CLUSTER -k {key} -v VALUE, or if it cannot change at run \
+         time, set it in every member's config file and restart them one by one";
+    versions_differ(group, versions):
+        "the members of {group} run different versions: {versions}",
+        "finish the upgrade: features of the new version wait for the last member";
+    checks_incomplete(checks, cause):
+        "these checks have no result: {checks}; the first cause: {cause}",
+        "remove that cause, and run doctor again";
+
+    // Storage and retention
+    disk_high(group, address, percent):
+        "the disk of {group} at {address} is {percent} % full",
+        "free space, enlarge the disk, or lower fileReservedTime";
+    store_full(group, address, report):
+        "{group} at {address}: {report}",
+        "free space, enlarge the disk, or shorten fileReservedTime; sends resume automatically";
+    retention_pinned(group, address, report):
+        "{group} at {address}: {report}",
+        "remove the cause named above, or enlarge the disks; the log is then trimmed \
+         automatically";
+    retention_overruled(group, address, report):
+        "{group} at {address}: {report}",
+        "correct the config file, or change the broker group's value with updateBrokerConfig";
+    reserve_time_inert(group, address, report):
+        "{group} at {address}: {report}",
+        "updateTopic -a +reserve.time=HOURS enforces it, which deletes older messages; -a \
+         -reserve.time removes it";
+    reserve_time_too_long(group, address, report):
+        "{group} at {address}: {report}",
+        "raise fileReservedTime, or lower the attribute with updateTopic";
+    pending_full(group, address, report):
+        "{group} at {address}: {report}",
+        "new ones are rejected: wait for deliveries, recall timers, end transactions, or enlarge \
+         the disks";
+    expired_unread(count, topic, group, consumer_group):
+        "{count} message(s) of topic {topic} in {group} have expired before consumer group \
+         {consumer_group} consumed them, some within the last 24 h",
+        "speed up its consumers, raise its quota, or lengthen the retention; if the consumer \
+         group is unused, delete it";
+    consumers_offline(count, topic, consumer_group):
+        "{count} messages of {topic} wait for consumer group {consumer_group}, which has no \
+         connected consumer",
+        "start its consumers, or if it is no longer needed: mqadmin deleteSubGroup";
+
+    // Security
+    no_security():
+        "there is no access control: anyone who reaches a port can read, change and delete \
+         everything",
+        "keep the ports behind a firewall, or start with mqadmin initSecurity";
+    broker_open():
+        "no access control, so anyone can read, send and delete",
+        "set authenticationEnabled=true and authorizationEnabled=true, or aclEnable=true";
+    nameserver_open():
+        "no access control, so anyone can register a broker or delete routes",
+        "set namesrvAclFile, and innerClientAuthenticationCredentials on the brokers";
+    audit_only(count):
+        "audit mode allows every request; {count} would have been rejected since the start",
+        "fix the clients that its log names, then remove accessAuditOnly and restart";
+    raft_port_open(mode):
+        "the Raft port does not require TLS (raftTlsMode={mode}), so anyone who reaches it \
+         bypasses access control",
+        "set raftTlsMode to permissive, preferred, then enforcing, with a rolling restart each";
+    certificate_expired(subject, setting):
+        "the certificate '{subject}' in {setting} has expired",
+        "replace the file, which needs no restart; mqadmin initSecurity --renew reissues its host \
+         certificates";
+    certificate_expiring(subject, setting, days):
+        "the certificate '{subject}' in {setting} expires within {days} day(s)",
+        "replace the file, which needs no restart; mqadmin initSecurity --renew reissues its host \
+         certificates";
+    security_warning(warning):
+        "{warning}",
+        "change that setting or file";
+    security_differs(group, setting, values):
+        "the members of {group} differ in {setting}: {values}",
+        "give all members the same settings and files: clients can use any of them";
+    users_differ(cluster, values):
+        "the broker groups of {cluster} differ in users and policies: {values}",
+        "mqadmin syncMetadata -f BROKERNAME copies them, and with --dry-run compares them";
+    locked_out(addresses, cause, remedy):
+        "cannot check {addresses}: {cause}",
+        "{remedy}";
+    plain_connections(count):
+        "{count} connection(s) without TLS",
+        "move these clients to TLS, then set tls.server.mode=enforcing";
+    tls_optional():
+        "connections without TLS are accepted, and there is none now",
+        "set tls.server.mode=enforcing";
+    no_authorization():
+        "every authenticated user has all permissions",
+        "create policies with mqadmin createAcl, then set authorizationEnabled=true";
+    nameserver_unchecked(addresses):
+        "the security of nameserver {addresses} was not checked: it has its own accounts, and \
+         does not accept this user",
+        "to check it too, run doctor with an account of its namesrvAclFile";
+
+    // Quotas
+    quota_inert(group, address, report):
+        "{group} at {address}: {report}",
+        "turn on authenticationEnabled, or remove the quota with deleteQuota";
+    quota_rejects(group, address, report):
+        "{group} at {address}: {report}",
+        "raise the rate with updateQuota, or have its producers keep fewer sends in flight";
+
+    // Deduplication
+    dedup_full(group, address, report):
+        "{group} at {address}: {report}",
+        "at the limit, new messages to these topics are rejected: raise dedupMemoryMax with \
+         updateBrokerConfig, or shorten the window";
+    dedup_trimmed(group, address, report):
+        "{group} at {address}: {report}",
+        "keep messages for longer than the window: raise fileReservedTime, or enlarge the disks";
+    dedup_windows_differ(topic, windows, longest):
+        "the broker groups of topic {topic} differ in {WINDOW}: {windows}",
+        "mqadmin updateTopic -c CLUSTER -t {topic} -r QUEUES -w QUEUES -a +{WINDOW}={longest}";
+    dedup_spread(topic, groups):
+        "topic {topic} has {WINDOW} in {groups} broker groups; a remoting producer retries in \
+         another group, which stores the duplicate",
+        "keep the topic in one broker group, send to a fixed queue, or use a gRPC client";
+
+    // Lite topics
+    lite_topics_near_limit(group, address, report):
+        "{group} at {address}: {report}",
+        "at the limit, new names are rejected: set lite.topic.expiration, or raise \
+         maxLmqConsumeQueueNum with enableLmqQuota";
+    lite_subscriptions_near_limit(group, address, report):
+        "{group} at {address}: {report}",
+        "at the limit, new ones are rejected: have clients unsubscribe, or raise \
+         maxLiteSubscriptionCount";
+    lite_overflow(group, address, report):
+        "{group} at {address}: {report}",
+        "add consumers, or raise liteActiveMax; until then the group's lag is understated in \
+         metrics and lists";
+    lite_fault(group, address, report):
+        "{group} at {address}: {report}",
+        "see the leader's log; the messages are stored, and are delivered once the cause is gone";
+    lite_parent_missing(consumer_group, topic):
+        "consumer group {consumer_group} is bound to topic {topic}, which has no route",
+        "create the parent with updateTopic -a +message.type=LITE, or correct {BIND_TOPIC} with \
+         updateSubGroup";
+    lite_parent_not_lite(consumer_group, topic):
+        "consumer group {consumer_group} is bound to topic {topic}, whose message type is not \
+         LITE",
+        "create the parent with updateTopic -a +message.type=LITE, or correct {BIND_TOPIC} with \
+         updateSubGroup";
+
+    // Archive and backup
+    archive_unchecked(group):
+        "the archive's uploads of {group} were not checked: no leader has responded",
+        "run mqadmin archiveStatus once the broker group has a leader";
+    archive_upload_fails(group, cause):
+        "the leader of {group} fails to write to the archive: {cause}",
+        "check the bucket, and the member's archive keys; until then the log is not trimmed, and \
+         a full disk rejects sends";
+    archive_behind(group, seconds):
+        "a segment of {group} has waited {seconds} s for the archive",
+        "raise archiveRateMax, or check the bandwidth to the bucket; the log is not trimmed \
+         meanwhile";
+    archive_bad_objects(group, count, first):
+        "{group} cannot read {count} archived object(s): {first}",
+        "restore the objects from a copy or an earlier version; or skip their messages with \
+         resetOffsetByTime or purgeTopic -e";
+    archive_many_queues(group, queues, limit):
+        "{group} archives {queues} queues, so its state grows quickly",
+        "archive at most {limit} queues per broker group: choose topics with reserve.time";
+    archive_feature_level(group, level, needed):
+        "{group} has archiveUrl, but archives nothing at feature level {level}",
+        "upgrade all members, and let raftFeatureLevelMax allow {needed}";
+    archive_partly_configured(group):
+        "only some members of {group} have archiveUrl, so it archives nothing",
+        "set archiveUrl on all members, and restart them one by one";
+    archive_url_missing(group, address):
+        "{group} has an archive, but its member at {address} has no archiveUrl",
+        "set archiveUrl there and restart it; to discard the history instead: mqadmin \
+         detachArchive";
+    archive_unusable(group, address, cause):
+        "the member of {group} at {address} cannot use the archive: {cause}",
+        "check the bucket, and the member's archive keys; if the archive is permanently lost: \
+         mqadmin detachArchive";
+    archive_dropped(group, count):
+        "{group} has dropped {count} message(s) before they were archived",
+        "enlarge the disks to outlast an outage of the bucket, or turn off archiveDropWhenFull";
+    backup_fails(group, cause):
+        "the continuous backup of {group} fails: {cause}",
+        "check the bucket, and the member's archive keys; until then the log is not trimmed, and \
+         a full disk rejects sends";
+    backup_behind(group, seconds):
+        "the continuous backup of {group} is {seconds} s behind",
+        "check the bandwidth to the bucket; a restore would lose that much";
+
+    // Standby regions
+    other_log(group, address, report):
+        "{group} at {address}: {report}",
+        "if a standby has the original log, stop the new members and take over with the standby";
+    absent_after_takeover(member, group, region):
+        "n{member} of {group} in {region} is absent after a takeover",
+        "do not wipe or replace it yet: if its log says that it is fenced, it has acknowledged \
+         messages that storetool salvage recovers";
+    standby_behind(member, group, region, seconds):
+        "standby n{member} of {group} in {region} is {seconds} s behind",
+        "check the link between the regions, and that member's disk and log";
+    standby_clock(member, group, seconds):
+        "the clock of standby n{member} of {group} is off by {seconds} s",
+        "check NTP: after a takeover, timers and retention follow that region's clocks";
+    standby_alone(member, group, region, regions):
+        "standby n{member} of {group} is the only member in region '{region}'; the regions are \
+         {regions}",
+        "if its regionId is mistyped, correct it and restart that member; otherwise add members \
+         to its region";
+    switchover_running(group, region, progress):
+        "broker group {group} is switching to {region}: {progress}",
+        "wait, or cancel it with switchRegion to the old region";
+    lag_limit_suspended(group):
+        "standbyLagMax of broker group {group} is suspended",
+        "it applies once a majority of the standby has caught up";
+    regions_without_tls(group):
+        "broker group {group} replicates between regions without raftTlsMode=enforcing",
+        "anyone who reaches its Raft port can read all messages and passwords, and take it over";
+
+    // Topic links
+    link_diverged(link, group, queues):
+        "link {link} in {group}: the source of {queues} queue(s) was rewound",
+        "see linkStatus -l {link}, and choose with resetLink where they continue";
+    link_fails(link, group, cause):
+        "link {link} in {group}: {cause}",
+        "see linkStatus -l {link}; the link continues when the cause is removed";
+    link_behind(link, group, seconds):
+        "link {link} in {group} is {seconds} s behind",
+        "see linkStatus -l {link}; check the bandwidth and the source's maxTransfer… keys";
+    link_differs(link, group):
+        "link {link} is missing or has other settings in {group}",
+        "repeat updateLink -l {link}, with its password if it has one";
+    link_skipped(link, group, count):
+        "link {link} in {group} has skipped {count} message(s)",
+        "see linkStatus -l {link}; keep messages in the source for longer";
+    link_warning(link, group, warning):
+        "link {link} in {group}: {warning}",
+        "see linkStatus -l {link}";
+    link_paused(link, group):
+        "link {link} in {group} is paused",
+        "resume it with updateLink --paused false";
+
+    // Scaling
+    resize_stuck(topic, group):
+        "the resize of topic {topic} is stuck in {group}",
+        "scalingStatus shows why; repeat resizeTopic, or if a broker group is lost, add --force";
+    layouts_differ(topic):
+        "the broker groups disagree on the queues of the ordered topic {topic}",
+        "its keys may be reordered or rejected: run resizeTopic";
+    metadata_differs(group, source, count, items):
+        "broker group {group} differs from {source} in {count} item(s): {items}",
+        "check mqadmin syncMetadata -f {source} --dry-run, and run it from the group with the \
+         correct settings";
+    group_retiring(group):
+        "broker group {group} is retiring",
+        "repeat retireBrokerGroup until it succeeds, or add --cancel";
+    resize_running(topic, group):
+        "topic {topic} is being resized in {group}",
+        "scalingStatus shows what it waits for";
+}

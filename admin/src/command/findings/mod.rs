@@ -1,0 +1,135 @@
+//! What `doctor` reports. Each kind of finding is a function of the [`catalog`].
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use serde_json::{Value, json};
+
+use super::message_text::visible;
+
+/// Defines a function for each finding, whose name is its identifier.
+macro_rules! findings {
+    ($($id:ident($($value:ident),*): $what:literal, $remedy:literal;)*) => {
+        $(pub(crate) fn $id($($value: &dyn std::fmt::Display),*) -> super::Finding {
+            let values = [$((stringify!($value), $value)),*];
+            super::Finding::new(stringify!($id), format_args!($what), format_args!($remedy), &values)
+        })*
+
+        /// Each identifier with the names of its values.
+        #[cfg(test)]
+        pub(super) const ALL: &[(&str, &[&str])] = &[$((stringify!($id), &[$(stringify!($value)),*])),*];
+    };
+}
+
+pub(crate) mod catalog;
+
+/// Something wrong, and its remedy. Its texts are safe to print on a terminal.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Finding {
+    pub(crate) what: String,
+    pub(crate) remedy: String,
+    pub(crate) id: &'static str,
+    values: BTreeMap<&'static str, String>,
+}
+
+fn printable(text: impl Display) -> String {
+    visible(&text.to_string()).into_owned()
+}
+
+impl Finding {
+    fn new(
+        id: &'static str,
+        what: impl Display,
+        remedy: impl Display,
+        values: &[(&'static str, &dyn Display)],
+    ) -> Finding {
+        Finding {
+            what: printable(what),
+            remedy: printable(remedy),
+            id,
+            values: values
+                .iter()
+                .map(|(name, it)| (*name, printable(it)))
+                .collect(),
+        }
+    }
+
+    /// Names the servers to which the finding applies.
+    pub(crate) fn at(mut self, servers: &str) -> Finding {
+        let servers = printable(servers);
+        self.what = format!("{servers}: {}", self.what);
+        self.values.insert("where", servers);
+        self
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        json!({"id": self.id, "problem": self.what, "remedy": self.remedy, "values": self.values})
+    }
+
+    /// Three lines, of which the first begins with `kind`.
+    pub(crate) fn text(&self, kind: &str) -> String {
+        let Finding {
+            what, remedy, id, ..
+        } = self;
+        format!("{kind:>7}: {what}\n     do: {remedy}\n     id: {id}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// The cells of each row in the manual, by its identifier.
+    fn manual() -> BTreeMap<&'static str, Vec<&'static str>> {
+        let lines = include_str!("../../../../docs/doctor.md").lines();
+        let rows = lines.filter_map(|it| it.strip_prefix("| `")?.split_once("` |"));
+        rows.map(|(id, rest)| (id, rest.split('|').map(str::trim).collect()))
+            .collect()
+    }
+
+    #[test]
+    fn the_manual_has_each_finding_with_its_values() {
+        let listed = manual()
+            .into_iter()
+            .map(|(id, cells)| (id, cells[2].replace('`', "")));
+        let defined = catalog::ALL
+            .iter()
+            .map(|(id, values)| (*id, values.join(", ")));
+        assert_eq!(BTreeMap::from_iter(listed), BTreeMap::from_iter(defined));
+    }
+
+    #[test]
+    fn the_console_translates_each_problem_with_its_values() {
+        let source = include_str!("../../../../console/web/findings.js");
+        let (_, table) = source.split_once("FINDINGS = {").unwrap();
+        let entries = table.split_once("\n};").unwrap().0.split("  ],");
+        let translated = entries.filter_map(|it| it.trim().split_once(": ["));
+        let translated = translated.map(|(id, texts)| {
+            let names = texts
+                .split('{')
+                .filter_map(|it| Some(it.split_once('}')?.0));
+            (id, BTreeSet::from_iter(names))
+        });
+        let manual = manual();
+        let problems = catalog::ALL
+            .iter()
+            .filter(|it| manual[it.0][0] == "problem");
+        let problems = problems.map(|(id, values)| (*id, values.iter().copied().collect()));
+        assert_eq!(
+            BTreeMap::from_iter(translated),
+            BTreeMap::from_iter(problems)
+        );
+    }
+
+    #[test]
+    fn a_value_cannot_control_the_terminal() {
+        let found = catalog::security_warning(&"a\n\u{1b}[2J").at("broker h:1");
+        let expected = "problem: broker h:1: a\\n\\u{1b}[2J\n     do: change that setting or \
+                        file\n     id: security_warning";
+        assert_eq!(found.text("problem"), expected);
+        let values = json!({"warning": "a\\n\\u{1b}[2J", "where": "broker h:1"});
+        assert_eq!(found.json()["values"], values);
+    }
+}
