@@ -31,7 +31,7 @@ pub trait World: Send + Sync {
     fn skips(&self, safeguard: Safeguard) -> bool;
 }
 
-/// A protection against lost state.
+/// A protection that a simulation can disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Safeguard {
     /// A member without its vote learns the current term.
@@ -42,6 +42,8 @@ pub enum Safeguard {
     Witnesses,
     /// Members of different generations reject each other.
     Generations,
+    /// A leader responds only after the rows on which the response depends are applied.
+    RowsBeforeResponses,
 }
 
 static WORLD: OnceLock<Box<dyn World>> = OnceLock::new();

@@ -3,20 +3,17 @@
 //!
 //! The source is a function of the time. Its responses are late, lost, or from a stale follower.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures::future::select;
 use raftmq_link::{Pull, Pulled, Reader, Reading, Target};
 use raftmq_proto::code::response::{PULL_NOT_FOUND, SUCCESS};
 use raftmq_proto::link::{Cursor, SourceQueue};
 use raftmq_proto::message::properties::{self, LINK_SOURCE};
 use raftmq_proto::message::record::{self, NewRecord};
 use raftmq_proto::table;
-use raftmq_raft::{Group, Messages, Step};
+use raftmq_raft::{Group, Leadership, Messages, Step};
 use raftmq_store::State;
-use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::history::{LINKED, place};
@@ -71,22 +68,24 @@ fn serve(pull: Pull, random: &mut Random) -> Pulled {
 
 /// Runs for as long as the member; with a `flaw` it may copy wrongly.
 pub async fn run(group: Group, mut random: Random, flaw: Option<Flaw>) {
-    let mut role = group.role();
-    while let Ok(term) = role.wait_for(|it| it.serving).await.map(|it| it.term) {
-        let group = &group;
-        let leadership = Leadership { group, term, flaw };
-        let is_over = async { drop(role.wait_for(|it| !it.serving || it.term != term).await) };
-        select(pin!(leadership.copy(&mut random)), pin!(is_over)).await;
+    while let Some(leadership) = Leadership::next(&group).await {
+        let link = Link {
+            group: &group,
+            leadership: &leadership,
+            flaw,
+        };
+        leadership.during(link.copy(&mut random)).await;
     }
 }
 
-struct Leadership<'a> {
+/// The link in one leadership.
+struct Link<'a> {
     group: &'a Group,
-    term: u64,
+    leadership: &'a Leadership,
     flaw: Option<Flaw>,
 }
 
-impl Leadership<'_> {
+impl Link<'_> {
     async fn copy(&self, random: &mut Random) {
         let state = &self.group.store().state;
         let mut reader = loop {
@@ -140,18 +139,17 @@ impl Leadership<'_> {
 
     async fn store(&self, reader: &mut Reader, to: Cursor, copies: Option<Messages>) -> Option<()> {
         let step = Step {
-            term: Some(self.term),
             messages: copies.into_iter().collect(),
             writes: vec![to.write(NAME, &SourceQueue::default())],
+            ..Step::default()
         };
-        let (tell, outcome) = oneshot::channel();
-        self.group.submit(step, Box::new(|it| drop(tell.send(it))));
+        let outcome = self.leadership.apply(step);
         let outcome = match self.flaw {
             Some(Flaw::LinkImpatient) if os::now() < 3000 * MS => {
                 timeout(IMPATIENCE, outcome).await.ok()?
             }
             _ => outcome.await,
         };
-        outcome.ok()?.ok().map(|_| reader.stored(to))
+        outcome.ok().map(|_| reader.stored(to))
     }
 }

@@ -2,11 +2,9 @@
 //! reduced to what other members and the disk can upset.
 
 use std::hash::{BuildHasher, RandomState};
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::select;
 use raftmq_lite::{
     Action, Error, Limits, Now, Parent, Place, Pop, Popped, Read, Receipt, Result, Start, Store,
     Sync, Txn,
@@ -18,10 +16,9 @@ use raftmq_proto::lite::{NAME_PROPERTY, Settings};
 use raftmq_proto::message::properties;
 use raftmq_proto::message::record::{self, NewRecord};
 use raftmq_proto::table::FEATURE_LEVEL_LITE;
-use raftmq_raft::{Group, Step};
+use raftmq_raft::{Decision, Group, Leadership, Unsettled};
 use raftmq_store::State;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::history::WAITING;
@@ -130,20 +127,21 @@ impl Store for Applied<'_> {
 
 /// Runs for as long as the member; with a `flaw` it breaks a promise.
 pub async fn run(group: Group, mut jobs: UnboundedReceiver<Job>, flaw: Option<Flaw>) {
-    let mut role = group.role();
-    while let Ok(term) = role.wait_for(|it| it.serving).await.map(|it| it.term) {
-        let group = &group;
-        let owner = Owner { group, term, flaw };
-        let is_over = async { drop(role.wait_for(|it| !it.serving || it.term != term).await) };
+    while let Some(leadership) = Leadership::next(&group).await {
+        let owner = Owner {
+            group: &group,
+            leadership: &leadership,
+            flaw,
+        };
         // Jobs left from an earlier term act as requests that the network has delayed.
-        select(pin!(is_over), pin!(owner.serve(&mut jobs))).await;
+        leadership.during(owner.serve(&mut jobs)).await;
     }
 }
 
 /// One term in which the member leads.
 struct Owner<'a> {
     group: &'a Group,
-    term: u64,
+    leadership: &'a Leadership,
     flaw: Option<Flaw>,
 }
 
@@ -178,24 +176,17 @@ impl Owner<'_> {
         let mut jobs = Vec::new();
         (inbox.recv_many(&mut jobs, 64).await > 0).then_some(())?;
         let judges = jobs.iter().any(|it| !matches!(it.request, Request::Pop(_)));
-        let (writes, mut answers) = match self.decide(parent, jobs) {
+        let (writes, answers) = match self.decide(parent, jobs) {
             Err(error @ Error::Row { .. }) => panic!("{error}"),
             decided => decided.ok()?,
         };
-        if self.flaw == Some(Flaw::LiteEager) {
-            (answers.drain(..)).for_each(|(respond, response)| respond(response));
-        }
-        if !writes.is_empty() {
-            let step = Step {
-                term: Some(self.term),
-                writes,
-                ..Step::default()
-            };
-            let (tell, outcome) = oneshot::channel();
-            self.group.submit(step, Box::new(|it| drop(tell.send(it))));
-            outcome.await.ok()?.ok()?;
-        } else if judges && self.group.confirm_leadership().await.is_err() {
-            return Some(());
+        let decision = Decision {
+            writes,
+            step_bytes_max: usize::MAX,
+            needs_confirmation: judges,
+        };
+        if let Err(unsettled) = self.leadership.settle(decision).await {
+            return matches!(unsettled, Unsettled::Unconfirmed).then_some(());
         }
         (answers.into_iter()).for_each(|(respond, response)| respond(response));
         Some(())
@@ -210,11 +201,15 @@ impl Owner<'_> {
         let now = Now {
             wall_ms: self.group.clock().now_ms(),
             // Each leadership counts from another origin.
-            steady_ms: (os::now() / MS + self.term * 1_000_000) as i64,
+            steady_ms: (os::now() / MS + self.leadership.term() * 1_000_000) as i64,
         };
         let limits = Limits {
             // Every other leader cannot keep all lite topics in memory.
-            loaded: if self.term.is_multiple_of(2) { 100 } else { 4 },
+            loaded: if self.leadership.term().is_multiple_of(2) {
+                100
+            } else {
+                4
+            },
             subscription_room: u64::MAX,
         };
         let store = Applied { state, flaw };

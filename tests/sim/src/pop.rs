@@ -1,17 +1,14 @@
 //! The leader serves pops and acks with the core in `pop/`. This is the broker's owner of a
 //! subscription, reduced to what other members and the disk can upset.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::select;
 use raftmq_pop::{Message, Now, Pop, Popped, Receipt, Scan, Source, Subscription, rows};
 use raftmq_proto::table::{FEATURE_LEVEL_POP, POP_CURSORS, POP_OPEN};
-use raftmq_raft::{Group, Step};
+use raftmq_raft::{Decision, Group, Leadership, Unsettled};
 use raftmq_store::State;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::os::{self, MS};
@@ -26,6 +23,8 @@ const TOPIC: &str = "T";
 const MATCHES_ONE_OF: usize = 3;
 /// Message groups in each queue.
 const KEYS: u64 = 4;
+/// A few rows, so that a leader often dies between two steps of a round.
+const STEP_BYTES_MAX: usize = 128;
 
 pub enum Request {
     Pop(Pop),
@@ -77,32 +76,21 @@ impl Source for Queues<'_> {
 
 /// Runs for as long as the member; with a `flaw` it breaks a promise.
 pub async fn run(group: Group, mut jobs: UnboundedReceiver<Job>, flaw: Option<Flaw>) {
-    let mut role = group.role();
-    while let Ok(term) = role
-        .wait_for(|role| role.serving)
-        .await
-        .map(|role| role.term)
-    {
+    while let Some(leadership) = Leadership::next(&group).await {
         let owner = Owner {
             group: &group,
-            term,
+            leadership: &leadership,
             flaw,
         };
-        let is_over = async {
-            drop(
-                role.wait_for(|role| !role.serving || role.term != term)
-                    .await,
-            );
-        };
         // Jobs left from an earlier term act as requests that the network has delayed.
-        select(pin!(is_over), pin!(owner.serve(&mut jobs))).await;
+        leadership.during(owner.serve(&mut jobs)).await;
     }
 }
 
 /// One term in which the member leads.
 struct Owner<'a> {
     group: &'a Group,
-    term: u64,
+    leadership: &'a Leadership,
     flaw: Option<Flaw>,
 }
 
@@ -124,7 +112,7 @@ impl Owner<'_> {
         Now {
             wall_ms: self.group.clock().now_ms(),
             // Each leadership counts from another origin.
-            steady_ms: (os::now() / MS + self.term * 1_000_000) as i64,
+            steady_ms: (os::now() / MS + self.leadership.term() * 1_000_000) as i64,
         }
     }
 
@@ -163,29 +151,16 @@ impl Owner<'_> {
             .any(|job| !matches!(job.request, Request::Pop(_)));
         for job in jobs {
             let response = self.decide(&mut cores[job.group], job.request, now);
-            match self.flaw {
-                Some(Flaw::PopEager) => (job.respond)(response),
-                _ => responses.push((job.respond, response)),
-            }
+            responses.push((job.respond, response));
         }
         let writes = cores.iter_mut().map(|core| core.take_writes(false, now));
-        let writes: Vec<_> = writes.flatten().collect();
-        if writes.is_empty() && judges && self.group.confirm_leadership().await.is_err() {
-            return true;
-        }
-        // The broker splits large rounds too, so a leader may die between two parts.
-        for part in writes.chunks(3) {
-            let step = Step {
-                term: Some(self.term),
-                writes: part.to_vec(),
-                ..Step::default()
-            };
-            let (tell, outcome) = oneshot::channel();
-            let done = move |outcome: Result<_, _>| drop(tell.send(outcome.map(|_| ())));
-            self.group.submit(step, Box::new(done));
-            if !matches!(outcome.await, Ok(Ok(()))) {
-                return false;
-            }
+        let decision = Decision {
+            writes: writes.flatten().collect(),
+            step_bytes_max: STEP_BYTES_MAX,
+            needs_confirmation: judges,
+        };
+        if let Err(unsettled) = self.leadership.settle(decision).await {
+            return matches!(unsettled, Unsettled::Unconfirmed);
         }
         for (respond, response) in responses {
             respond(response);

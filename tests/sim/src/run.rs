@@ -259,6 +259,7 @@ impl Flaw {
             Flaw::NoTailCheck => &[Safeguard::LostTail, Safeguard::Witnesses],
             Flaw::NoWitnesses => &[Safeguard::Witnesses],
             Flaw::NoGenerations => &[Safeguard::Generations],
+            Flaw::PopEager | Flaw::LiteEager => &[Safeguard::RowsBeforeResponses],
             _ => &[],
         }
     }
@@ -346,6 +347,9 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         Some((first, end)) => (number(first)?..number(end)?, false),
         None => (number(what)?..number(what)? + 1, true),
     };
+    if seeds.is_empty() {
+        return Err("the range of seeds is empty: FIRST must be less than END");
+    }
     let mut command = Command {
         seeds,
         is_one,

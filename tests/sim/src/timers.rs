@@ -1,16 +1,13 @@
 //! The leader delivers the messages whose time has come: `broker/src/leader` and `broker/src/timers`, reduced to what other
 //! members and the disk can upset.
 
-use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::select;
 use raftmq_proto::command::Write;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::table;
-use raftmq_raft::{Group, Messages, ProposeError, Step};
+use raftmq_raft::{Group, Leadership, Messages, ProposeError, Step};
 use raftmq_store::{Error, State};
-use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::history::WAITING;
@@ -31,37 +28,26 @@ const IMPATIENCE: Duration = Duration::from_millis(5);
 
 /// Runs for as long as the member; with a `flaw` it may deliver wrongly.
 pub async fn run(group: Group, network: Network, flaw: Option<Flaw>) {
-    let mut role = group.role();
-    while let Ok(term) = role
-        .wait_for(|role| role.serving)
-        .await
-        .map(|role| role.term)
-    {
-        let leadership = Leadership {
+    while let Some(leadership) = Leadership::next(&group).await {
+        let timers = Timers {
             group: &group,
             network: &network,
-            term,
+            leadership: &leadership,
             flaw,
         };
-        let is_over = async {
-            drop(
-                role.wait_for(|role| !role.serving || role.term != term)
-                    .await,
-            );
-        };
-        select(pin!(leadership.serve()), pin!(is_over)).await;
+        leadership.during(timers.serve()).await;
     }
 }
 
-/// One term in which the member leads.
-struct Leadership<'a> {
+/// The timers in one leadership.
+struct Timers<'a> {
     group: &'a Group,
     network: &'a Network,
-    term: u64,
+    leadership: &'a Leadership,
     flaw: Option<Flaw>,
 }
 
-impl Leadership<'_> {
+impl Timers<'_> {
     async fn serve(&self) {
         while self.group.raise_feature_level().await < table::FEATURE_LEVEL_STEPS {
             sleep(RETRY_PAUSE).await;
@@ -89,9 +75,9 @@ impl Leadership<'_> {
             return Ok(false);
         }
         let mut step = Step {
-            term: Some(self.term),
             messages: due.messages,
             writes: due.writes,
+            ..Step::default()
         };
         if self.flaw == Some(Flaw::Halved) {
             let writes = std::mem::take(&mut step.writes);
@@ -104,16 +90,12 @@ impl Leadership<'_> {
         self.apply(step).await.map(|()| true)
     }
 
-    /// Waits for the outcome however long it takes: a service that decides anew before could have the same done twice.
     async fn apply(&self, step: Step) -> Result<(), ProposeError> {
-        let (tell, outcome) = oneshot::channel();
-        let done = move |outcome: Result<_, _>| drop(tell.send(outcome.map(|_| ())));
-        self.group.submit(step, Box::new(done));
-        let outcome = match self.flaw {
-            Some(Flaw::Impatient) => timeout(IMPATIENCE, outcome).await.unwrap_or(Ok(Ok(()))),
-            _ => outcome.await,
-        };
-        outcome.unwrap_or(Err(ProposeError::Closed))
+        let applied = async { self.leadership.apply(step).await.map(drop) };
+        match self.flaw {
+            Some(Flaw::Impatient) => timeout(IMPATIENCE, applied).await.unwrap_or(Ok(())),
+            _ => applied.await,
+        }
     }
 }
 

@@ -5,13 +5,12 @@ pub mod bucket;
 pub mod ledger;
 pub mod reads;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures::future::{BoxFuture, join3, select};
+use futures::future::{BoxFuture, join3};
 use parking_lot::Mutex;
 use raftmq_archive::backup::Backup;
 use raftmq_archive::marker::Marker;
@@ -113,9 +112,8 @@ pub async fn run(group: Group, world: Arc<World>, mut random: Random) {
         let reader = Reader::new(storage.clone(), world.cache_bytes);
         tokio::spawn(consume(reader, world.clone(), random.fork()));
     }
-    let mut role = group.role();
-    while let Ok(term) = role.wait_for(|it| it.serving).await.map(|it| it.term) {
-        let (group, world) = (group.clone(), world.clone());
+    while let Some(leadership) = raftmq_raft::Leadership::next(&group).await {
+        let (group, world, term) = (group.clone(), world.clone(), leadership.term());
         let host = Arc::new(Leadership { group, world, term });
         let (marker, (_detach, detaches)) = (Marker::default(), mpsc::channel(1));
         let archiver = Archiver::new(storage.clone(), host.clone(), marker, Arc::default());
@@ -125,8 +123,7 @@ pub async fn run(group: Group, world: Arc<World>, mut random: Random) {
             backup.run(),
             host.operate(&mut random),
         );
-        let is_over = async { drop(role.wait_for(|it| !it.serving || it.term != term).await) };
-        select(pin!(is_over), pin!(work)).await;
+        leadership.during(work).await;
     }
 }
 

@@ -1,15 +1,12 @@
 //! The task that owns a parent's rows on the leader.
 //!
-//! Invariant: a response that depends on the rows is sent after they are applied, or, if they did
-//! not change, after a quorum has confirmed this leader. So a deposed leader delivers nothing, and
-//! neither judges a receipt nor confirms a subscription.
+//! It responds only once [`Leadership::settle`] has succeeded.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use raftmq_proto::command::Write;
-use raftmq_raft::{ProposeError, Step};
+use raftmq_raft::{Decision, Unsettled};
 use raftmq_remoting::log_limited;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, sleep_until};
@@ -24,8 +21,6 @@ use crate::features::messaging::pop::{deposed, failure};
 
 /// Jobs that have left the mailbox and wait for a step.
 const TAKEN_MAX: usize = 4096;
-/// Pause before a step is submitted again to a full proposer.
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// Without a waiting consumer, new messages are gathered for this long, and share a step.
 const GATHER: Duration = Duration::from_millis(20);
 
@@ -136,46 +131,35 @@ impl Owner {
 
     /// Applies a round's rows, and responds.
     async fn conclude(&self, desk: &mut Desk, mut round: Round) -> Result<(), Refusal> {
-        let skipped = std::mem::take(&mut round.skipped);
-        if let Err(refusal) = self.lites.shared.skips.report(&self.topic, skipped).await {
-            round.reject(&refusal);
-            return Err(refusal);
-        }
-        let outcome = match round.writes.take() {
-            Some(Err(refusal)) => Err(refusal),
-            Some(Ok(writes)) if !writes.is_empty() => self.apply(writes).await,
-            _ if round.needs_confirmation() => {
-                let confirmed = self.lites.subscriptions.group.confirm_leadership().await;
-                if confirmed.is_err() {
-                    // Memory still equals the rows.
-                    round.reject(&deposed());
-                    return Ok(());
-                }
-                Ok(())
+        match self.settle(&mut round).await {
+            Ok(true) => {}
+            Ok(false) => {
+                round.reject(&deposed());
+                return Ok(());
             }
-            _ => Ok(()),
-        };
-        if let Err(refusal) = outcome {
-            round.reject(&refusal);
-            return Err(refusal);
+            Err(refusal) => {
+                round.reject(&refusal);
+                return Err(refusal);
+            }
         }
         self.publish(desk.status());
         round.respond(desk);
         self.store_dead_letters(desk).await
     }
 
-    /// A full proposer only delays the rows: acks relieve an overloaded group.
-    async fn apply(&self, writes: Vec<Write>) -> Result<(), Refusal> {
-        loop {
-            let step = Step {
-                writes: writes.clone(),
-                ..Step::default()
-            };
-            match self.leadership.apply(step).await {
-                Ok(_) => return Ok(()),
-                Err(ProposeError::Busy { .. }) => sleep(BUSY_PAUSE).await,
-                Err(error) => return Err(failure(&error)),
-            }
+    /// False if this leader is not confirmed. Memory then still equals the rows.
+    async fn settle(&self, round: &mut Round) -> Result<bool, Refusal> {
+        let skipped = std::mem::take(&mut round.skipped);
+        self.lites.shared.skips.report(&self.topic, skipped).await?;
+        let decision = Decision {
+            writes: round.writes.take().transpose()?.unwrap_or_default(),
+            step_bytes_max: usize::MAX,
+            needs_confirmation: round.needs_confirmation(),
+        };
+        match self.leadership.settle(decision).await {
+            Ok(()) => Ok(true),
+            Err(Unsettled::Unconfirmed) => Ok(false),
+            Err(Unsettled::Failed(error)) => Err(failure(&error)),
         }
     }
 

@@ -1,8 +1,6 @@
 //! The task that owns a subscription's rows on the leader.
 //!
-//! Invariant: a response that depends on the rows is sent after they are applied, or, if they did
-//! not change, after a quorum has confirmed this leader. So a deposed leader delivers nothing, and
-//! judges no receipt.
+//! It responds only once [`Leadership::settle`] has succeeded.
 //!
 //! An owner has no period. It sleeps until it gets a job, a held poll ends or can be served, or its
 //! mailbox is marked stale. Invariant: a refresh follows any such event within [`REFRESH_PAUSE`],
@@ -16,9 +14,8 @@ use std::task;
 use std::time::{Duration, Instant};
 
 use raftmq_pop::{Now, Receipt, Subscription, rows};
-use raftmq_proto::command::Write;
 use raftmq_proto::table;
-use raftmq_raft::{ProposeError, Step};
+use raftmq_raft::{Decision, ProposeError, Unsettled};
 use raftmq_remoting::log_limited;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -39,8 +36,6 @@ use crate::features::messaging::offsets::rows_with_prefix;
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 /// A subscription without open messages is unloaded after this long without a request.
 const IDLE: Duration = Duration::from_secs(30);
-/// Pause before a step is submitted again to a full proposer.
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// Bytes of rows in one step, well below the smallest segment.
 const STEP_BYTES_MAX: usize = 256 * 1024;
 /// Jobs that share a step.
@@ -277,17 +272,19 @@ impl Owner {
         // Before the queues are read: a message that arrives later then wakes this task.
         self.count(core.open());
         self.serve_polls(core, &mut round, now);
-        let writes = core.take_writes(is_refresh, now);
-        if !writes.is_empty() {
-            if let Err(refusal) = self.apply(writes).await {
+        let decision = Decision {
+            writes: core.take_writes(is_refresh, now),
+            step_bytes_max: STEP_BYTES_MAX,
+            needs_confirmation: !round.acks.is_empty() || !round.changes.is_empty(),
+        };
+        match self.leadership.settle(decision).await {
+            Ok(()) => {}
+            // Dropping the replies redirects the requests.
+            Err(Unsettled::Unconfirmed) => return Ok(false),
+            Err(Unsettled::Failed(error)) => {
+                let refusal = failure(&error);
                 round.reject(&refusal);
                 return Err(refusal);
-            }
-        } else if !round.acks.is_empty() || !round.changes.is_empty() {
-            let confirmed = self.pops.group.confirm_leadership().await;
-            if confirmed.is_err() {
-                // Dropping the replies redirects the requests. Memory still equals the rows.
-                return Ok(false);
             }
         }
         for (reply, outcome) in round.acks {
@@ -381,28 +378,6 @@ impl Owner {
         for poll in &mut self.held {
             poll.is_cancelled |= is_hit(poll);
         }
-    }
-
-    /// Applies rows in order. A full proposer only delays them: acks relieve an overloaded group.
-    async fn apply(&mut self, mut writes: Vec<Write>) -> Result<(), Refusal> {
-        while !writes.is_empty() {
-            let mut bytes = 0;
-            let fitting = writes.iter().take_while(|write| {
-                bytes += write.key.len() + write.value.as_ref().map_or(0, Vec::len);
-                bytes <= STEP_BYTES_MAX
-            });
-            let count = fitting.count().max(1);
-            let step = Step {
-                writes: writes[..count].to_vec(),
-                ..Step::default()
-            };
-            match self.leadership.apply(step).await {
-                Ok(_) => drop(writes.drain(..count)),
-                Err(ProposeError::Busy { .. }) => sleep(BUSY_PAUSE).await,
-                Err(error) => return Err(failure(&error)),
-            }
-        }
-        Ok(())
     }
 
     /// Rejects what waits.
