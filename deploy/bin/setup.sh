@@ -1,13 +1,15 @@
 #!/bin/bash
-# Installs what is missing to build RaftMQ on Debian or Ubuntu; with --tests also what its tests need.
+# Installs what is missing to build RaftMQ on Debian or Ubuntu; with --tests also what its tests need,
+# and with --first-tier only what a plain test.sh needs.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 set -euo pipefail
 
 case "${1:-}" in
-    "") TESTS=false ;;
-    --tests) TESTS=true ;;
-    *) die "usage: setup.sh [--tests]" ;;
+    "") TESTS=false ALL_TESTS=false ;;
+    --first-tier) TESTS=true ALL_TESTS=false ;;
+    --tests) TESTS=true ALL_TESTS=true ;;
+    *) die "usage: setup.sh [--first-tier | --tests]" ;;
 esac
 
 [ "$(uname -s) $(getconf LONG_BIT)" = "Linux 64" ] \
@@ -77,6 +79,11 @@ if $TESTS; then
     need javac default-jdk-headless
     need mvn maven
     need go golang-go
+    need shellcheck shellcheck
+    need checkstyle checkstyle
+    need npm npm
+fi
+if $ALL_TESTS; then
     # A test has keepalived move a virtual IP to the leader.
     need keepalived keepalived
     need curl curl
@@ -87,9 +94,6 @@ if $TESTS; then
     need nft nftables
     need mawk mawk
     need openssl openssl
-    need shellcheck shellcheck
-    need checkstyle checkstyle
-    need npm npm
     # For the web console. Ubuntu has it only as a snap; without it those tests are skipped.
     ! grep -qsx ID=debian /etc/os-release || need chromium chromium
 fi
@@ -126,8 +130,11 @@ if $TESTS; then
     if ! has java || [ "$(java -version 2>&1 | sed -nE '1s/.*"(1\.)?([0-9]+).*/\2/p')" -lt 11 ]; then
         die "java is missing or older than 11"
     fi
+fi
+if $ALL_TESTS; then
     # The archive's S3 server. Version 4.18 works too, but accepts no write in its first 15 s.
     "$PROJECT/tests/seaweedfs.sh" find > /dev/null 2>&1 || from_conda_forge seaweedfs 4.09 weed
     has cargo-deny || [ -x "$CACHE/cargo-deny/cargo-deny" ] || from_conda_forge cargo-deny 0.19.0 cargo-deny
+    has actionlint || [ -x "$CACHE/actionlint/actionlint" ] || from_conda_forge actionlint 1.7.12 actionlint
 fi
 echo "setup: rustc $FOUND, $(gcc --version | head -1)$($TESTS && echo ", $(java -version 2>&1 | head -1), $(go version)")"

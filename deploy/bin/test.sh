@@ -5,7 +5,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 set -euo pipefail
 
-command -v python3 > /dev/null || "$HERE/setup.sh" --tests
+command -v python3 > /dev/null || "$HERE/setup.sh" --first-tier
 export RAFTMQ_CACHE="$CACHE"
 cd "$PROJECT"
 exec python3 -B -m tests.runner "$@"

@@ -1,4 +1,7 @@
-"""Builds, lints and tests RaftMQ. Continues after a failed test, and then exits with 1."""
+"""Builds, lints and tests RaftMQ. Continues after a failed test, and then exits with 1.
+
+Without arguments, it runs the first tier: the fast checks, and a test of each guarantee.
+"""
 
 import argparse
 import os
@@ -8,9 +11,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from . import jobs, rust, steps
+from . import jobs, rust, steps, tiers
 from .paths import BINARIES, LOGS
 from .report import Report
+from .tiers import Tier
 
 # Most tests wait for timers, so several share a core. Beyond the maximum, the disk is the limit.
 SLOTS = min(2 * len(os.sched_getaffinity(0)), 12)
@@ -28,7 +32,9 @@ def _arguments() -> argparse.Namespace:
     )
     size = parser.add_mutually_exclusive_group()
     size.add_argument("--quick", action="store_true", help="format, clippy, unit, one leader kill")
-    size.add_argument("--full", action="store_true", help="add long runs and all client versions")
+    size.add_argument("--rest", action="store_true", help="what the first tier leaves out")
+    size.add_argument("--all", action="store_true", help="both; the default with --only or FILTER")
+    size.add_argument("--full", action="store_true", help="also long runs and all client versions")
     option = parser.add_argument
     option("--only", metavar="STEP", choices=steps.STEPS, action="append", help="can be repeated")
     option("--verbose", action="store_true", help="print the output of every test")
@@ -36,13 +42,23 @@ def _arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     if arguments.quick and set(arguments.only or []) - steps.QUICK:
         parser.error(f"--quick has only the steps {', '.join(sorted(steps.QUICK))}")
+    if not os.environ.get("PROPTEST_CASES", "1").strip("0"):
+        parser.error("PROPTEST_CASES must be at least 1, or the property tests would test nothing")
     return arguments
+
+
+def _tiers(arguments: argparse.Namespace) -> set[Tier]:
+    if arguments.rest:
+        return {Tier.REST}
+    selects = arguments.quick or arguments.only or arguments.filter
+    return set(Tier) if arguments.all or arguments.full or selects else {Tier.FIRST}
 
 
 def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
     quick, full = arguments.quick, arguments.full
     chosen = set(arguments.only or (steps.QUICK if quick else steps.STEPS))
-    for job in steps.preparation(chosen, quick, full):
+    wanted = _tiers(arguments)
+    for job in steps.preparation(chosen, quick, full, rest=Tier.REST in wanted):
         print(f"==== {job.name}", flush=True)
         report.add(*jobs.run([job], SLOTS, LOGS))
         if report.failed:
@@ -52,6 +68,11 @@ def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
     todo = [*rust.tests(built, chosen), *steps.programs(scratch, full)]
     todo.sort(key=lambda job: (list(steps.STEPS).index(job.step), -job.slots, job.name))
     todo = [job for job in steps.checks(quick) + todo if job.step in chosen]
+    if chosen == set(steps.STEPS) and (unmatched := tiers.unmatched(todo)):
+        sys.exit(f"test.sh: no test matches these patterns of tiers.py: {', '.join(unmatched)}")
+    if Tier.REST not in wanted:
+        report.left_out = [job for job in todo if tiers.tier_of(job) not in wanted]
+    todo = [job for job in todo if tiers.tier_of(job) in wanted]
     if arguments.filter:
         todo = [job for job in todo if not job.parser or arguments.filter in job.name]
         if not any(job.parser for job in todo):

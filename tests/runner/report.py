@@ -5,9 +5,11 @@ import time
 from collections import Counter
 from collections.abc import Iterable
 
-from .jobs import Outcome
+from .jobs import Job, Outcome
 from .paths import LOGS
 from .verdicts import Status
+
+SLOWEST_LISTED = 10
 
 
 def _counts(outcomes: Iterable[Outcome]) -> str:
@@ -25,11 +27,22 @@ def _output(outcome: Outcome) -> list[str]:
     return [line for line in lines if not line.startswith('{"reason":')]
 
 
+def _suites(jobs: list[Job]) -> Iterable[str]:
+    """A line for each step, with the number of jobs of each Rust suite, and the others by name."""
+    for step in dict.fromkeys(job.step for job in jobs):
+        names = (job.name for job in jobs if job.step == step)
+        counts = Counter(name.split()[0] if name.startswith("tests/") else name for name in names)
+        parts = (f"{count} of {name}" if "/" in name else name for name, count in counts.items())
+        yield f"  {step:8} {'; '.join(parts)}"
+
+
 class Report:
     def __init__(self, verbose: bool) -> None:
         self._verbose = verbose
         self._started = time.monotonic()
         self.outcomes: list[Outcome] = []
+        # The jobs of a later tier.
+        self.left_out: list[Job] = []
 
     @property
     def failed(self) -> bool:
@@ -52,6 +65,9 @@ class Report:
             print(f"\n==== {outcome.job.name}: {outcome.log}")
             lines = [line for line in _output(outcome) if not re.match(r"PASS | +Compiling ", line)]
             print(*(line[:400] for line in lines[-120:]), sep="\n")
+        print("\n==== the jobs with the most CPU time")
+        for one in sorted(self.outcomes, key=lambda it: -it.cpu_seconds)[:SLOWEST_LISTED]:
+            print(f"{one.ended - one.started:5.0f} s {one.cpu_seconds:5.0f} s CPU  {one.job.name}")
         print(f"\n==== summary (steps overlap; logs and times.tsv are in {LOGS})")
         for step in dict.fromkeys(outcome.job.step for outcome in self.outcomes):
             own = [outcome for outcome in self.outcomes if outcome.job.step == step]
@@ -61,5 +77,8 @@ class Report:
         for status in Status.SKIP, Status.FAIL:
             for verdict in (v for one in self.outcomes for v in one.verdicts if v.status is status):
                 print(f"{status.name}  {verdict.name}: {verdict.reason}")
+        if self.left_out:
+            print(f"{len(self.left_out)} jobs were left out; `test.sh --rest` runs them:")
+            print(*_suites(self.left_out), sep="\n")
         print(f"total {time.monotonic() - self._started:.0f} s")
         print(_counts(self.outcomes) or "no test ran", flush=True)

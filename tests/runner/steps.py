@@ -6,7 +6,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from . import verdicts
+from . import tiers, verdicts
 from .jobs import Job
 from .paths import BINARIES, PROJECT, SCRIPTS, TARGET
 from .rust import ALONE
@@ -15,7 +15,7 @@ STEPS = {
     "format": "rustfmt",
     "clippy": "Rust lints",
     "doc": "cargo doc with its link check, the client crate's API, and the documentation tests",
-    "lint": "Python, shell, Java, Go and JavaScript linters and type checkers",
+    "lint": "linters and type checkers for Python, shell, Java, Go, JavaScript and the workflow",
     "deny": "licences, duplicates and sources of dependencies",
     "tools": "tests of the manual, of this runner, and of the ledger and linearizability checkers",
     "build": "binaries and tests, with overflow checks and debug assertions",
@@ -50,12 +50,13 @@ def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:
     return [SCRIPTS / "cargo.sh", verb, "--locked", "--workspace", *without, *options]
 
 
-def preparation(steps: set[str], quick: bool, full: bool) -> list[Job]:
+def preparation(steps: set[str], quick: bool, full: bool, rest: bool) -> list[Job]:
     """Jobs that run first, one after the other. The last one builds the tests, if any need it."""
-    jobs = [Job("setup", "setup", [SCRIPTS / "setup.sh", "--tests"])]
+    tools = "--tests" if rest and not quick else "--first-tier"
+    jobs = [Job("setup", "setup", [SCRIPTS / "setup.sh", tools])]
     if steps & (NEED_BUILD | {"clippy"}):
         jobs.append(Job("setup", "RocksDB", [SCRIPTS / "cargo.sh", "--version"]))
-    if (full or verdicts.COMPLETE in os.environ) and "system" in steps:
+    if (full or verdicts.COMPLETE in os.environ) and rest and "system" in steps:
         jobs.append(Job("build", "earlier releases", [PROJECT / "tests/upgrade/build-releases.sh"]))
     if full and steps & {"build", "system", "compat"}:
         jobs.append(Job("build", "release build", [SCRIPTS / "build.sh"]))
@@ -79,6 +80,7 @@ def checks(quick: bool) -> list[Job]:
         Job("format", "format", ["cargo", "fmt", "--all", "--check"]),
         Job("clippy", "clippy", _cargo("clippy", *targets, "--", "-D", "warnings", quick=quick)),
         Job("lint", "lint", [*python, "tests.runner.lint"]),
+        Job("lint", "workflow", [PROJECT / "tests/workflow.sh"], verdicts.optional),
         Job("doc", "cargo doc and the client API", ["sh", "-c", f'"$@" && {api}', "sh", *doc]),
         Job("doc", "doctest", _cargo("test", "--doc", quick=True)),
         Job("deny", "cargo deny", [PROJECT / "tests/deny.sh"], verdicts.optional),
@@ -108,14 +110,20 @@ def programs(scratch: Path, full: bool) -> list[Job]:
             Job("system", f"operator {name}", [*operator, "--replay", steps], verdicts.compat)
             for name, steps in OPERATOR_REPLAYS.items()
         ),
-        Job(
-            "compat",
-            "compat",
-            compat,
-            verdicts.compat,
-            env=release,
-            slots=ALONE,
-            limit_seconds=LONG,
+        *(
+            Job(
+                "compat",
+                name,
+                [*compat, *cases],
+                verdicts.compat,
+                env=release,
+                slots=ALONE,
+                limit_seconds=LONG,
+            )
+            for name, cases in [
+                ("compat, first tier", tiers.COMPAT),
+                ("compat, rest", ["--except", *tiers.COMPAT]),
+            ]
         ),
         Job("bench", "bench", bench, verdicts.benchmark, slots=ALONE),
         Job("bench", "pressure", pressure, verdicts.program, slots=ALONE),

@@ -1,6 +1,7 @@
 """The runner reports failures and skips, and each linter rejects a faulty file."""
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -8,8 +9,9 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from . import jobs, verdicts
+from . import jobs, steps, tiers, verdicts
 from .jobs import Job
+from .paths import PROJECT
 
 PASSED = "echo 'test result: ok. 1 passed'"
 
@@ -59,6 +61,24 @@ class Runner(unittest.TestCase):
         self.assertIsNone(jobs.next_job([large, small], [small], 2))
         self.assertIs(jobs.next_job([large, small], [], 2), large)
         self.assertIsNone(jobs.next_job([small], [large], 2))
+
+    def test_a_new_test_is_in_the_tier_of_its_step(self):
+        for step, name, tier in [
+            ("unit", "broker new", "FIRST"),
+            ("system", "tests/cluster new", "REST"),
+            ("sim", "tests/sim/determinism new", "REST"),
+            ("system", "tests/crash wiped::new", "FIRST"),
+        ]:
+            self.assertEqual(tiers.tier_of(Job(step, name, [])).name, tier, name)
+
+    def test_a_pattern_without_a_test_is_reported(self):
+        unmatched = tiers.unmatched([Job("tools", "runner", [])])
+        self.assertIn("workflow", unmatched)
+        self.assertNotIn("runner", unmatched)
+
+    def test_the_shards_of_the_workflow_have_each_step_once(self):
+        workflow = (PROJECT / ".github/workflows/test.yml").read_text()
+        self.assertCountEqual(re.findall(r"--only (\w+)", workflow), steps.STEPS)
 
     def test_each_linter_rejects_its_fault(self):
         printf = 'package a\n\nimport "fmt"\n\nfunc F() { fmt.Printf("%d") }\n'

@@ -51,6 +51,7 @@ fn run_cases(default: u64, run: impl Fn(Random, bool)) {
         now.expect("a clock after 1970").as_micros() as u64
     });
     let cases = number("RAFTMQ_PROPERTY_CASES").unwrap_or(default);
+    assert!(cases > 0, "RAFTMQ_PROPERTY_CASES=0 would test nothing");
     for seed in first..first + cases {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(Random(seed), false))) {
             eprintln!("to see this case again: RAFTMQ_PROPERTY_SEED={seed}");

@@ -32,7 +32,11 @@ BUSY_WORKERS = 2
 def main() -> int:
     options = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    chosen = [case for case in cases(all_versions()) if wanted(case, options)]
+    known = cases(all_versions())
+    if unknown := [name for name in options.case + options.without if not any(is_named(case, [name]) for case in known)]:
+        print(f"no case is called {' or '.join(unknown)}; --list shows all", file=sys.stderr)
+        return 2
+    chosen = [case for case in known if wanted(case, options)]
     if options.list:
         print("\n".join(case.name for case in chosen))
         return 0
@@ -68,6 +72,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--record", action="store_true", help="differential cases first record RocketMQ again")
     parser.add_argument("--list", action="store_true", help="print the names of the cases and exit")
     parser.add_argument("--keep", action="store_true", help="keep logs and stores when all passed")
+    parser.add_argument("--except", dest="without", metavar="CASE", nargs="+", default=[], help="leave these out")
     parser.add_argument("case", nargs="*", help="names or patterns such as 'java-5*/send*' or go; all without")
     return parser.parse_args()
 
@@ -78,7 +83,11 @@ def wanted(case: Case, options: argparse.Namespace) -> bool:
     names = options.case
     if case.is_long and options.short and not names:
         return False
-    return not names or any(
+    return (not names or is_named(case, names)) and not is_named(case, options.without)
+
+
+def is_named(case: Case, names: list[str]) -> bool:
+    return any(
         fnmatch.fnmatch(case.name, name) or case.name.startswith(name) or name == case.name.split("/")[1] for name in names
     )
 

@@ -11,10 +11,19 @@ const OUTAGES: &str = "--outages";
 fn run(percent: u64, options: &[&str]) {
     let wanted = var("SIM_SEEDS").ok();
     let wanted = wanted.map_or(100, |count| count.parse().expect("SIM_SEEDS, a number"));
-    let seeds = format!("0..{}", wanted * percent / 100);
+    // Rounded up, so that each feature gets a seed. The simulator rejects an empty range.
+    let seeds = format!("0..{}", u64::div_ceil(wanted * percent, 100));
     let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
     let status = simulation.arg(seeds).args(options).status();
     assert!(status.expect("the simulation").success());
+}
+
+#[test]
+fn an_empty_range_of_seeds_does_not_pass() {
+    let simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"))
+        .arg("5..5")
+        .output();
+    assert_eq!(simulation.expect("the simulation").status.code(), Some(2));
 }
 
 #[test]
