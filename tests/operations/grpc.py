@@ -1,7 +1,7 @@
 """The gRPC calls of a producer and a simple consumer, each on a connection of its own.
 
-Field numbers are those of `grpc/proto/messaging.proto`. Requests and responses are small, so they
-need neither flow control nor header compression.
+Field numbers are those of `broker/grpc/proto/messaging.proto`. Requests and responses are
+small, so they need neither flow control nor header compression.
 """
 
 import struct

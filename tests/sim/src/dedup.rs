@@ -1,4 +1,4 @@
-//! The leader deduplicates sends with the core in `dedup/`. This is the broker's driver of that
+//! The leader deduplicates sends with the core in `broker/dedup/`. This is the broker's driver of that
 //! core, reduced to what other members and the disk can upset.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The leader copies a queue of another cluster with the core in `link/`. This is the broker's
+//! The leader copies a queue of another cluster with the core in `broker/link/`. This is the broker's
 //! driver of that core, reduced to what other members and the disk can upset.
 //!
 //! The source is a function of the time. Its responses are late, lost, or from a stale follower.

@@ -1,4 +1,4 @@
-//! The leader serves lite topics with the core in `lite/`. This is the broker's owner of a parent,
+//! The leader serves lite topics with the core in `broker/lite/`. This is the broker's owner of a parent,
 //! reduced to what other members and the disk can upset.
 
 use std::hash::{BuildHasher, RandomState};

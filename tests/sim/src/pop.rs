@@ -1,4 +1,4 @@
-//! The leader serves pops and acks with the core in `pop/`. This is the broker's owner of a
+//! The leader serves pops and acks with the core in `broker/pop/`. This is the broker's owner of a
 //! subscription, reduced to what other members and the disk can upset.
 
 use std::time::Duration;

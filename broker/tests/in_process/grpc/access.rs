@@ -143,7 +143,7 @@ async fn every_rpc_needs_its_permissions() {
         transaction: root.send(half).await.transaction_id,
         recall: root.send(delayed).await.recall_handle,
     };
-    let service = include_str!("../../../../grpc/proto/messaging.proto");
+    let service = include_str!("../../../grpc/proto/messaging.proto");
     let rpcs = service.split("\n  rpc ").skip(1);
     let rpcs: Vec<_> = rpcs.filter_map(|it| it.split('(').next()).collect();
     assert!(rpcs.len() >= 17, "{rpcs:?}");

@@ -135,8 +135,8 @@ def same_schema(ctx: Context) -> None:
     published = {record["name"]: record["value"] for record in printer.of("declared")}
     published |= allowed.NEWER_DECLARATIONS
     ours: dict[str, str] = {}
-    for path in (PROJECT / "grpc" / "proto").rglob("*.proto"):
+    for path in (PROJECT / "broker" / "grpc" / "proto").rglob("*.proto"):
         ours |= schema.declarations(path.read_text(encoding="utf-8"))
-    check(ours, "grpc/proto declares nothing")
+    check(ours, "broker/grpc/proto declares nothing")
     differences = [str(one) for one in observations.compare(published, ours)]
     check(not differences, "\n".join([f"{len(differences)} differences:", *differences]))

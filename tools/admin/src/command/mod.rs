@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_command() {
-        let manual = include_str!("../../../docs/mqadmin.md");
+        let manual = include_str!("../../../../docs/mqadmin.md");
         for command in all() {
             let name = format!("`{}`", command.name);
             assert!(manual.contains(&name), "docs/mqadmin.md lacks {name}");

@@ -257,7 +257,7 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
 mod tests {
     #[test]
     fn the_manual_has_every_route() {
-        let manual = include_str!("../../../docs/console-api.md");
+        let manual = include_str!("../../../../docs/console-api.md");
         let source = include_str!("mod.rs");
         let arms = source.lines().filter_map(|it| it.trim().strip_prefix('"'));
         let routes: Vec<_> = arms.filter_map(|it| it.split_once("\" =>")).collect();

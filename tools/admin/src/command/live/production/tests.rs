@@ -254,7 +254,7 @@ fn a_shared_finding_is_printed_once_with_place_reason_and_fix() {
 
 #[test]
 fn the_manual_has_the_same_items() {
-    let page = include_str!("../../../../../docs/production.md");
+    let page = include_str!("../../../../../../docs/production.md");
     let names = |part: &'static str| {
         let rows = part.lines().filter_map(|line| line.strip_prefix("| `"));
         Vec::from_iter(rows.filter_map(|row| row.split('`').next()))

@@ -7,7 +7,10 @@ use super::layout::{Layout, MEMBERS, Server, group_name, group_suffix};
 
 macro_rules! sample {
     ($name:literal) => {
-        ($name, include_str!(concat!("../../../deploy/conf/", $name)))
+        (
+            $name,
+            include_str!(concat!("../../../../deploy/conf/", $name)),
+        )
     };
 }
 

@@ -83,7 +83,7 @@ mod tests {
 
     /// The cells of each row in the manual, by its identifier.
     fn manual() -> BTreeMap<&'static str, Vec<&'static str>> {
-        let lines = include_str!("../../../../docs/doctor.md").lines();
+        let lines = include_str!("../../../../../docs/doctor.md").lines();
         let rows = lines.filter_map(|it| it.strip_prefix("| `")?.split_once("` |"));
         rows.map(|(id, rest)| (id, rest.split('|').map(str::trim).collect()))
             .collect()
