@@ -95,6 +95,36 @@ fn a_group_that_is_created_after_its_topic_has_spread_starts_at_the_beginning() 
 }
 
 #[test]
+fn an_offline_group_follows_a_topic_that_is_created_again_in_another_broker_group() -> Result<()> {
+    let options = || Options::single().with("accessMessageInMemoryMaxRatio", "0");
+    let mut cluster = Cluster::start(options())?;
+    cluster.create_topic(TOPIC, 1)?;
+    let first = &mut connect(&mut cluster)?;
+    calls::call(first, &calls::group_request(GROUP, 16))?;
+    calls::update_offset(first, GROUP, TOPIC, 0, 0)?;
+    cluster.admin(&["deleteTopic", "-c", "RaftCluster", "-t", TOPIC])?;
+
+    let second = options().with("namesrvAddr", &cluster.nameserver_addresses());
+    let mut second = Cluster::prepare(second.with("brokerName", "Second"))?;
+    second.start_all()?;
+    let broker = &mut connect(&mut second)?;
+    calls::create_topic(broker, TOPIC, 1)?;
+    send(broker, 0, "KEY", 3)?;
+    wait_ok(
+        "a start at the beginning",
+        SERVING_WITHIN,
+        HOLD / 10,
+        || {
+            let start = start_of(broker, GROUP, 0)?;
+            ensure!(start == Some(0), "{start:?}");
+            Ok(())
+        },
+    )?;
+    second.passed()?;
+    cluster.passed()
+}
+
+#[test]
 fn pending_messages_of_a_removed_queue_go_to_a_remaining_one() -> Result<()> {
     let mut cluster = Cluster::start(Options::single())?;
     cluster.create_topic(TOPIC, 4)?;

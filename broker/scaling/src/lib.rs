@@ -58,6 +58,10 @@ pub struct Status {
     pub unread: Vec<unread::Unread>,
     /// By name.
     pub topics: BTreeMap<String, Topic>,
+    /// By topic of the query, the offline consumer groups that consume it without an offset here,
+    /// such as those from before its deletion. The topic need not exist here.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub former_consumers: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A topic in one broker group.

@@ -105,10 +105,12 @@ impl Scaling {
         status: Status,
         incomplete: &mut BTreeSet<String>,
     ) -> Result<(), Refusal> {
+        // A connected group without an offset there may keep its own, and never gets one here.
+        let current = status.topics.into_iter();
+        let current = current.map(|(name, it)| (name, &it.consumers - &it.uncommitted));
         let mut outcome = Ok(());
-        for (name, topic) in status.topics {
-            // A group without an offset there may keep its own, and then never gets one here.
-            for group in topic.consumers.difference(&topic.uncommitted) {
+        for (name, groups) in current.chain(status.former_consumers) {
+            for group in &groups {
                 outcome = outcome.and(self.auto_create(directory, neighbor, group).await);
                 if self.state().group(group).is_none() {
                     incomplete.insert(name.clone());

@@ -115,6 +115,7 @@ impl Scaling {
         });
         unread.sort_by_key(|it| Reverse(it.expired));
         unread.truncate(UNREAD_MAX);
+        let former_consumers = self.admin.holders.former(query.topics.clone()).await?;
         let mut topics = std::collections::BTreeSet::from_iter(query.topics);
         topics.extend(lifecycle::resized_topics(self.state()));
         let describe = |name: String| Some((name.clone(), self.topic(&name)?));
@@ -127,6 +128,7 @@ impl Scaling {
             remaining,
             unread,
             topics: topics.into_iter().filter_map(describe).collect(),
+            former_consumers,
         })
     }
 }

@@ -77,6 +77,25 @@ impl Holders {
         Arc::clone(&bindings.by_parent)
     }
 
+    /// The [remembered](Consumers::remembered) groups of each of these topics that has any.
+    pub(crate) async fn former(
+        self: &Arc<Self>,
+        topics: Vec<String>,
+    ) -> Result<BTreeMap<String, BTreeSet<String>>, Refusal> {
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        self.blocking(move |this| {
+            this.remember_resets()?;
+            let with_groups = |topic: String| {
+                let groups = this.consumers(&topic).remembered;
+                (!groups.is_empty()).then_some((topic, groups))
+            };
+            Ok(topics.into_iter().filter_map(with_groups).collect())
+        })
+        .await
+    }
+
     /// Remembers the consumer groups of deleted topics. A deletion replaces their offsets with
     /// resets, which end at the next pull, or after three days. Reads the disk.
     pub(crate) fn remember_resets(&self) -> Result<(), Refusal> {
