@@ -27,4 +27,6 @@ mod queues;
 pub use features::messaging::{filter, timers, transactions};
 pub use listeners::start_error::StartError;
 pub use member::broker::Broker;
+#[doc(hidden)]
+pub use member::simulated::SimulatedBroker;
 pub use member::{metrics, options, process};

@@ -26,5 +26,5 @@ case "${1:-}" in
         exit
         ;;
 esac
-cargo build --release --locked --workspace --exclude 'raftmq-sim*' --bins "$@"
+cargo build --release --locked --workspace --exclude raftmq-sim --bins "$@"
 echo "built: $CARGO_TARGET_DIR/release/{$(IFS=,; echo "${BINARIES[*]}")}"

@@ -100,6 +100,11 @@ impl Group {
     ) -> BoxFuture<'static, Result<Group, StartError>> {
         Box::pin(async move {
             let config = Arc::new(options.validate()?);
+            if crate::sim::world().is_some() {
+                let parts = start(options, config, store, forward, Handle::current()).await?;
+                let inner = Arc::new(parts);
+                return Ok(Group { inner });
+            }
             let span = tracing::Span::current();
             let runtime = tokio::runtime::Builder::new_multi_thread()
                 // Invariant: one thread. With more, a deposed leader's replication task in this
@@ -133,28 +138,15 @@ impl Group {
         })
     }
 
-    /// As [`start`](Self::start), but on the caller's runtime instead of threads of the member's own.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    #[cfg(feature = "sim")]
-    pub fn start_here(
-        options: GroupOptions,
-        store: Store,
-        forward: Arc<dyn ForwardHandler>,
-    ) -> BoxFuture<'static, Result<Group, StartError>> {
-        Box::pin(async move {
-            let config = Arc::new(options.validate()?);
-            let inner = start(options, config, store, forward, Handle::current()).await?;
-            Ok(Group {
-                inner: Arc::new(inner),
-            })
-        })
-    }
-
     /// Has messages, operations or both stored and applied; `done` is told the outcome.
     pub fn submit(&self, submission: impl Into<Submission>, done: Done) {
-        let submission = submission.into();
+        match (submission.into(), crate::sim::world()) {
+            (Submission::Step(step), Some(world)) => world.intercept(self, step, done),
+            (submission, _) => self.admit(submission, done),
+        }
+    }
+
+    pub(crate) fn admit(&self, submission: Submission, done: Done) {
         let is_step = |op| matches!(op, &raftmq_proto::command::Op::Step(_));
         let level = match &submission {
             Submission::Step(_) => self.inner.store.state.feature_level(),

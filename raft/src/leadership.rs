@@ -115,7 +115,6 @@ impl Leadership {
                 writes: writes.to_vec(),
                 ..Step::default()
             });
-            #[cfg(feature = "sim")]
             if crate::sim::skips(crate::sim::Safeguard::RowsBeforeResponses) {
                 left = rest;
                 continue;

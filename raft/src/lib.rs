@@ -46,7 +46,6 @@ mod recovery;
 mod regions;
 mod role;
 mod seed;
-#[cfg(feature = "sim")]
 pub mod sim;
 mod start;
 mod state_machine;
@@ -81,6 +80,7 @@ mod pb {
 pub const LOG_FILTER: &str = "openraft=error,openraft::raft=off,openraft::core::heartbeat=off,\
     tonic=warn,h2=warn,hyper=warn,tower=warn";
 
+pub use blocking::spawn_blocking;
 pub use clock::{GroupClock, is_future, now_ms};
 pub use generation::{Fence, Takeover, TakeoverError, TakeoverPlan, generation_of};
 pub use group::{Group, Watermarks};

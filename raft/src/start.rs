@@ -54,8 +54,7 @@ pub(crate) async fn start(
         address: options.bind,
         source,
     };
-    let listener = listen(options.bind).await.map_err(bind)?;
-    let local = listener.local_addr().map_err(bind)?;
+    let (listener, local) = listen(options.bind).await.map_err(bind)?;
 
     let storage = |error: &dyn std::fmt::Display| StartError::Store(error.to_string());
     let vote = VoteKeeper::open(store.vote.clone()).map_err(|error| storage(&error))?;

@@ -44,9 +44,7 @@ impl VoterState {
     /// The state a member starts with. It does not matter whether the configuration names other
     /// members: the group may have grown since it was written.
     pub(crate) fn at_start(store: &Store, vote: &VoteKeeper) -> Self {
-        let lost_tail = store.lost_tail();
-        #[cfg(feature = "sim")]
-        let lost_tail = lost_tail && !crate::sim::skips(crate::sim::Safeguard::LostTail);
+        let lost_tail = store.lost_tail() && !crate::sim::skips(crate::sim::Safeguard::LostTail);
         let forgot = lost_tail || store.last_stop() == LastStop::Machine { was_async: true };
         // With a vote and no log, a member either stopped before its first entry or lost the log.
         let empty = store.log.last().is_none() && store.log.purged().is_none();

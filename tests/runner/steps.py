@@ -46,7 +46,7 @@ OPERATOR_REPLAYS = {
 def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:
     # Another selection of packages would change their features and rebuild everything. The
     # simulator adds no feature.
-    without = ["--exclude", "raftmq-sim*"] if quick else []
+    without = ["--exclude", "raftmq-sim"] if quick else []
     return [SCRIPTS / "cargo.sh", verb, "--locked", "--workspace", *without, *options]
 
 

@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use crate::base::runtime::spawn;
 use crate::base::time::now_ms;
 use crate::config::NodeConfig;
+use crate::features::admin::settings::Settings;
 use crate::features::clients::system_topics::SystemTopics;
 use crate::features::cluster::leader::broker_name::BrokerName;
 use crate::features::cluster::leader::feature_level::FeatureLevel;
@@ -25,6 +26,15 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 
 impl Processors {
+    /// Starts the tasks that keep the settings in line with the group's. They end with the member.
+    pub(super) fn follow_settings(&self) {
+        let settings = || Arc::downgrade(&self.dispatch.admin.settings);
+        spawn(Settings::follow_retention(settings()));
+        spawn(Settings::compare_settings(settings()));
+        spawn(Settings::follow_permission(settings()));
+        spawn(Settings::protect_config(settings()));
+    }
+
     /// Starts what runs for as long as the member does. `made` becomes true once this member has led and created the system
     /// topics.
     pub(crate) fn spawn_tasks(
@@ -43,12 +53,10 @@ impl Processors {
             Arc::clone(&self.dispatch.sends.quotas),
             Arc::clone(&self.pulls),
         );
-        vec![
+        let mut tasks = vec![
             spawn(group.run_probes(Box::new(obstacle))),
             spawn(Arc::clone(&self.access).follow()),
             spawn(Arc::clone(&self.clients).run_expiry()),
-            spawn(Arc::clone(&self.offsets).run_saving()),
-            spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
             spawn(Arc::clone(&self.dispatch.sends).run_releases()),
             spawn(Arc::clone(&self.dispatch.sends.traces).run()),
             spawn(quotas.follow(move || pulls.resume_all_held())),
@@ -61,11 +69,39 @@ impl Processors {
             spawn(Arc::clone(&self.dispatch.archive).run_checks()),
             spawn(Arc::clone(&self.retention).run()),
             spawn(Arc::clone(&self.retention).run_accounting()),
+        ];
+        tasks.extend(self.spawn_delivery(group, node, services));
+        tasks
+    }
+
+    /// Starts the tasks and services that the simulation runs too, and the services in `others`.
+    pub(super) fn spawn_delivery(
+        &self,
+        group: &Group,
+        node: &NodeConfig,
+        others: Vec<Arc<dyn LeaderService>>,
+    ) -> [JoinHandle<()>; 3] {
+        let level = FeatureLevel {
+            group: group.clone(),
+            max: node.raft.feature_level_max,
+        };
+        let mut services: Vec<Arc<dyn LeaderService>> = vec![
+            Arc::new(level),
+            Arc::clone(&self.offsets) as _,
+            Arc::clone(&self.dispatch.pops) as _,
+            Arc::clone(&self.dispatch.lites) as _,
+            Arc::clone(&self.dispatch.links) as _,
+            Arc::clone(&self.timers) as _,
+        ];
+        services.extend(others);
+        [
+            spawn(Arc::clone(&self.offsets).run_saving()),
+            spawn(Arc::clone(&self.dispatch.sends).run_deadlines()),
             spawn(leader::run(group.clone(), services)),
         ]
     }
 
-    /// Everything that only the leader does beside requests: one line a service.
+    /// The leader's services that the simulation does not run.
     fn leader_services(
         &self,
         group: &Group,
@@ -80,10 +116,6 @@ impl Processors {
             wanted: system::wanted(&self.names, &node.topics.get()),
             made,
         };
-        let level = FeatureLevel {
-            group: group.clone(),
-            max: node.raft.feature_level_max,
-        };
         let name = BrokerName {
             group: group.clone(),
             name: self.names.broker.clone(),
@@ -91,19 +123,13 @@ impl Processors {
         let mut services: Vec<Arc<dyn LeaderService>> = vec![
             Arc::clone(&self.dispatch.admin.settings) as _,
             Arc::new(topics),
-            Arc::new(level),
             Arc::new(name),
             Arc::clone(&self.access) as _,
             Arc::clone(&self.locks) as _,
-            Arc::clone(&self.offsets) as _,
             Arc::clone(&self.dispatch.stalled) as _,
-            Arc::clone(&self.dispatch.pops) as _,
-            Arc::clone(&self.dispatch.lites) as _,
-            Arc::clone(&self.dispatch.links) as _,
             Arc::clone(&self.dispatch.archive) as _,
             Arc::clone(&self.dispatch.scaling) as _,
             Arc::clone(&self.dispatch.admin.expiry) as _,
-            Arc::clone(&self.timers) as _,
             Arc::clone(&self.transactions) as _,
             Arc::new(Relocator {
                 retention: Arc::clone(&self.retention),

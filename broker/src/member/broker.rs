@@ -4,30 +4,23 @@
 //! program that awaits them.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, LocalBoxFuture};
 use raftmq_grpc::Front;
 use raftmq_raft::{Group, open_store};
 use raftmq_remoting::{Client, Server, ServerOptions, StopNotice};
-use raftmq_store::{ApplyObserver, Arrival};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::base::runtime::spawn;
 use crate::config::{Config, EndpointConfig};
-use crate::dispatch::Dispatch;
 use crate::features::cluster::addresses::Access;
 use crate::features::cluster::addresses::Addresses;
-use crate::features::cluster::lifecycle::Lifecycle;
 use crate::features::cluster::register::{BrokerInfo, Changes, Registrar};
-use crate::features::cluster::stats::Stats;
-use crate::features::messaging::lite::Lites;
 use crate::features::messaging::offsets::{self, Offsets};
-use crate::features::messaging::pop::Pops;
-use crate::features::messaging::pull::Waker;
 use crate::listeners::endpoint::{Endpoint, Ports};
 use crate::listeners::grpc::{self, EndpointPort, FrontMember};
 use crate::listeners::peers::FromPeers;
@@ -35,6 +28,7 @@ use crate::listeners::ports::{ClientPorts, ENDPOINT_KEY};
 use crate::listeners::start_error::StartError;
 use crate::member::copied_store;
 use crate::member::metrics::MemberFigures;
+use crate::member::observer::Observer;
 use crate::member::options::{group_options, prepare_store, restrict_store, store_options};
 use crate::member::processors::Processors;
 
@@ -102,62 +96,38 @@ impl Broker {
         front: Front,
     ) -> BoxFuture<'static, Result<Broker, StartError>> {
         Box::pin(async move {
-            let Config {
-                group: group_config,
-                node,
-                values,
-            } = config;
+            let (group_config, node) = (&config.group, &config.node);
             let (access_tx, access) = watch::channel(Access::None);
-            let addresses = Arc::new(Addresses::resolve(&node, access.clone()).await);
-            let options = group_options(&group_config, &node);
-            let directories = store_options(&group_config, &node);
+            let addresses = Arc::new(Addresses::resolve(node, access.clone()).await);
+            let options = group_options(group_config, node);
+            let directories = store_options(group_config, node);
             prepare_store(&directories);
             let store = open_store(&options, directories.clone()).await?;
             copied_store::check(&store, &options)?;
             for warning in restrict_store(&directories) {
                 tracing::warn!("{warning}");
             }
-            let observer = Arc::new(Observer::default());
             // The observer is set before the group starts: the start applies what the last process had applied and not persisted.
-            store.state.set_observer(Arc::clone(&observer) as _);
+            let observer = Observer::attach(&store.state);
             let from_peers = Arc::new(FromPeers::default());
             let forward = Arc::clone(&from_peers) as Arc<dyn raftmq_raft::ForwardHandler>;
             let group = Group::start(options, store, forward).await?;
-            let settings = values
-                .all()
-                .into_iter()
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect();
             let stats = Arc::clone(&observer.stats);
-            let parts = Processors::new(
-                &group,
-                &group_config,
-                &node,
-                settings,
-                stats,
-                Arc::clone(&addresses),
-            );
-            let lifecycle = Arc::clone(&parts.dispatch.sends.lifecycle);
-            drop(observer.lifecycle.set(Arc::downgrade(&lifecycle)));
-            lifecycle.refresh();
+            let parts = Processors::new(&group, &config, stats, Arc::clone(&addresses));
+            parts.follow_settings();
+            observer.connect(&parts.dispatch);
             // The dispatch exists before any request can come: from peers, then from clients.
             drop(from_peers.dispatch.set(Arc::downgrade(&parts.dispatch)));
             let own = ServerOptions::new(SocketAddr::new(node.listen.bind, node.listen.port));
-            let ports = ClientPorts::new(&node, own, "listenPort", &parts.dispatch);
+            let ports = ClientPorts::new(node, own, "listenPort", &parts.dispatch);
             let servers = match ports.bind().and_then(|pair| ports.serve(pair)) {
                 Ok(servers) => Arc::new(servers),
                 Err(error) => {
+                    Observer::detach(&group.store().state);
                     group.shutdown().await;
                     return Err(error);
                 }
             };
-            let topics_changed = Arc::new(Notify::new());
-            let waker = Waker {
-                pulls: Arc::clone(&parts.pulls),
-                topics_changed: Arc::clone(&topics_changed),
-            };
-            let Dispatch { pops, lites, .. } = &*parts.dispatch;
-            drop((observer.waker).set((waker, Arc::clone(pops), Arc::clone(lites))));
             let card = BrokerInfo {
                 names: parts.names.clone(),
                 address: node.advertised.get().address(),
@@ -173,7 +143,7 @@ impl Broker {
                     shared: true,
                     ..ServerOptions::new(SocketAddr::new(endpoint.bind, endpoint.port))
                 };
-                let ports = ClientPorts::new(&node, options, ENDPOINT_KEY, &parts.dispatch);
+                let ports = ClientPorts::new(node, options, ENDPOINT_KEY, &parts.dispatch);
                 Endpoint::start(
                     group.clone(),
                     Ports::Remoting(Box::new(ports)),
@@ -204,15 +174,15 @@ impl Broker {
                 group.clone(),
                 client,
                 Changes {
-                    topics: topics_changed,
-                    lifecycle,
+                    topics: Arc::clone(&observer.topics_changed),
+                    lifecycle: Arc::clone(&parts.dispatch.sends.lifecycle),
                     access,
                     advertised: addresses.route(),
                 },
                 Arc::clone(&parts.registered),
             );
             let (made_tx, made) = watch::channel(false);
-            let mut tasks = parts.spawn_tasks(&group, &node, made_tx);
+            let mut tasks = parts.spawn_tasks(&group, node, made_tx);
             let address = servers[0].local_addr();
             let Processors {
                 offsets, creating, ..
@@ -308,7 +278,7 @@ impl Broker {
                 // A task that has ended has dropped its handle of the group: the store's lock is released with the last handle.
                 drop(task.await);
             }
-            group.store().state.set_observer(Arc::new(NoObserver));
+            Observer::detach(&group.store().state);
             group.shutdown().await;
         })
     }
@@ -390,48 +360,4 @@ async fn until_unneeded(
         }
         tokio::time::sleep(LOOK_AGAIN).await;
     }
-}
-
-/// Is told of everything that is applied. It counts the messages and, once the member is complete, wakes the requests that wait
-/// for them.
-#[derive(Default)]
-struct Observer {
-    stats: Arc<Stats>,
-    waker: OnceLock<(Waker, Arc<Pops>, Arc<Lites>)>,
-    lifecycle: OnceLock<Weak<Lifecycle>>,
-}
-
-impl ApplyObserver for Observer {
-    fn arrived(&self, arrivals: &[Arrival]) {
-        self.stats.stored(arrivals);
-        if let Some((pulls, pops, lites)) = self.waker.get() {
-            pulls.arrived(arrivals);
-            pops.arrived(arrivals);
-            lites.arrived(arrivals);
-        }
-    }
-
-    fn topics_changed(&self) {
-        if let Some(lifecycle) = self.lifecycle.get().and_then(Weak::upgrade) {
-            lifecycle.refresh();
-        }
-        if let Some((waker, _, lites)) = self.waker.get() {
-            waker.topics_changed();
-            lites.topics_changed();
-        }
-    }
-
-    fn quotas_changed(&self) {
-        if let Some((waker, ..)) = self.waker.get() {
-            waker.quotas_changed();
-        }
-    }
-}
-
-/// Takes the place of [`Observer`] when the member stops, as that one's waker holds the group.
-struct NoObserver;
-
-impl ApplyObserver for NoObserver {
-    fn arrived(&self, _: &[Arrival]) {}
-    fn topics_changed(&self) {}
 }

@@ -4,6 +4,8 @@ pub(crate) mod background;
 pub(crate) mod broker;
 mod copied_store;
 pub mod metrics;
+mod observer;
 pub mod options;
 pub mod process;
 pub(crate) mod processors;
+pub(crate) mod simulated;

@@ -1,6 +1,5 @@
 //! Creates the processors of a member, and connects them with each other.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -13,8 +12,8 @@ use crate::base::memory;
 use crate::base::names::Names;
 use crate::base::runtime::Runtime;
 use crate::base::time::now_ms;
+use crate::config::Config;
 use crate::config::running::Live;
-use crate::config::{GroupConfig, NodeConfig};
 use crate::dispatch::Dispatch;
 use crate::dispatch::forward::Forwarder;
 use crate::features::admin::Admin;
@@ -81,19 +80,18 @@ pub(crate) struct Processors {
 impl Processors {
     pub(crate) fn new(
         group: &Group,
-        group_config: &GroupConfig,
-        node: &NodeConfig,
-        settings: BTreeMap<String, String>,
+        config: &Config,
         stats: Arc<Stats>,
         addresses: Arc<Addresses>,
     ) -> Processors {
+        let node = &config.node;
         let runtime = Runtime::current();
         if let Some(config) = node.metrics.as_ref().and_then(|it| it.rocketmq.as_ref()) {
             stats.enable_rocketmq(config);
         }
         let names = Names {
-            cluster: group_config.cluster.clone(),
-            broker: group_config.broker_name.clone(),
+            cluster: config.group.cluster.clone(),
+            broker: config.group.broker_name.clone(),
         };
         let access = Arc::new(AccessRules::new(group.clone(), names.clone(), node));
         let guard = Arc::new(Guard::new(Arc::clone(&access), names.cluster.clone()));
@@ -210,6 +208,8 @@ impl Processors {
         if node.raft.vote_despite_loss {
             registered.confirm_name();
         }
+        let values = config.values.all().into_iter();
+        let values = values.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let settings = Arc::new(Settings {
             group: group.clone(),
             names: names.clone(),
@@ -217,17 +217,13 @@ impl Processors {
             topics: node.topics.clone(),
             metadata: metadata.clone(),
             registered: Arc::clone(&registered),
-            at_start: settings,
+            at_start: values.collect(),
             join_saved: false.into(),
             configured_permission: node.permission,
             adopting_permission: tokio::sync::Mutex::default(),
             retention: RetentionChanges::default(),
             started_ms: now_ms(),
         });
-        runtime.spawn(Settings::follow_retention(Arc::downgrade(&settings)));
-        runtime.spawn(Settings::compare_settings(Arc::downgrade(&settings)));
-        runtime.spawn(Settings::follow_permission(Arc::downgrade(&settings)));
-        runtime.spawn(Settings::protect_config(Arc::downgrade(&settings)));
         let dedup = Arc::new(Dedup::new(group.clone(), node.send.clone()));
         let reserved = Live::new(node.retention.owner(), |settings| {
             &settings.retention.options.reserved

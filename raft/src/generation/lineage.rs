@@ -96,7 +96,6 @@ impl Lineage {
     /// Whether a request may be served. One from another generation could carry a term or an entry
     /// across, and with it a quorum that this generation's voters know nothing of.
     pub(crate) fn admits(&self, hello: &pb::Hello) -> bool {
-        #[cfg(feature = "sim")]
         if crate::sim::skips(crate::sim::Safeguard::Generations) {
             return true;
         }
@@ -109,7 +108,6 @@ impl Lineage {
 
     /// Whether a term in a response may reach the Raft core.
     pub(crate) fn has_term(&self, term: u64) -> bool {
-        #[cfg(feature = "sim")]
         if crate::sim::skips(crate::sim::Safeguard::Generations) {
             return true;
         }

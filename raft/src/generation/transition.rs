@@ -128,7 +128,6 @@ impl Generations {
 
     /// Takes note of another member's generation.
     pub(super) async fn hear(&self, record: pb::Generation) -> Result<()> {
-        #[cfg(feature = "sim")]
         if crate::sim::skips(crate::sim::Safeguard::Generations)
             && !record.voters.contains(&self.options.self_id)
         {

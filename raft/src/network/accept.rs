@@ -18,7 +18,7 @@ use super::forward::ForwardServer;
 use super::frames::PREFACE;
 use super::link::FORWARD_WINDOW_BYTES;
 use super::server::{HELLO_TIMEOUT, Service};
-use super::tcp::{Listener, Socket, incoming};
+use super::socket::{Listener, Socket, peer_addr};
 
 /// Connections at once; each member needs five.
 const CONNECTIONS_MAX: usize = 256;
@@ -35,7 +35,7 @@ const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
 /// Accepts connections until dropped: serves the plain ones, and hands gRPC connections to
 /// `forwards` or `calls`.
 pub(super) async fn accept(
-    listener: Listener,
+    mut accepted: Listener,
     tls: MemberTls,
     service: Arc<Service>,
     calls: mpsc::Sender<io::Result<Accepted>>,
@@ -46,7 +46,6 @@ pub(super) async fn accept(
         greetings: Handshakes::new(GREETINGS_MAX, HELLO_TIMEOUT),
         places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     });
-    let mut accepted = std::pin::pin!(incoming(listener));
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -88,7 +87,7 @@ struct Gate {
 
 impl Gate {
     async fn admit(&self, socket: Socket) -> io::Result<Accepted> {
-        let mut peer = socket.peer_addr()?;
+        let mut peer = peer_addr(&socket)?;
         peer.set_ip(peer.ip().to_canonical());
         let greeting = greet(socket, peer, &self.tls);
         let (stream, first) = self.greetings.run(peer.ip(), greeting).await?;
@@ -175,7 +174,10 @@ impl Connected for Accepted {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
-        self.stream.socket().connect_info()
+        TcpConnectInfo {
+            local_addr: None,
+            remote_addr: peer_addr(self.stream.socket()).ok(),
+        }
     }
 }
 
@@ -226,7 +228,7 @@ impl AsyncWrite for Accepted {
     }
 }
 
-#[cfg(all(test, not(feature = "sim")))]
+#[cfg(test)]
 mod tests {
     use tokio::time::timeout;
 
@@ -237,14 +239,14 @@ mod tests {
     #[tokio::test]
     async fn only_the_forward_lane_leaves_the_raft_runtime() {
         for lane in [Lane::Forward, Lane::Heartbeat, Lane::Control, Lane::Bulk] {
-            let listener = Listener::bind("127.0.0.1:0").await.unwrap();
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
             let links = Links::new(0, [(1, address)].into(), MemberTls::default());
             let mut client = links.link(1, lane).client().unwrap();
             tokio::spawn(async move { client.forward(pb::ForwardRequest::default()).await });
             let preface = async {
                 let (socket, peer) = listener.accept().await?;
-                greet(socket, peer, &MemberTls::default()).await
+                greet(Socket::Left(socket), peer, &MemberTls::default()).await
             };
             let (_, preface) = timeout(10 * HELLO_TIMEOUT, preface).await.unwrap().unwrap();
             assert_eq!(is_forwarding(&preface), lane == Lane::Forward, "{lane:?}");

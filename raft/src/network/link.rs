@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
 
 use super::client::RETRY_MS;
-use super::tcp::connect;
+use super::socket::{connect, peer_addr};
 use super::{
     CONNECTION_WINDOW_BYTES, Connection, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
     STREAM_WINDOW_BYTES,
@@ -360,7 +360,7 @@ impl Link {
 
 async fn dial(address: Uri, tls: &MemberTls) -> io::Result<Connection> {
     let socket = connect(address).await?;
-    let peer = socket.peer_addr()?;
+    let peer = peer_addr(&socket)?;
     tls.connect(socket, peer).await
 }
 

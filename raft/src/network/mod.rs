@@ -26,7 +26,7 @@ mod link;
 mod repair_source;
 mod round_trip;
 mod server;
-#[cfg(not(feature = "sim"))]
+mod socket;
 mod tcp;
 pub(crate) mod wire;
 
@@ -39,13 +39,11 @@ pub(crate) use link::{Lane, Links, PeerAddress};
 pub(crate) use repair_source::RepairSource;
 pub(crate) use round_trip::RoundTrip;
 pub(crate) use server::{ServerParts, serve};
-pub(crate) use tcp::{listen, reserve};
-
-#[cfg(feature = "sim")]
-use crate::sim as tcp;
+pub(crate) use socket::listen;
+pub(crate) use tcp::reserve;
 
 /// A connection between members, with TLS if `raftTlsMode` says so.
-type Connection = raftmq_tls::Stream<tcp::Socket>;
+type Connection = raftmq_tls::Stream<socket::Socket>;
 
 /// Longest message: an append with one entry of the largest size. Normally it holds no more than
 /// [`crate::log_storage::READ_BYTES_MAX`].

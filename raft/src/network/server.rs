@@ -16,7 +16,6 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, ReadHalf};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Server;
-use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 use tower::util::MapResponseLayer;
 
@@ -24,7 +23,7 @@ use super::accept::{accept, calls};
 use super::forward::{ForwardServer, charge_until_written};
 use super::frames::{self, Frames, PREFACE};
 use super::repair_source::RepairSource;
-use super::tcp::Listener;
+use super::socket::{Listener, peer_addr};
 use super::{
     CONNECTION_WINDOW_BYTES, Connection, Forwarder, Identity, KEEPALIVE_INTERVAL,
     KEEPALIVE_TIMEOUT, Links, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, wire,
@@ -288,7 +287,7 @@ impl Service {
 
     /// Serves a connection on which a leader sends entries without gRPC.
     pub(super) async fn entries(&self, connection: Connection) -> io::Result<()> {
-        let remote = connection.socket().connect_info().remote_addr();
+        let remote = peer_addr(connection.socket()).ok();
         let (reading, mut writing) = tokio::io::split(connection);
         writing.write_all(&PREFACE).await?;
         let mut answers = match self

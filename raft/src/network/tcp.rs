@@ -14,7 +14,7 @@ use tonic::transport::Uri;
 use tonic::transport::server::TcpIncoming;
 
 /// How long a connection may take to be set up.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a connection waits for DNS if an earlier address is known.
 const FRESH_WITHIN: Duration = Duration::from_millis(100);
 /// Connections waiting to be accepted.
@@ -27,14 +27,11 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const TAKEN_PORT_PATIENCE: Duration = Duration::from_secs(2);
 const TAKEN_PORT_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) type Listener = TcpListener;
-pub(crate) type Socket = TcpStream;
-
 /// Opens the port that members reach this one at.
 ///
 /// A port that is taken is tried again for a while: on a machine with other members, an outgoing
 /// connection may have it for a moment.
-pub(crate) async fn listen(address: SocketAddr) -> io::Result<Listener> {
+pub(crate) async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     patiently(|| bind(address)?.listen(BACKLOG)).await
 }
 
@@ -81,8 +78,8 @@ fn bind(mut address: SocketAddr) -> io::Result<TcpSocket> {
 
 /// The connections that others make.
 pub(crate) fn incoming(
-    listener: Listener,
-) -> impl Stream<Item = io::Result<Socket>> + Send + 'static {
+    listener: TcpListener,
+) -> impl Stream<Item = io::Result<TcpStream>> + Send + 'static {
     unhurried(TcpIncoming::from(listener).with_nodelay(Some(true)))
 }
 
@@ -146,7 +143,7 @@ async fn resolve(
 /// On one machine a connection to a port without a listener can connect to itself: the system may
 /// pick that very port as the local one, as it may any in its range for outgoing connections (32768
 /// and up). Such a connection would keep the member that is to listen on the port from starting.
-pub(crate) async fn connect(address: Uri) -> io::Result<Socket> {
+pub(crate) async fn connect(address: Uri) -> io::Result<TcpStream> {
     let host = address.host().unwrap_or_default();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let port = address.port_u16().unwrap_or_default();

@@ -68,7 +68,6 @@ pub(crate) fn lost_entry(
     log: &CommitLog,
     vote: &VoteKeeper,
 ) -> Option<LogId> {
-    #[cfg(feature = "sim")]
     if crate::sim::skips(crate::sim::Safeguard::Witnesses) {
         return None;
     }

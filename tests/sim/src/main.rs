@@ -1,5 +1,5 @@
-//! Deterministic simulation of a group: three members as they are deployed (Raft core, proposer,
-//! store, their gRPC) on one thread, over a simulated network, clock and disk.
+//! Deterministic simulation of a group: three members as they are deployed (the broker's services,
+//! Raft, the store) on one thread, over a simulated network, clock and disk.
 //!
 //! ```text
 //!   raftmq-sim 7          one seed, with a trace of what happens
@@ -20,24 +20,23 @@
 //! and the like would remember the seed before.
 
 mod archive;
+mod broker;
 mod corruption;
-mod dedup;
 mod faults;
 mod history;
 mod invariants;
-mod link;
-mod lite;
+mod link_source;
 mod lying;
 mod member;
 mod net;
 mod os;
-mod pop;
 mod random;
 mod replay;
 mod run;
 mod simulation;
-mod timers;
+mod steps;
 mod workload;
+mod world;
 
 use std::process::ExitCode;
 

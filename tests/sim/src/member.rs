@@ -11,12 +11,11 @@ use raftmq_store::disk::{Disk, Fault, MemoryDisk, Operation};
 use raftmq_store::seed::set_aside;
 use raftmq_store::{Error, FlushMode, StateOptions, Store, StoreOptions};
 use tokio::runtime::Runtime;
-use tokio::sync::mpsc::UnboundedSender;
 
+use crate::broker::{Broker, Features};
 use crate::lying::LyingDisk;
 use crate::net::address;
 use crate::os::{self, Nanos};
-use crate::pop::Job;
 use crate::random::Random;
 use crate::run::Flaw;
 use crate::{MEMBERS, region};
@@ -74,7 +73,11 @@ pub struct Settings {
     pub flaw: Option<Flaw>,
     pub has_regions: bool,
     pub limits_lag: bool,
+    /// `None` if members run only their Raft group.
+    pub features: Option<Features>,
 }
+
+type Started = (Group, Option<Broker>);
 
 /// A process.
 pub struct MemberProcess {
@@ -82,11 +85,9 @@ pub struct MemberProcess {
     pub store: Store,
     pub runtime: Runtime,
     /// Filled once the member has started.
-    pub started: Arc<Mutex<Option<Result<Group, String>>>>,
+    pub started: Arc<Mutex<Option<Result<Started, String>>>>,
     pub group: Option<Group>,
-    pub pop_jobs: Option<UnboundedSender<Job>>,
-    pub lite_jobs: Option<UnboundedSender<crate::lite::Job>>,
-    pub dedup: crate::dedup::Leader,
+    pub broker: Option<Broker>,
     /// False from the crash on: what the process still sends is dropped.
     pub alive: Arc<AtomicBool>,
     /// Something was written to the log since it was last flushed.
@@ -182,8 +183,13 @@ impl Member {
         let tell = started.clone();
         let opened = store.clone();
         runtime.spawn(async move {
-            let group = Group::start_here(options, opened, Arc::new(Deaf)).await;
-            *tell.lock() = Some(group.map_err(|error| error.to_string()));
+            let group = Group::start(options, opened, Arc::new(Deaf)).await;
+            let broker = match (&group, settings.features) {
+                (Ok(group), Some(features)) => Some(Broker::start(group, features).await),
+                _ => None,
+            };
+            let group = group.map_err(|error| error.to_string());
+            *tell.lock() = Some(group.map(|group| (group, broker)));
         });
         self.life = Some(MemberProcess {
             number: self.lives,
@@ -191,9 +197,7 @@ impl Member {
             runtime,
             started,
             group: None,
-            pop_jobs: None,
-            lite_jobs: None,
-            dedup: Default::default(),
+            broker: None,
             alive: Arc::new(AtomicBool::new(true)),
             written,
             flush_due: false,
@@ -284,10 +288,12 @@ impl Member {
             let MemberProcess {
                 runtime,
                 group,
+                broker,
                 store,
                 ..
             } = life;
             drop(runtime);
+            drop(broker);
             drop(group);
             drop(store);
         }

@@ -10,12 +10,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raftmq_raft::sim::{Connection, Safeguard, World};
+use raftmq_raft::sim::{Connection, Duplex};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 
@@ -87,7 +86,6 @@ struct Net {
     /// A running hash over all that was delivered.
     digest: u64,
     delivered: u64,
-    skipped: &'static [Safeguard],
 }
 
 /// A connection and the side that writes; the client's is 0.
@@ -152,13 +150,7 @@ impl Network {
             reached: BTreeSet::new(),
             digest: 0xCBF2_9CE4_8422_2325,
             delivered: 0,
-            skipped: &[],
         })))
-    }
-
-    /// Disables safeguards in all members.
-    pub fn skip(&self, safeguards: &'static [Safeguard]) {
-        self.0.lock().skipped = safeguards;
     }
 
     /// When something happens next.
@@ -359,13 +351,13 @@ impl Net {
         };
         self.pipes.insert((connection, 0), pipe(from, to));
         self.pipes.insert((connection, 1), pipe(to, from));
-        let end = |side, remote| Connection {
-            duplex: Box::pin(End {
+        let end = |side, remote| -> Connection {
+            Box::pin(End {
                 network: network.clone(),
                 connection,
                 side,
-            }),
-            remote: address(remote),
+                remote: address(remote),
+            })
         };
         self.reached.insert(to);
         if let Err(mpsc::error::SendError(refused)) = listener.send(end(1, from)) {
@@ -463,12 +455,9 @@ impl Net {
 }
 
 /// The network as the members use it.
-impl World for Network {
-    fn skips(&self, safeguard: Safeguard) -> bool {
-        self.0.lock().skipped.contains(&safeguard)
-    }
-
-    fn listen(&self, address: SocketAddr) -> io::Result<mpsc::UnboundedReceiver<Connection>> {
+/// The sockets of the member that runs.
+impl Network {
+    pub fn listen(&self, address: SocketAddr) -> io::Result<mpsc::UnboundedReceiver<Connection>> {
         let node = node_at(address).ok_or(io::ErrorKind::AddrNotAvailable)?;
         let (sender, receiver) = mpsc::unbounded_channel();
         let before = self.0.lock().hosts[node].listener.replace(sender);
@@ -476,7 +465,7 @@ impl World for Network {
         Ok(receiver)
     }
 
-    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Connection>> {
+    pub fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Connection>> {
         let (reply, answer) = oneshot::channel();
         let from = os::node();
         if let Some(to) = node_at(address) {
@@ -489,10 +478,6 @@ impl World for Network {
             answer.await.map_err(refused)?
         })
     }
-
-    fn disk_latency(&self) -> Duration {
-        Duration::from_nanos(Network::disk_latency(self, os::node()))
-    }
 }
 
 /// One end of a connection.
@@ -500,6 +485,13 @@ struct End {
     network: Network,
     connection: u64,
     side: u8,
+    remote: SocketAddr,
+}
+
+impl Duplex for End {
+    fn peer_addr(&self) -> SocketAddr {
+        self.remote
+    }
 }
 
 impl End {

@@ -174,6 +174,16 @@ pub unsafe extern "C" fn getrandom(out: *mut c_void, size: size_t, flags: c_uint
     size as ssize_t
 }
 
+/// Ends a simulation in which a member opens a real socket: its run would not follow from the seed.
+///
+/// # Safety
+/// As the C library's.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn socket(_domain: c_int, _kind: c_int, _protocol: c_int) -> c_int {
+    eprintln!("member {} opens a real socket", node());
+    std::process::abort()
+}
+
 /// # Safety
 /// As the C library's.
 #[unsafe(no_mangle)]

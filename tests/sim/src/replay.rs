@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftmq_proto::command::{Command, Op, Step};
-use raftmq_proto::message::record;
+use raftmq_proto::message::{properties, record};
 use raftmq_proto::table;
 use raftmq_store::entry::Header;
 use raftmq_store::{CommitLog, EntryKind, StoredEntry};
 
 use crate::archive::ledger::Ledger;
 use crate::archive::retention_ms;
-use crate::history::{Check, EntryMark, KEYED, QUEUES, Violation, place};
+use crate::history::{Check, EntryMark, KEYED, QUEUES, Violation, WAITING, place};
 use crate::invariants::needed_records;
 use crate::violation;
 
@@ -239,9 +239,12 @@ fn records(entry: &StoredEntry) -> Result<Vec<(Message, Place)>, Violation> {
         }
         let stands_in = (record.topic(), record.queue_id());
         let queue = (0..QUEUES).find(|queue| place(*queue) == stands_in);
-        let Some((message, queue)) = message(record.body()).zip(queue) else {
+        let Some((mut message, queue)) = message(record.body()).zip(queue) else {
             return violation!("no_acknowledged_loss", "entry {} holds a phantom", entry.id);
         };
+        if queue != WAITING && record.property(properties::REAL_TOPIC).is_some() {
+            message.1 = DELIVERED;
+        }
         let place = Place {
             queue,
             offset: record.queue_offset(),

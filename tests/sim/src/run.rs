@@ -81,25 +81,25 @@ pub enum Flaw {
     PopEager,
     /// A new leader does not load the open messages.
     PopLosing,
-    /// Leaders halve the invisible time.
+    /// Leaders are asked for half of the invisible time.
     PopEarly,
-    /// Leaders ignore message groups.
+    /// The ordered consumer group lacks its setting.
     PopUnordered,
-    /// The index passes over some messages.
+    /// Some messages lack the name of their lite topic.
     LiteSkipping,
-    /// The index takes one queue before the others.
+    /// One queue's messages are shown at later positions of the log.
     LiteUnordered,
-    /// Leaders close the messages of lite topics when they deliver them.
+    /// Messages of lite topics are acknowledged before their consumer has them.
     LiteAcking,
     /// Leaders respond to lite consumers before their step is applied.
     LiteEager,
-    /// Leaders halve the invisible time of lite topics.
+    /// Leaders are asked for half of the invisible time of lite topics.
     LiteEarly,
-    /// Leaders take an exclusive group for a shared one.
+    /// The exclusive consumer group lacks its setting.
     LiteShared,
     /// The topic lacks `dedup.window`.
     DedupOff,
-    /// Leaders do not claim the keys of sends in flight.
+    /// Leaders release the keys of sends that are still in flight.
     DedupUnclaimed,
     /// Leaders propose a send in another term than that of its check.
     DedupAnyTerm,
@@ -260,6 +260,7 @@ impl Flaw {
             Flaw::NoWitnesses => &[Safeguard::Witnesses],
             Flaw::NoGenerations => &[Safeguard::Generations],
             Flaw::PopEager | Flaw::LiteEager => &[Safeguard::RowsBeforeResponses],
+            Flaw::PopLosing => &[Safeguard::OpenMessages],
             _ => &[],
         }
     }

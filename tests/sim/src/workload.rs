@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use raftmq_proto::command::Write;
+use raftmq_proto::lite::NAME_PROPERTY;
+use raftmq_proto::message::properties::{self, PropertiesBuilder};
 use raftmq_proto::message::record::NewRecord;
 use raftmq_proto::table;
 use raftmq_raft::{Messages, ProposeError, Step};
 
+use crate::broker::{lite, pop};
 use crate::faults::Plan;
 use crate::history::{WAITING, place};
 use crate::os::{MS, Nanos};
 use crate::random::Random;
-use crate::replay::{Message, body};
+use crate::replay::{DELIVERED, Message, body};
+use crate::run::Flaw;
 
 /// Producers.
 pub const CLIENTS: usize = 4;
@@ -70,13 +74,39 @@ impl Client {
     }
 }
 
+/// A random number that follows from a message, and is the same after its delay.
+pub fn hash((attempt, nth): Message) -> u64 {
+    let nth = if nth == DELIVERED { 0 } else { nth };
+    Random::new(attempt * COUNT_MAX + u64::from(nth)).next()
+}
+
+fn properties_of(plan: &Plan, queue: usize, message: Message) -> PropertiesBuilder {
+    let mut all = PropertiesBuilder::from_encoded("");
+    if queue == WAITING {
+        let (topic, queue_id) = place(message.0 as usize % WAITING);
+        all.set(properties::REAL_TOPIC, topic);
+        all.set(properties::REAL_QID, &queue_id.to_string());
+    }
+    if let Some(key) = pop::key_of(message).filter(|_| plan.pop) {
+        all.set(properties::TAGS, pop::TAG);
+        all.set(properties::SHARDING_KEY, &key.to_string());
+    }
+    let is_hidden = plan.flaw == Some(Flaw::LiteSkipping) && message.0.is_multiple_of(31);
+    if let Some(name) = lite::name_of(message).filter(|_| plan.lite && !is_hidden) {
+        all.set(NAME_PROPERTY, lite::NAMES[name]);
+    }
+    all
+}
+
 /// Messages for one queue.
-pub fn messages(queue: usize, ids: &[Message], padding: usize) -> Messages {
+pub fn messages(plan: &Plan, queue: usize, ids: &[Message], padding: usize) -> Messages {
     let (topic, queue_id) = place(queue);
     let mut records = BytesMut::new();
     for id in ids {
         let body = body(*id, padding);
+        let properties = properties_of(plan, queue, *id);
         let record = NewRecord {
+            properties: properties.as_str(),
             queue_id,
             born_timestamp: 1_700_000_000_000,
             ..NewRecord::new(([10, 0, 0, 1], 10911).into(), topic, &body)
@@ -92,7 +122,9 @@ pub fn messages(queue: usize, ids: &[Message], padding: usize) -> Messages {
 }
 
 /// A message that is to come at a time, with the row by which it is found then.
-pub fn waiting(attempt: u64, due_ms: i64, padding: usize) -> Step {
+pub fn waiting(plan: &Plan, attempt: u64, due_ms: i64, padding: usize) -> Step {
+    // A step delivers several such messages, and has to fit into the smallest segment.
+    let padding = padding.min(200);
     let row = Write::put_for(
         0,
         table::TIMERS,
@@ -100,7 +132,7 @@ pub fn waiting(attempt: u64, due_ms: i64, padding: usize) -> Step {
         attempt.to_be_bytes(),
     );
     Step {
-        messages: vec![messages(WAITING, &[(attempt, 0)], padding)],
+        messages: vec![messages(plan, WAITING, &[(attempt, 0)], padding)],
         writes: vec![row],
         ..Step::default()
     }

@@ -9,6 +9,8 @@ fn run(seed: u64) -> Vec<u8> {
         .args((seed >= 9).then_some("--pop"))
         .args((seed == 1).then_some("--archive"))
         .args((seed == 2).then_some("--lite"))
+        .args((seed == 3).then_some("--dedup"))
+        .args((seed == 4).then_some("--link"))
         .env("RUST_LOG", "debug,raftmq_sim=trace")
         .output()
         .expect("the simulation");

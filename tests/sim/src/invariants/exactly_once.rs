@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::dedup::Named;
+use crate::broker::dedup::Named;
 use crate::history::{Check, KEYED};
 use crate::replay::Replay;
 use crate::violation;

@@ -1,7 +1,7 @@
 //! A link's destination has each unmarked message of the source once, and in order.
 
 use crate::history::{Check, LINKED};
-use crate::link::{MESSAGES, is_marked};
+use crate::link_source::{MESSAGES, is_marked};
 use crate::replay::Replay;
 use crate::violation;
 

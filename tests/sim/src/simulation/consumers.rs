@@ -1,23 +1,19 @@
 //! Consumers that pop. Each has one request in flight, and repeats it until it has a response.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raftmq_pop::{BATCH_MAX, Pop, Popped, Receipt};
-
 use super::{Due, Said, Simulation};
-use crate::history::Check;
+use crate::broker::pop::{self, GROUPS, ORDERED, Request, Response, key_of};
+use crate::broker::receive::{Pop, Receipt, Received};
+use crate::history::{Check, WAITING};
 use crate::invariants::pop_promises;
 use crate::invariants::pop_promises::checker::{Call, Delivery, History, Outcome, Time};
 use crate::os::{self, MS};
-use crate::pop::{GROUPS, Job, ORDERED, QUEUES, Request, Response, matching};
 use crate::workload::PATIENCE;
 
 /// Consumers of all groups.
 pub(super) const CONSUMERS: usize = 3 * GROUPS.len();
-/// The last one exceeds the time that a new leader leaves for repeated acks.
-const INVISIBLE_MS: [u32; 5] = [50, 200, 500, 1000, 4000];
 
 #[derive(Default)]
 pub(super) struct Consumers {
@@ -69,62 +65,29 @@ impl Simulation {
         if self.consumers.all[id].turn != turn {
             return;
         }
-        // Deposed leaders are included.
-        let leaders = self.members.iter().filter(|member| member.leads());
-        let leaders: Vec<usize> = leaders.map(|member| member.id).collect();
-        if leaders.is_empty() {
+        let Some(leader) = self.any_leader() else {
             return self.consume_after(id, 50 * MS);
-        }
+        };
         if self.consumers.all[id].actions.is_empty() {
-            let pop = Action::Pop(self.new_pop(group), now());
+            self.consumers.pops += 1;
+            let pop = Pop::new(self.consumers.pops, self.healed.is_some(), &mut self.random);
+            let pop = Action::Pop(pop, now());
             self.consumers.all[id].actions.push_back(pop);
         }
         let request = self.begin_try(id);
         // Retries add work. On a slow network, every response could then come too late.
         self.consume_after(id, PATIENCE * self.healed.map_or(1, |_| 4));
-        let member = &mut self.members[*self.random.pick(&leaders)];
-        let Some(life) = &member.life else { return };
-        let (alive, said, turn) = (life.alive.clone(), self.said.clone(), turn + 1);
         let is_lost = self.healed.is_none() && self.random.percent(3);
-        let respond = Box::new(move |response| {
-            if alive.load(Ordering::Relaxed) && !is_lost {
-                said.lock().push(Said::Consumed(id, turn, response));
-            }
+        self.request(leader, move |broker| async move {
+            let response = pop::send(&broker, GROUPS[group], request).await?;
+            (!is_lost).then_some(Said::Consumed(id, turn + 1, response))
         });
-        if let Some(jobs) = &life.pop_jobs {
-            drop(jobs.send(Job {
-                group,
-                request,
-                respond,
-            }));
-        }
-        member.wakes = Some(os::now());
     }
 
     fn consume_after(&mut self, consumer: usize, delay: os::Nanos) {
         self.consumers.all[consumer].turn += 1;
         let turn = self.consumers.all[consumer].turn;
         self.after(delay, Due::Consume { consumer, turn });
-    }
-
-    fn new_pop(&mut self, group: usize) -> Pop {
-        self.consumers.pops += 1;
-        Pop {
-            count: match self.healed {
-                Some(_) => BATCH_MAX,
-                None => self.random.range(1, 8) as usize,
-            },
-            // On a slow network, short times expire before the ack, and the backlog hardly shrinks.
-            invisible_ms: *self
-                .random
-                .pick(&INVISIBLE_MS[self.healed.map_or(0, |_| 3)..]),
-            attempt_id: self.consumers.pops,
-            is_orderly: group == ORDERED,
-            looks_ahead: true,
-            attempts_max: u32::MAX,
-            sharers: self.random.range(1, 3) as usize,
-            ..Pop::default()
-        }
     }
 
     /// Records a try of the first action, with an unknown outcome.
@@ -189,28 +152,26 @@ impl Simulation {
         self.consume_after(id, delay);
     }
 
-    fn record(&mut self, id: usize, pop: &Pop, first_sent: Time, popped: &Popped) -> Vec<Held> {
+    fn record(&mut self, id: usize, pop: &Pop, first_sent: Time, popped: &[Received]) -> Vec<Held> {
         let mut batch = Vec::new();
-        for (position, received) in popped.messages.iter().enumerate() {
+        for (position, received) in popped.iter().enumerate() {
             self.count(match received.attempts {
                 1 => "popped",
                 _ => "popped-again",
             });
             let history = &mut self.consumers.histories[id % GROUPS.len()];
-            let place = (received.queue, received.offset as i64);
+            let place = (received.receipt.queue, received.receipt.offset as i64);
             let deliveries = &mut history.messages.entry(place).or_default().deliveries;
             let receipt = Receipt {
-                queue: received.queue,
-                offset: received.offset,
-                pop_time: popped.pop_time,
                 expires: id.is_multiple_of(3),
+                ..received.receipt
             };
             let index = deliveries.len();
             batch.push(Held { receipt, index });
             deliveries.push(Delivery {
                 pop: pop.attempt_id,
                 position,
-                attempt: received.attempts as i32,
+                attempt: received.attempts,
                 first_sent,
                 sent: self.consumers.all[id].sent,
                 received: now(),
@@ -249,10 +210,10 @@ impl Simulation {
             return true;
         }
         for (group, history) in self.consumers.histories.iter_mut().enumerate() {
-            for queue in QUEUES {
-                let end = self.history.replay.queues[queue as usize].len() as u64;
-                for (offset, key) in matching(0, end) {
-                    let message = history.messages.entry((queue, offset as i64)).or_default();
+            for (id, place) in self.history.replay.queues[..WAITING].iter().flatten() {
+                if let Some(key) = key_of(*id) {
+                    let place = (place.queue as i32, place.offset as i64);
+                    let message = history.messages.entry(place).or_default();
                     if group == ORDERED && message.key.is_none() {
                         message.key = Some(key.to_string());
                     }
@@ -261,6 +222,20 @@ impl Simulation {
         }
         let mut histories = self.consumers.histories.iter();
         histories.all(|history| history.open().next().is_none())
+    }
+
+    /// The position of the first message that a consumer group may not have acknowledged.
+    pub(super) fn first_unacked(&mut self) -> Option<u64> {
+        self.is_all_acked();
+        let messages = self.consumers.histories.iter().flat_map(|it| &it.messages);
+        let unacked = messages.filter(|(_, message)| {
+            let mut acks = message.deliveries.iter().flat_map(|it| &it.acks);
+            !acks.any(|ack| matches!(ack.outcome, Outcome::Done(_)))
+        });
+        let queues = &self.history.replay.queues;
+        let stored = unacked
+            .filter_map(|((queue, offset), _)| queues[*queue as usize].get(*offset as usize));
+        stored.map(|(_, place)| place.physical_offset).min()
     }
 
     pub(super) fn check_pops(&mut self) -> Check {

@@ -1,13 +1,10 @@
 //! Producers of a topic that deduplicates. They repeat sends whose response is late or lost, and
 //! now and then send acknowledged keys again, as after a restart.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
 use super::{Due, Said, Simulation};
-use crate::dedup::{self, Named};
+use crate::broker::dedup::{self, Named};
 use crate::invariants::exactly_once::Attempt;
-use crate::os::{self, MS};
+use crate::os::MS;
 
 pub(super) const PRODUCERS: usize = 3;
 
@@ -39,35 +36,21 @@ impl Simulation {
                 });
             }
         }
-        // Deposed leaders are included.
-        let leaders = self.members.iter().filter(|member| member.leads());
-        let leaders: Vec<usize> = leaders.map(|member| member.id).collect();
         let keys = all.open[producer].clone();
-        if leaders.is_empty() || keys.is_empty() {
-            return;
-        }
-        let (member, attempt) = (*random.pick(&leaders), all.attempts.len());
-        let records = dedup::records(attempt as u64, &keys);
-        all.attempts.push(Attempt { keys, named: None });
-        let is_troubled = self.healed.is_none();
-        let is_lost = is_troubled && random.percent(5);
-        // Long enough for a leader to lose its leadership and to regain it.
-        let pause = match is_troubled && random.percent(5) {
-            true => Duration::from_nanos(random.below(3000 * MS)),
-            false => Duration::ZERO,
-        };
-        let Some(life) = &self.members[member].life else {
+        let Some(leader) = self.any_leader().filter(|_| !keys.is_empty()) else {
             return;
         };
-        let (leader, said, flaw) = (life.dedup.clone(), self.said.clone(), self.plan.flaw);
-        os::enter(member, self.members[member].skew);
-        self.ask(member, move |group, alive| async move {
-            if let Some(named) = leader.send(group, records, pause, flaw).await
-                && alive.load(Ordering::Relaxed)
-            {
-                let producer = Some(producer).filter(|_| !is_lost);
-                said.lock().push(Said::Keyed(producer, attempt, named));
-            }
+        let attempt = self.producers.attempts.len();
+        let send = dedup::batch(attempt as u64, &keys);
+        self.producers.attempts.push(Attempt { keys, named: None });
+        let is_lost = self.healed.is_none() && self.random.percent(5);
+        self.request(leader, move |broker| async move {
+            let named = dedup::named(&broker.invoke(send).await?)?;
+            Some(Said::Keyed(
+                Some(producer).filter(|_| !is_lost),
+                attempt,
+                named,
+            ))
         });
     }
 

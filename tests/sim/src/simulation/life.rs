@@ -12,14 +12,10 @@ use crate::invariants::{
     election_safety, leader_completeness, liveness, marked_loss, needed_records, needless_recovery,
     state_machine_order,
 };
-use crate::link;
-use crate::lite;
 use crate::member::DiskFault;
 use crate::os::{self, MS};
-use crate::pop;
 use crate::replay::mark;
 use crate::run::Flaw;
-use crate::timers;
 
 impl Simulation {
     /// After a member has run, or something was done to it.
@@ -52,36 +48,14 @@ impl Simulation {
             let started = life.started.lock().take();
             match started {
                 None => {}
-                Some(Ok(group)) => {
-                    if self.plan.timers {
-                        let network = self.network.clone();
-                        let timers = timers::run(group.clone(), network, self.plan.flaw);
-                        life.runtime.spawn(timers);
-                        member.wakes = Some(os::now());
-                    }
-                    if self.plan.link {
-                        let random = self.random.fork();
-                        life.runtime
-                            .spawn(link::run(group.clone(), random, self.plan.flaw));
-                    }
+                Some(Ok((group, broker))) => {
                     if let Some(world) = self.archive.clone() {
                         let random = self.random.fork();
                         life.runtime
                             .spawn(archive::run(group.clone(), world, random));
                         member.wakes = Some(os::now());
                     }
-                    if self.plan.pop {
-                        let (jobs, inbox) = tokio::sync::mpsc::unbounded_channel();
-                        life.runtime
-                            .spawn(pop::run(group.clone(), inbox, self.plan.flaw));
-                        life.pop_jobs = Some(jobs);
-                    }
-                    if self.plan.lite {
-                        let (jobs, inbox) = tokio::sync::mpsc::unbounded_channel();
-                        life.runtime
-                            .spawn(lite::run(group.clone(), inbox, self.plan.flaw));
-                        life.lite_jobs = Some(jobs);
-                    }
+                    life.broker = broker;
                     life.group = Some(group);
                 }
                 Some(Err(_)) if life.failing => {

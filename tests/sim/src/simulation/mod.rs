@@ -34,8 +34,9 @@ pub use process::run;
 use subscribers::Subscribers;
 
 use crate::archive::World;
+use crate::broker::dedup::Named;
+use crate::broker::{Features, lite, pop};
 use crate::corruption::Snapshot;
-use crate::dedup::Named;
 use crate::faults::{Plan, SETUP};
 use crate::history::{Check, EntryMark, History, QUEUES, Violation};
 use crate::invariants::failover_time::Outage;
@@ -44,15 +45,15 @@ use crate::invariants::{
     delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments, linked_once,
     liveness, log_matching, no_acknowledged_loss, single_delivery, whole_steps,
 };
-use crate::link;
+use crate::link_source;
 use crate::member::{Member, Settings};
 use crate::net::{DiskLatency, Link, Network};
 use crate::os::{self, MS, Nanos, SECOND};
-use crate::pop::Response;
 use crate::random::Random;
 use crate::replay::mark;
 use crate::run::{Flaw, Variant};
 use crate::workload::{CLIENTS, Client};
+use crate::world::Surroundings;
 
 /// What happens at a time.
 #[derive(Debug)]
@@ -112,9 +113,9 @@ enum Said {
     Offsets([i64; QUEUES], Result<(), ProposeError>),
     Read(usize, [Option<u64>; QUEUES], [u64; QUEUES]),
     /// To a consumer, in its turn.
-    Consumed(usize, u64, Response),
+    Consumed(usize, u64, pop::Response),
     /// To a subscriber of lite topics, in its turn.
-    Lite(usize, u64, crate::lite::Response),
+    Lite(usize, u64, lite::Response),
     /// To a producer, for an attempt.
     Keyed(Option<usize>, usize, Vec<Named>),
     Stopped(usize, u64),
@@ -168,8 +169,7 @@ impl Simulation {
         };
         let disk = DiskLatency(plan.disk.0, plan.disk.1);
         let network = Network::new(random.fork(), plan.machines, link, disk);
-        network.skip(plan.flaw.map_or(&[], Flaw::skipped));
-        raftmq_raft::sim::install(network.clone());
+        raftmq_raft::sim::install(Surroundings::new(network.clone(), &plan, random));
         let settings = Settings {
             segment_bytes: plan.segment_bytes,
             async_flush: plan.async_flush,
@@ -178,6 +178,7 @@ impl Simulation {
             flaw: plan.flaw,
             has_regions: plan.wan.is_some(),
             limits_lag: plan.limits_lag,
+            features: Features::of(&plan),
         };
         let archive = plan.archive.then(|| Arc::new(World::new(random, &plan)));
         let clients = (0..CLIENTS).map(|id| Client::new(id, &plan, random.fork()));
@@ -501,7 +502,7 @@ impl Simulation {
         // Looked at last, as it is read from the database.
         let waits = |id: &usize| {
             let state = &self.members[*id].group()?.store().state;
-            let copies = self.plan.link && link::cursor(state)?.next < link::MESSAGES;
+            let copies = self.plan.link && !link_source::is_copied(state)?;
             Some(copies || !state.rows(table::TIMERS, &[], 1).ok()?.is_empty())
         };
         let is_quiet = is_quiet && leader.and_then(waits) == Some(false) && self.is_all_acked();

@@ -1,23 +1,19 @@
 //! Consumers of lite topics. Each has one request in flight, and repeats it until it is answered.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raftmq_lite::{BATCH_MAX, Pop, Popped, Receipt};
-use raftmq_proto::message::record::RecordRef;
-
 use super::{Due, Said, Simulation};
+use crate::broker::lite::{self, EXCLUSIVE, GROUPS, NAMES, Request, Response, SHARED, name_of};
+use crate::broker::receive::{Pop, Receipt, Received};
 use crate::history::{Check, WAITING};
 use crate::invariants::lite_promises;
 use crate::invariants::lite_promises::checker::{Batch, Call, History, Message, Time};
-use crate::lite::{EXCLUSIVE, GROUPS, Job, NAMES, Request, Response, SHARED, name_at, receipt};
 use crate::os::{self, MS};
+use crate::run::Flaw;
 use crate::workload::PATIENCE;
 
 /// Of all groups. A subscriber's number modulo the number of groups is its group.
 pub(super) const SUBSCRIBERS: usize = 2 * GROUPS.len();
-/// The last one exceeds the time that a new leader leaves for repeated acks.
-const INVISIBLE_MS: [u32; 5] = [50, 200, 500, 1000, 4000];
 
 #[derive(Default)]
 pub(super) struct Subscribers {
@@ -109,12 +105,9 @@ impl Simulation {
             subscriber.renamed += u64::from(is_sync && group == EXCLUSIVE);
             subscriber.sent = Time::ZERO;
         }
-        // Deposed leaders are included.
-        let leaders = self.members.iter().filter(|member| member.leads());
-        let leaders: Vec<usize> = leaders.map(|member| member.id).collect();
-        if leaders.is_empty() {
+        let Some(leader) = self.any_leader() else {
             return self.request_after(id, 50 * MS);
-        }
+        };
         let action = self.subscribers.all[id].action.take();
         let action = action.unwrap_or_else(|| self.next_action(group));
         let subscriber = &mut self.subscribers.all[id];
@@ -122,28 +115,16 @@ impl Simulation {
         let request = match subscriber.action.insert(action) {
             Action::Subscribe(names) => Request::Subscribe(names.clone()),
             Action::Pop(pop, _) => Request::Pop(*pop),
-            Action::Ack(batch) => Request::Ack(batch.iter().map(|it| it.2.clone()).collect()),
+            Action::Ack(batch) => Request::Ack(batch.iter().map(|it| it.2).collect()),
         };
         // Retries add work. On a slow network, every response could then come too late.
         self.request_after(id, PATIENCE * self.healed.map_or(1, |_| 4));
-        let member = &mut self.members[*self.random.pick(&leaders)];
-        let Some(life) = &member.life else { return };
-        let (alive, said, turn) = (life.alive.clone(), self.said.clone(), turn + 1);
+        let client = self.subscribers.client(id);
         let is_lost = self.healed.is_none() && self.random.percent(3);
-        let respond = Box::new(move |response| {
-            if alive.load(Ordering::Relaxed) && !is_lost {
-                said.lock().push(Said::Lite(id, turn, response));
-            }
+        self.request(leader, move |broker| async move {
+            let response = lite::send(&broker, GROUPS[group], client, request).await?;
+            (!is_lost).then_some(Said::Lite(id, turn + 1, response))
         });
-        if let Some(jobs) = &life.lite_jobs {
-            drop(jobs.send(Job {
-                group,
-                client: self.subscribers.client(id),
-                request,
-                respond,
-            }));
-        }
-        member.wakes = Some(os::now());
     }
 
     fn next_action(&mut self, group: usize) -> Action {
@@ -151,18 +132,11 @@ impl Simulation {
             return Action::Subscribe(vec![self.random.below(NAMES.len() as u64) as usize]);
         }
         self.subscribers.pops += 1;
-        // On a slow network, short times expire before the ack, and the backlog hardly shrinks.
-        let times = &INVISIBLE_MS[self.healed.map_or(0, |_| 3)..];
-        let pop = Pop {
-            invisible_ms: *self.random.pick(times),
-            count: match self.healed {
-                Some(_) => BATCH_MAX,
-                None => self.random.range(1, 8) as usize,
-            },
-            attempt_id: self.subscribers.pops,
-            attempts_max: u32::MAX,
-            is_renewable: false,
-        };
+        let pop = Pop::new(
+            self.subscribers.pops,
+            self.healed.is_some(),
+            &mut self.random,
+        );
         Action::Pop(pop, now())
     }
 
@@ -181,7 +155,7 @@ impl Simulation {
                 self.subscribers.record(id, Some(now()), &accepted);
                 None
             }
-            Response::Popped(popped) if popped.messages.is_empty() => {
+            Response::Popped(popped) if popped.is_empty() => {
                 delay = 100 * MS;
                 // Some lite topics may belong to IDs that are no longer in use.
                 (id == EXCLUSIVE && self.healed.is_some()).then(all_names)
@@ -194,26 +168,25 @@ impl Simulation {
     }
 
     /// Records a pop's batches, and plans their acks. While faults last, some are cut short.
-    fn receive(&mut self, id: usize, popped: &Popped) -> Option<Action> {
+    fn receive(&mut self, id: usize, popped: &[Received]) -> Option<Action> {
         let subscriber = &self.subscribers.all[id];
         let (&Some(Action::Pop(pop, first_sent)), sent) = (&subscriber.action, subscriber.sent)
         else {
             unreachable!("a response has the kind of its request");
         };
         let mut all = Vec::new();
-        for (nth, received) in popped.messages.iter().enumerate() {
+        for received in popped {
             self.count(match received.attempts {
-                _ if popped.is_repeated => "lite-repeated",
                 1 => "lite-popped",
                 _ => "lite-popped-again",
             });
-            let record = RecordRef::parse(&received.record).expect("a record");
+            let receipt = received.receipt;
             let message = Message {
-                offset: received.offset,
-                position: u64::from_be_bytes(record.body().try_into().expect("a position")),
+                offset: receipt.offset,
+                position: self.shown(receipt.queue, received.position),
             };
-            let name = NAMES.iter().position(|it| **it == *received.name);
-            all.push((name.expect("a name"), message, receipt(popped, nth)));
+            let name = NAMES.iter().position(|it| Some(*it) == receipt.lite_topic);
+            all.push((name.expect("a name"), message, receipt));
         }
         for own in all.chunk_by(|a, b| a.0 == b.0) {
             let batch = Batch {
@@ -234,15 +207,24 @@ impl Simulation {
         (!all.is_empty()).then_some(Action::Ack(all))
     }
 
+    /// The position of a message, as the checker is told.
+    fn shown(&self, queue: i32, position: u64) -> u64 {
+        match self.plan.flaw {
+            Some(Flaw::LiteUnordered) if queue == 1 => position + (1 << 40),
+            _ => position,
+        }
+    }
+
     /// Adds the stored messages to the histories, and tells whether all are acknowledged.
     pub(super) fn is_lite_consumed(&mut self) -> bool {
         if !self.plan.lite {
             return true;
         }
-        for (_, place) in self.history.replay.queues[..WAITING].iter().flatten() {
-            if let Some(name) = name_at(place.physical_offset) {
+        for (message, place) in self.history.replay.queues[..WAITING].iter().flatten() {
+            if let Some(name) = name_of(*message) {
+                let position = self.shown(place.queue as i32, place.physical_offset);
                 for group in &mut self.subscribers.histories {
-                    group[name].stored.insert(place.physical_offset);
+                    group[name].stored.insert(position);
                 }
             }
         }

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raftmq_proto::command::{OffsetRow, Op, SaveOffsets};
-use raftmq_raft::{ProposeError, Stored, Submission};
+use raftmq_raft::{Group, ProposeError, Stored, Submission};
 
 use super::{Due, Said, Simulation};
+use crate::broker::{Broker, TOPIC};
 use crate::history::{Attempt, Check, GROUP, Outcome, QUEUES, WAITING, place};
 use crate::invariants::no_acknowledged_loss;
 use crate::os::{self, MS};
@@ -139,8 +140,11 @@ impl Simulation {
         let ((queue, count), target) = (it.wants(number), it.leader);
         let padding = it.random.below(self.plan.padding) as usize;
         let member = &mut self.members[target];
-        let (Some(life), Some(group)) = (&member.life, member.group()) else {
-            // No member listens there.
+        // Runs with consumers create the topic, which then begins empty.
+        let needs_topic = self.plan.pop || self.plan.lite;
+        let is_ready = |it: &&Group| !needs_topic || it.store().state.topic(TOPIC).is_some();
+        let (Some(life), Some(group)) = (&member.life, member.group().filter(is_ready)) else {
+            // No member takes messages there.
             it.ask_anyone();
             self.later(client, number);
             return Ok(());
@@ -162,11 +166,11 @@ impl Simulation {
         let submission: Submission = match queue {
             WAITING => {
                 let delay = it.random.below(DELAY_MAX_MS) as i64;
-                waiting(id, os::time_ms() + delay, padding).into()
+                waiting(&self.plan, id, os::time_ms() + delay, padding).into()
             }
             _ => {
                 let ids: Vec<_> = (0..count).map(|nth| (id, nth)).collect();
-                messages(queue, &ids, padding).into()
+                messages(&self.plan, queue, &ids, padding).into()
             }
         };
         let done = move |result| {
@@ -252,12 +256,31 @@ impl Simulation {
         Ok(())
     }
 
+    /// Any member that believes that it leads, so it may be a deposed leader.
+    pub(super) fn any_leader(&mut self) -> Option<usize> {
+        let leaders = self.members.iter().filter(|member| member.leads());
+        let leaders: Vec<usize> = leaders.map(|member| member.id).collect();
+        (!leaders.is_empty()).then(|| *self.random.pick(&leaders))
+    }
+
+    /// Sends requests to a member's broker. `None` stands for an outcome that nobody learns.
+    pub(super) fn request<F>(&mut self, id: usize, requests: impl FnOnce(Broker) -> F)
+    where
+        F: Future<Output = Option<Said>> + Send + 'static,
+    {
+        let life = self.members[id].life.as_ref();
+        let broker = life.and_then(|life| life.broker.clone());
+        let outcome = requests(broker.expect("a leader in a run with clients has a broker"));
+        let said = self.said.clone();
+        self.ask(id, move |_, alive| async move {
+            let outcome = outcome.await.filter(|_| alive.load(Ordering::Relaxed));
+            said.lock().extend(outcome);
+        });
+    }
+
     /// Has a member do something.
-    pub(super) fn ask<F>(
-        &mut self,
-        id: usize,
-        what: impl FnOnce(raftmq_raft::Group, Arc<AtomicBool>) -> F,
-    ) where
+    pub(super) fn ask<F>(&mut self, id: usize, what: impl FnOnce(Group, Arc<AtomicBool>) -> F)
+    where
         F: Future<Output = ()> + Send + 'static,
     {
         let member = &mut self.members[id];

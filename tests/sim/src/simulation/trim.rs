@@ -41,6 +41,11 @@ impl Simulation {
         let Some(safe) = kept.and_then(|kept| kept.into_iter().min()) else {
             return;
         };
+        // The checker of POP expects every message. An ack with an unknown outcome may have closed
+        // one, which must not hold back the last trims.
+        let is_consumed = self.closing && self.is_all_acked();
+        let needed = self.first_unacked().filter(|_| !is_consumed);
+        let safe = safe.min(needed.unwrap_or(safe));
         let Some(leader) = self.members.iter().find(|member| member.leads()) else {
             return;
         };

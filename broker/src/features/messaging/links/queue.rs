@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftmq_link::{Pull, Reader, Reading, Target};
 use raftmq_proto::body::perm;
 use raftmq_proto::link::{Cursor, PULL_BYTES_MAX, SourceQueue};
-use raftmq_raft::{Messages, Step};
+use raftmq_raft::{Messages, Step, sim};
 use raftmq_remoting::log_limited;
 use tokio::time::{Instant, sleep};
 
@@ -229,8 +229,9 @@ impl QueueTask {
                     body_max: settings.body_max,
                     filter: &|properties| link.filter.matches(properties),
                 };
+                let bytes_max = sim::step_bytes(STEP_BYTES);
                 self.reader
-                    .batch(&mut rest, (self.queue.queue_id, &target), STEP_BYTES)
+                    .batch(&mut rest, (self.queue.queue_id, &target), bytes_max)
             };
             self.report(|progress| progress.is_rejected = batch.is_err());
             let batch = batch?;

@@ -17,7 +17,8 @@ use raftmq_proto::header::{
 use raftmq_proto::link::{PULL_FIELD, PULL_MESSAGES_MAX, SourceQueue};
 use raftmq_proto::message::pull_sys_flag::{COMMIT_OFFSET, SUBSCRIPTION, SUSPEND};
 use raftmq_proto::signature::Credentials;
-use raftmq_remoting::{Client, ClientOptions};
+use raftmq_raft::sim;
+use raftmq_remoting::{Client, ClientError, ClientOptions};
 use raftmq_tls::Connector;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -123,17 +124,29 @@ impl Source {
         self.client.as_ref().ok_or_else(|| NO_TLS.to_owned())
     }
 
+    /// The outcomes at the nameservers that were asked, each with its index.
+    async fn invoke_any(
+        &self,
+        request: &RemotingCommand,
+        is_final: fn(&RemotingCommand) -> bool,
+    ) -> Result<Vec<(usize, Result<RemotingCommand, ClientError>)>, String> {
+        if let Some(world) = sim::world() {
+            return Ok(vec![(0, Ok(world.invoke(request).await))]);
+        }
+        let client = self.client()?;
+        let outcomes = client.invoke_any(&self.nameservers, request, RESPONSE_WITHIN, is_final);
+        Ok(outcomes.await)
+    }
+
     /// `None` if the nameservers do not know the request's topic.
     async fn ask_nameservers<T: DeserializeOwned>(
         &self,
         request: RemotingCommand,
     ) -> Result<Option<T>, String> {
         let is_final = |it: &RemotingCommand| it.code == response::SUCCESS;
-        let (client, addresses) = (self.client()?, &self.nameservers);
-        let outcomes = client.invoke_any(addresses, &request, RESPONSE_WITHIN, is_final);
         let mut result = Err("no nameserver of the source responds".to_owned());
-        for (nth, outcome) in outcomes.await {
-            let address = &addresses[nth];
+        for (nth, outcome) in self.invoke_any(&request, is_final).await? {
+            let address = &self.nameservers[nth];
             result = match outcome {
                 Ok(it) if is_final(&it) => from_json(&it.body.to_bytes())
                     .map(Some)
@@ -176,14 +189,9 @@ impl Source {
     }
 
     pub(super) async fn route(&self, topic: &str) -> Result<Listing, String> {
-        let (client, request) = (self.client()?, Listing::request(topic));
-        let outcomes = client.invoke_any(
-            &self.nameservers,
-            &request,
-            RESPONSE_WITHIN,
-            Listing::is_final,
-        );
-        Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it))
+        let request = Listing::request(topic);
+        let outcomes = self.invoke_any(&request, Listing::is_final).await?;
+        Listing::of(outcomes.into_iter().flat_map(|(_, it)| it))
             .ok_or_else(|| format!("no nameserver of the source tells the route of {topic}"))
     }
 
@@ -197,6 +205,9 @@ impl Source {
         let mut leaders = self.leaders.subscribe();
         let leader = leaders.borrow().get(broker).cloned();
         let leader = leader.ok_or_else(|| no_leader(broker))?;
+        if let Some(world) = sim::world() {
+            return Ok((leader, world.invoke(&request).await));
+        }
         let client = self.client()?;
         let is_replaced = |all: &BTreeMap<_, _>| all.get(broker).is_some_and(|it| *it != leader);
         let response = tokio::select! {

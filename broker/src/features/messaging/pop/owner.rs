@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use raftmq_pop::{Now, Receipt, Subscription, rows};
 use raftmq_proto::table;
-use raftmq_raft::{Decision, ProposeError, Unsettled};
+use raftmq_raft::{Decision, ProposeError, Unsettled, sim};
 use raftmq_remoting::log_limited;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -229,7 +229,8 @@ impl Owner {
         let load = move || {
             let prefix = rows::prefix(&group, &topic);
             let cursors = rows_with_prefix(&state, table::POP_CURSORS, &prefix, |_| true)?;
-            let blocks = rows_with_prefix(&state, table::POP_OPEN, &prefix, |_| true)?;
+            let loads_open = !sim::skips(sim::Safeguard::OpenMessages);
+            let blocks = rows_with_prefix(&state, table::POP_OPEN, &prefix, |_| loads_open)?;
             Subscription::restore(&group, &topic, cursors, blocks, now).map_err(|key| {
                 Refusal::error(format!(
                     "the POP row {} is malformed; reset the offsets of group {group}",
@@ -274,7 +275,7 @@ impl Owner {
         self.serve_polls(core, &mut round, now);
         let decision = Decision {
             writes: core.take_writes(is_refresh, now),
-            step_bytes_max: STEP_BYTES_MAX,
+            step_bytes_max: sim::step_bytes(STEP_BYTES_MAX),
             needs_confirmation: !round.acks.is_empty() || !round.changes.is_empty(),
         };
         match self.leadership.settle(decision).await {

@@ -15,7 +15,7 @@ use raftmq_proto::table;
 use raftmq_raft::{ProposeError, is_future};
 
 use super::due::{Due, due_of, row_prefix};
-use super::{Delivery, STEP_BYTES, STEP_MESSAGES_MAX, Timers, message};
+use super::{Delivery, STEP_MESSAGES_MAX, Timers, message};
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::next_tick;
 use crate::config::later::DelayConfig;
@@ -146,7 +146,7 @@ impl Timers {
                 Some(delay) => scan.shortest = scan.shortest.min(delay),
                 None => {}
             }
-            if delivery.bytes >= STEP_BYTES {
+            if delivery.is_full() {
                 break;
             }
         }

@@ -24,7 +24,7 @@ use raftmq_proto::command::Write;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties};
 use raftmq_proto::table;
-use raftmq_raft::{Group, Messages, ProposeError, Step};
+use raftmq_raft::{Group, Messages, ProposeError, Step, sim};
 use raftmq_store::State;
 use tokio::sync::{Notify, RwLock, RwLockWriteGuard};
 use tokio::time::timeout;
@@ -167,6 +167,10 @@ impl Timers {
 }
 
 impl Delivery {
+    fn is_full(&self) -> bool {
+        self.writes.len() >= STEP_MESSAGES_MAX || self.bytes >= sim::step_bytes(STEP_BYTES)
+    }
+
     /// Reads the messages that are due, as many as go into one step.
     fn read(
         state: &State,
@@ -189,9 +193,7 @@ impl Delivery {
             let after = last.map(|(key, _)| [&**key, &[0]].concat());
             for (key, _) in rows {
                 let due_ms = due_of(&key).unwrap_or_default();
-                let is_full =
-                    delivery.writes.len() >= STEP_MESSAGES_MAX || delivery.bytes >= STEP_BYTES;
-                if due_ms > now_ms || is_full {
+                if due_ms > now_ms || delivery.is_full() {
                     delivery.next_ms = Some(due_ms);
                     return Ok(delivery);
                 }

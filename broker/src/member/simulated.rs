@@ -1,0 +1,50 @@
+//! A member as the simulation runs it: the deployed processors and services, without listeners.
+//!
+//! The simulation starts the Raft group, and takes the place of the nameservers, of retention and
+//! of the archive's host.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_raft::Group;
+use tokio::sync::watch;
+
+use crate::base::principal::Principal;
+use crate::base::request::{PendingRequest, Reply};
+use crate::config::Config;
+use crate::dispatch::Dispatch;
+use crate::features::cluster::addresses::{Access, Addresses};
+use crate::member::observer::Observer;
+use crate::member::processors::Processors;
+
+/// Its tasks end with their runtime.
+pub struct SimulatedBroker(Arc<Dispatch>);
+
+impl SimulatedBroker {
+    /// Starts the services that deliver messages, on the current runtime.
+    pub fn start(group: Group, config: Config) -> BoxFuture<'static, SimulatedBroker> {
+        Box::pin(async move {
+            let no_endpoint = watch::Sender::new(Access::None).subscribe();
+            let addresses = Arc::new(Addresses::resolve(&config.node, no_endpoint).await);
+            let observer = Observer::attach(&group.store().state);
+            let parts = Processors::new(&group, &config, Arc::clone(&observer.stats), addresses);
+            observer.connect(&parts.dispatch);
+            parts.spawn_delivery(&group, &config.node, Vec::new());
+            SimulatedBroker(parts.dispatch)
+        })
+    }
+
+    /// Handles a request as if another member had forwarded it, so that a follower rejects it.
+    pub fn handle(&self, request: RemotingCommand, reply: Reply) {
+        let client = ([127, 0, 0, 1], 1).into();
+        let pending = PendingRequest::from_peer(request, client, Principal::default(), reply);
+        self.0.handle(pending);
+    }
+}
+
+impl Drop for SimulatedBroker {
+    fn drop(&mut self) {
+        Observer::detach(&self.0.group.store().state);
+    }
+}

@@ -1,0 +1,90 @@
+//! The broker of a simulated member, and the remoting requests that its clients send to it.
+
+pub mod dedup;
+pub mod lite;
+pub mod pop;
+pub mod receive;
+mod setup;
+
+use std::sync::Arc;
+
+use raftmq_broker::SimulatedBroker;
+use raftmq_broker::config::checked::{self, Environment};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_raft::Group;
+use tokio::sync::oneshot;
+
+use crate::faults::Plan;
+use crate::run::Flaw;
+
+/// The topic that POP and lite consumers read.
+pub const TOPIC: &str = "T";
+
+/// What a run uses apart from timers.
+#[derive(Debug, Clone, Copy)]
+pub struct Features {
+    pop: bool,
+    lite: bool,
+    dedup: bool,
+    link: bool,
+    flaw: Option<Flaw>,
+}
+
+impl Features {
+    /// `None` for a run that needs no broker.
+    pub fn of(plan: &Plan) -> Option<Features> {
+        let is_needed = plan.timers || plan.pop || plan.lite || plan.dedup || plan.link;
+        is_needed.then_some(Features {
+            pop: plan.pop,
+            lite: plan.lite,
+            dedup: plan.dedup,
+            link: plan.link,
+            flaw: plan.flaw,
+        })
+    }
+}
+
+#[derive(Clone)]
+pub struct Broker {
+    member: Arc<SimulatedBroker>,
+    features: Features,
+}
+
+impl Broker {
+    pub async fn start(group: &Group, features: Features) -> Broker {
+        // Every other member cannot keep all lite topics in memory.
+        let active_max = lite::GROUPS.len() * (lite::NAMES.len() - group.self_id() as usize % 2);
+        let file = format!(
+            "brokerClusterName=west\nbrokerName=sim\nbrokerIP1=127.0.0.1\nstorePathRootDir=unused\n\
+             enableDLegerCommitLog=true\ndLegerGroup=sim\ndLegerSelfId=n0\n\
+             dLegerPeers=n0-127.0.0.1:40911\nliteActiveMax={active_max}\n"
+        );
+        let config = checked::read(file.as_bytes(), &[], &Environment::default());
+        let config = config.expect("a valid config file");
+        *config.node.resolved_host.lock() = Some([127, 0, 0, 1].into());
+        let member = Arc::new(SimulatedBroker::start(group.clone(), config).await);
+        let broker = Broker { member, features };
+        tokio::spawn(setup::run(broker.clone(), group.clone()));
+        broker
+    }
+
+    /// `None` if the broker drops the request.
+    pub async fn invoke(&self, request: RemotingCommand) -> Option<RemotingCommand> {
+        let (reply, response) = oneshot::channel();
+        let code = request.code;
+        self.member
+            .handle(request, Box::new(move |it| drop(reply.send(it))));
+        let response = response.await.ok()?;
+        tracing::debug!(
+            code,
+            response.code,
+            response.remark,
+            "a request has its response"
+        );
+        Some(response)
+    }
+
+    fn has_flaw(&self, flaw: Flaw) -> bool {
+        self.features.flaw == Some(flaw)
+    }
+}
