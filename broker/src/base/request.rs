@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::{FRONT_FIELD, Header, HeaderError};
+use raftmq_proto::message::record::RecordError;
 use raftmq_proto::reason::{self, Reason};
 use raftmq_remoting::{Responder, Session, audit};
 use tokio::sync::Semaphore;
@@ -111,6 +112,12 @@ impl Refusal {
 
 impl From<HeaderError> for Refusal {
     fn from(error: HeaderError) -> Refusal {
+        Refusal::error(error.to_string())
+    }
+}
+
+impl From<RecordError> for Refusal {
+    fn from(error: RecordError) -> Refusal {
         Refusal::error(error.to_string())
     }
 }

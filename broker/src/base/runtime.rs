@@ -1,7 +1,8 @@
 //! The runtime for client work, which members of several groups in one process share.
 
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tracing::{Instrument as _, Span};
 
 /// Starts tasks of one member: what they log names its group.
@@ -25,6 +26,12 @@ impl Runtime {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         self.handle.spawn(task.instrument(self.span.clone()))
+    }
+
+    /// Starts a task that ends when `tasks` is dropped, and removes the finished ones from there.
+    pub(crate) fn spawn_in(&self, tasks: &mut JoinSet<()>, task: BoxFuture<'static, ()>) {
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn_on(task.instrument(self.span.clone()), &self.handle);
     }
 }
 

@@ -8,6 +8,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::permissions::VISIBLE_FIELD;
@@ -32,8 +33,9 @@ use crate::features::cluster::peers;
 use crate::features::messaging::bounds;
 use crate::features::messaging::lite::is_lite;
 use crate::features::messaging::offsets;
-use crate::features::messaging::pop::add_attempt_id;
 use crate::features::messaging::pull::Role;
+use crate::features::messaging::receive::polls::add_attempt_id;
+use crate::features::messaging::receive::receipts::change_response;
 use AnsweredBy::{ConfirmedLeader, Here, Leader, LeaderElseHere};
 use Handler::{For, Later, Now, Take};
 use Repeated::{Deduplicated, Idempotent, Never, Reads};
@@ -220,8 +222,8 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.pops.batch_ack(r)))),
         CHANGE_MESSAGE_INVISIBLETIME        => row(Sub, both, Leader(Idempotent),
             For(|d, r, by| match is_lite(r) {
-                true => Box::pin(d.lites.change(r, by)),
-                false => Box::pin(d.pops.change(r, by)),
+                true => Box::pin(d.lites.change(r, by).map(change_response)),
+                false => Box::pin(d.pops.change(r, by).map(change_response)),
             })),
         RAFT_POP_RENEW                      => row(Sub, acks, Leader(Idempotent),
             Now(|d, r| d.pops.renew(&r.request))),

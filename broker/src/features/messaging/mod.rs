@@ -13,6 +13,7 @@ pub(crate) mod offsets;
 pub(crate) mod pop;
 pub(crate) mod pull;
 pub(crate) mod quota;
+pub(crate) mod receive;
 pub(crate) mod retention;
 pub(crate) mod send;
 pub(crate) mod stalled;

@@ -27,7 +27,7 @@ use crate::base::access::{Action, Resource};
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal, header, wire};
 use crate::base::runtime::spawn_blocking;
-use crate::features::messaging::pop::replied;
+use crate::features::messaging::receive::replied;
 
 /// Lite topics in one response.
 const LISTED_MAX: usize = 10_000;

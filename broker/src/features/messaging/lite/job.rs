@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use raftmq_lite::{Place, Pop, Popped, Receipt, Sync};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::base::request::Refusal;
 use crate::features::messaging::quota::Turn;
+use crate::features::messaging::receive::Reply;
 
-pub(super) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
 /// A consumer group and one of its clients.
 pub(super) type Consumer = (Arc<str>, Arc<str>);
 

@@ -40,7 +40,6 @@ use raftmq_store::{Arrival, State};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tracing::Instrument as _;
 
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
@@ -52,7 +51,7 @@ use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::require_level;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
-use crate::features::messaging::pop::deposed;
+use crate::features::messaging::receive::deposed;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::traces::Traces;
 use crate::queues::History;
@@ -131,7 +130,8 @@ impl Default for Shared {
 struct Owners {
     leadership: Leadership,
     mailboxes: HashMap<Arc<str>, Arc<Mailbox>>,
-    start: mpsc::UnboundedSender<Owner>,
+    /// Dropping the set ends the owners with the leadership.
+    tasks: JoinSet<()>,
 }
 
 struct Mailbox {
@@ -246,8 +246,15 @@ impl Lites {
         let (topic, leadership) = (Arc::<str>::from(topic), owners.leadership.clone());
         owners.mailboxes.insert(topic.clone(), mailbox.clone());
         self.shared.has_owners.store(true, SeqCst);
-        let owner = Owner::new(Arc::clone(self), leadership, topic, mailbox.clone(), inbox);
-        owners.start.send(owner).map_err(|_ended| deposed())?;
+        let owner = Owner {
+            lites: Arc::clone(self),
+            leadership,
+            topic,
+            mailbox: mailbox.clone(),
+            inbox,
+        };
+        let runtime = &self.subscriptions.clients.runtime;
+        runtime.spawn_in(&mut owners.tasks, Box::pin(owner.run()));
         Ok(mailbox)
     }
 
@@ -377,23 +384,14 @@ impl LeaderService for Lites {
             }
         }
         Box::pin(async move {
-            let (start, mut starting) = mpsc::unbounded_channel();
             *self.shared.owners.write() = Some(Owners {
                 leadership: leadership.clone(),
                 mailboxes: HashMap::new(),
-                start,
+                tasks: JoinSet::new(),
             });
             let _leading = Leading(Arc::clone(&self));
-            let owners = async {
-                // Dropping the set ends the owners with the leadership.
-                let mut running = JoinSet::new();
-                while let Some(owner) = starting.recv().await {
-                    running.spawn(Box::pin(owner.run()).in_current_span());
-                    while running.try_join_next().is_some() {}
-                }
-            };
             let cleaning = self.clean(&leadership);
-            tokio::join!(owners, self.watch_topics(), cleaning, self.trim_memory());
+            tokio::join!(self.watch_topics(), cleaning, self.trim_memory());
         })
     }
 }

@@ -17,7 +17,7 @@ use super::{Lites, Mailbox, RETRY_PAUSE, Status};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::leader::Leadership;
-use crate::features::messaging::pop::{deposed, failure};
+use crate::features::messaging::receive::{deposed, failure};
 
 /// Jobs that have left the mailbox and wait for a step.
 const TAKEN_MAX: usize = 4096;
@@ -28,27 +28,11 @@ pub(super) struct Owner {
     pub(super) lites: Arc<Lites>,
     pub(super) leadership: Leadership,
     pub(super) topic: Arc<str>,
-    mailbox: Arc<Mailbox>,
-    inbox: mpsc::Receiver<Job>,
+    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) inbox: mpsc::Receiver<Job>,
 }
 
 impl Owner {
-    pub(super) fn new(
-        lites: Arc<Lites>,
-        leadership: Leadership,
-        topic: Arc<str>,
-        mailbox: Arc<Mailbox>,
-        inbox: mpsc::Receiver<Job>,
-    ) -> Owner {
-        Owner {
-            lites,
-            leadership,
-            topic,
-            mailbox,
-            inbox,
-        }
-    }
-
     pub(super) async fn run(mut self) {
         let lites = Arc::clone(&self.lites);
         let mut desk = Box::new(Desk::new(Arc::clone(&lites), Arc::clone(&self.topic)));

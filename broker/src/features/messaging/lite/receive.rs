@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftmq_lite::{Place, Pop, Receipt, Received};
@@ -11,12 +11,11 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     AckMessageRequestHeader, ChangeInvisibleTimeRequestHeader, ChangeInvisibleTimeResponseHeader,
-    NotificationRequestHeader, NotificationResponseHeader, PopLiteMessageRequestHeader,
-    PopMessageResponseHeader,
+    NotificationRequestHeader, PopLiteMessageRequestHeader, PopMessageResponseHeader,
 };
 use raftmq_proto::lite::{self, NAME_FIELD, OFFSET_PROPERTY, QUEUE_PROPERTY, Settings};
 use raftmq_proto::message::receipt::ORDERLY;
-use raftmq_proto::message::record::{self, RecordRef};
+use raftmq_proto::message::record::RecordRef;
 use raftmq_remoting::weight;
 use tokio::sync::oneshot;
 
@@ -28,15 +27,14 @@ use crate::base::limits::check_length;
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header};
 use crate::features::cluster::metadata_writer::tombstones;
-use crate::features::messaging::pop::{
-    self, add_attempt_id, attempt_hash, changed, conclude, invisible_time, replied,
-};
 use crate::features::messaging::pull::HOLD_MAX_MS;
+use crate::features::messaging::receive::polls::{
+    self, ATTEMPT_ID, Caller, POLL_OVERHEAD, attempt_hash,
+};
+use crate::features::messaging::receive::receipts::{invisible_time, receipt};
+use crate::features::messaging::receive::{changed, replied};
 use crate::features::messaging::traces::{self, Consumed};
 use crate::queues::MessageCopy;
-
-/// Estimated memory of a long poll besides its request.
-const POLL_OVERHEAD: usize = 3072;
 
 fn field<'a>(request: &'a RemotingCommand, name: &str) -> &'a str {
     request.ext_fields.get(name).unwrap_or_default()
@@ -76,50 +74,23 @@ impl Lites {
         Err(Refusal::new(response::NO_PERMISSION, text))
     }
 
-    /// Handles `POP_LITE_MESSAGE` (200070), and `NOTIFICATION` (200054) for a lite consumer. If
-    /// another member leads by then, the request goes back to `dispatch`.
-    pub(crate) fn process(
-        self: &Arc<Self>,
-        mut pending: PendingRequest,
-        dispatch: Arc<dyn Redirect>,
-    ) {
-        add_attempt_id(&mut pending.request);
-        pending.hold(|_| None);
+    /// Handles `POP_LITE_MESSAGE` (200070), and `NOTIFICATION` (200054) for a lite consumer.
+    pub(crate) fn process(self: &Arc<Self>, pending: PendingRequest, dispatch: Arc<dyn Redirect>) {
         let this = Arc::clone(self);
-        self.subscriptions.clients.runtime.spawn(async move {
-            let polled = this.poll(
-                &pending.request,
-                (pending.arrived(), pending.principal.user()),
-                pending.client(),
-            );
-            let outcome = this.subscriptions.while_wanted(&pending, polled).await;
-            conclude(pending, outcome, dispatch);
+        polls::start(&self.subscriptions, pending, dispatch, |request, caller| {
+            Box::pin(async move { this.poll(request, caller).await })
         });
     }
 
-    async fn poll(
-        self: &Arc<Self>,
-        request: &RemotingCommand,
-        caller: (Instant, Option<&str>),
-        address: std::net::SocketAddr,
-    ) -> Outcome {
+    async fn poll(self: &Arc<Self>, request: &RemotingCommand, caller: Caller<'_>) -> Outcome {
         if request.code == request::NOTIFICATION {
             let header: NotificationRequestHeader = header(request)?;
-            let (has_msg, polling_full) =
-                match self.hold(request, None, header.poll_time, caller).await {
-                    Ok(polled) => (polled.is_ready, false),
-                    Err(full) if full.code == response::POLLING_FULL => (false, true),
-                    Err(refusal) => return Err(refusal),
-                };
-            let header = NotificationResponseHeader {
-                has_msg,
-                polling_full,
-            };
-            return Ok(RemotingCommand::success().with_header(&header));
+            let polled = self.hold(request, None, header.poll_time, caller).await;
+            return polls::notified(polled.map(|it| it.is_ready));
         }
         let header: PopLiteMessageRequestHeader = header(request)?;
         let pop = Pop {
-            count: pop::count(header.max_msg_num)?,
+            count: polls::count(header.max_msg_num)?,
             invisible_ms: invisible_time(header.invisible_time, 1)?,
             attempt_id: attempt_hash(header.attempt_id.as_deref()),
             is_renewable: header.renew == Some(true),
@@ -135,7 +106,8 @@ impl Lites {
                 Consumed::Delivered(it.attempts),
             )
         };
-        (self.traces).consumed(request, address, names, popped.messages.iter().map(trace));
+        let deliveries = popped.messages.iter().map(trace);
+        (self.traces).consumed(request, caller.address, names, deliveries);
         self.respond(&header, polled)
     }
 
@@ -144,7 +116,7 @@ impl Lites {
         request: &RemotingCommand,
         pop: Option<Pop>,
         poll_ms: i64,
-        (arrived, user): (Instant, Option<&str>),
+        Caller { arrived, user, .. }: Caller<'_>,
     ) -> Result<Polled, Refusal> {
         let [group, topic, client] =
             ["consumerGroup", "topic", "clientId"].map(|it| field(request, it));
@@ -181,7 +153,7 @@ impl Lites {
         let consumer = [field(request, "consumerGroup"), field(request, "clientId")].map(Arc::from);
         let job = Job::Cancel(
             consumer.into(),
-            attempt_hash(request.ext_fields.get("attemptId")),
+            attempt_hash(request.ext_fields.get(ATTEMPT_ID)),
         );
         let topic = field(request, "topic");
         // Otherwise its messages return after their invisible time.
@@ -217,7 +189,7 @@ impl Lites {
             ..PopMessageResponseHeader::default()
         };
         Ok(with_evicted(
-            pop::found(code, &header, records),
+            polls::found(code, &header, records),
             polled.evicted,
         ))
     }
@@ -235,7 +207,7 @@ impl Lites {
         check_name(name)?;
         let is_traced = traces::is_on(&*self.parent(topic)?, request);
         self.bound(group, topic)?;
-        let (receipt, revive_qid) = pop::receipt(request, handle, 0, offset)?;
+        let (receipt, revive_qid) = receipt(request, handle, 0, offset)?;
         let (reply, outcome) = oneshot::channel();
         let job = Settle {
             group: Arc::from(group),
@@ -285,27 +257,16 @@ impl Lites {
         self: &Arc<Self>,
         request: &RemotingCommand,
         by: Sender<'_>,
-    ) -> Outcome {
-        let changed = async {
-            let header: ChangeInvisibleTimeRequestHeader = header(request)?;
-            let how = How::Change(invisible_time(header.invisible_time, 0)?, header.suspend);
-            let handle = (&*header.extra_info, header.offset);
-            let (pop_time, revive_qid) = self.settle(request, by, handle, how).await?;
-            Ok::<_, Refusal>(ChangeInvisibleTimeResponseHeader {
-                pop_time,
-                invisible_time: header.invisible_time,
-                revive_qid,
-            })
-        };
-        match changed.await {
-            Ok(header) => Ok(RemotingCommand::success().with_header(&header)),
-            // Java clients decode the header of a rejection too.
-            Err(refusal) if !refusal.ask_leader => {
-                let header = ChangeInvisibleTimeResponseHeader::default();
-                Ok(refusal.into_response().with_header(&header))
-            }
-            Err(refusal) => Err(refusal),
-        }
+    ) -> Result<ChangeInvisibleTimeResponseHeader, Refusal> {
+        let header: ChangeInvisibleTimeRequestHeader = header(request)?;
+        let how = How::Change(invisible_time(header.invisible_time, 0)?, header.suspend);
+        let handle = (&*header.extra_info, header.offset);
+        let (pop_time, revive_qid) = self.settle(request, by, handle, how).await?;
+        Ok(ChangeInvisibleTimeResponseHeader {
+            pop_time,
+            invisible_time: header.invisible_time,
+            revive_qid,
+        })
     }
 
     /// Handles `RAFT_LITE_RENEW` (41035). A handle that is not current any more needs no renewal.
@@ -344,19 +305,9 @@ impl Lites {
 
 /// The record as the consumer gets it: with its attempts, and its offset in the lite topic.
 fn delivered(message: &Received, topic: &Arc<str>) -> Result<Bytes, Refusal> {
-    let unreadable = |error: record::RecordError| Refusal::error(error.to_string());
-    let stored = RecordRef::parse(&message.record).map_err(unreadable)?;
+    let stored = RecordRef::parse(&message.record)?;
     let mut copy = MessageCopy::new(stored, Arc::clone(topic), message.place.queue);
     copy.annotate(QUEUE_PROPERTY, lite::queue_name(topic, &message.name));
     copy.annotate(OFFSET_PROPERTY, message.offset);
-    copy.reconsume_times = (copy.reconsume_times).saturating_add_unsigned(message.attempts - 1);
-    copy.half = stored.prepared_transaction_offset().cast_unsigned();
-    let mut bytes = copy
-        .messages(stored.store_host())
-        .map_err(unreadable)?
-        .records;
-    record::stamp_queue_offset(&mut bytes, message.offset);
-    record::stamp_physical_offset(&mut bytes, stored.physical_offset());
-    record::stamp_store_timestamp(&mut bytes, stored.store_timestamp());
-    Ok(bytes.freeze())
+    polls::delivery(stored, copy, message.offset, message.attempts)
 }

@@ -19,12 +19,13 @@ use raftmq_remoting::log_limited;
 use tokio::sync::oneshot;
 
 use super::dead_letters::Dead;
-use super::job::{How, Job, Poll, Polled, Reply, Settle, Settled, Subscribe};
+use super::job::{How, Job, Poll, Polled, Settle, Settled, Subscribe};
 use super::polls::Polls;
 use super::store::Applied;
 use super::{Lites, Status, subscribe};
 use crate::base::request::Refusal;
-use crate::features::messaging::pop::handle_fault;
+use crate::features::messaging::receive::Reply;
+use crate::features::messaging::receive::receipts::handle_fault;
 
 /// Between two steps of a sweep, and between two attempts at an unreadable message.
 const SWEEP_PAUSE: Duration = Duration::from_millis(20);

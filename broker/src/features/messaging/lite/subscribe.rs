@@ -17,7 +17,7 @@ use crate::base::limits::check_length;
 use crate::base::request::{Outcome, Refusal};
 use crate::config::lite::LiteConfig;
 use crate::features::clients::registry::CLIENT_ID_MAX;
-use crate::features::messaging::pop::changed;
+use crate::features::messaging::receive::changed;
 
 /// Bytes of a request's body, and its entries.
 pub(super) const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;

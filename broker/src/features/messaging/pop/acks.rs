@@ -1,6 +1,5 @@
 //! Requests that use a receipt handle: acks, changes of the invisible time, and renewals.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use raftmq_pop::rows::RETRY_QUEUES;
@@ -11,70 +10,28 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     AckMessageRequestHeader, ChangeInvisibleTimeRequestHeader, ChangeInvisibleTimeResponseHeader,
 };
-use raftmq_proto::message::receipt::ReceiptHandle;
 use raftmq_proto::reason::Reason;
 use tokio::sync::oneshot;
 
+use super::Pops;
 use super::job::{Job, Receipts};
-use super::{Pops, changed};
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal, header, is_from_front};
+use crate::features::messaging::receive::changed;
+use crate::features::messaging::receive::receipts::{
+    handle_fault, invisible_time, malformed, receipt,
+};
 use crate::features::messaging::traces::Consumed;
 
-/// Longest invisible time, in ms.
-const INVISIBLE_MAX: i64 = 12 * 3600 * 1000;
 /// Entries, and messages, of one batch.
 const BATCH_MAX: usize = 8192;
 /// Bytes of its body.
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Checks an invisible time in ms against `min` and [`INVISIBLE_MAX`].
-pub(crate) fn invisible_time(ms: i64, min: i64) -> Result<u32, Refusal> {
-    let allowed: RangeInclusive<i64> = min..=INVISIBLE_MAX;
-    let checked = u32::try_from(ms).ok().filter(|_| allowed.contains(&ms));
-    checked.ok_or_else(|| {
-        let text = format!("invisibleTime = {ms} is not allowed: {min} to {INVISIBLE_MAX} ms");
-        Refusal::invalid(text).because(Reason::InvisibleTime)
-    })
-}
-
-/// What is wrong with a receipt handle, as the end of a sentence.
-pub(crate) fn handle_fault(error: HandleError) -> &'static str {
-    match error {
-        HandleError::Unknown => "was not issued to this group, or its offsets were reset",
-        HandleError::Outdated => "is outdated: the message was delivered again",
-        HandleError::Expired => "has expired: the message's invisible time is over",
-        HandleError::Closed => "belongs to a message that is already acknowledged or dead-lettered",
-    }
-}
-
 pub(super) fn rejection(receipt: Receipt, error: HandleError) -> Refusal {
     let (Receipt { queue, offset, .. }, why) = (receipt, handle_fault(error));
     let text = format!("the receipt handle for offset {offset} of queue {queue} {why}");
     Refusal::new(response::NO_MESSAGE, text)
-}
-
-fn malformed(what: &str) -> Refusal {
-    let text = format!("the receipt handle is malformed: {what}");
-    Refusal::new(response::NO_MESSAGE, text)
-}
-
-/// The receipt of a request, and the `revive_qid` of its handle.
-pub(crate) fn receipt(
-    request: &RemotingCommand,
-    handle: &str,
-    queue: i32,
-    offset: i64,
-) -> Result<(Receipt, i32), Refusal> {
-    let handle = ReceiptHandle::parse(handle);
-    let handle = handle.ok_or_else(|| malformed("extraInfo needs eight fields"))?;
-    let receipt = Receipt {
-        queue,
-        offset: u64::try_from(offset).map_err(|_negative| malformed("its offset is negative"))?,
-        pop_time: handle.pop_time,
-        expires: is_from_front(request),
-    };
-    Ok((receipt, handle.revive_qid))
 }
 
 impl Pops {
@@ -164,18 +121,7 @@ impl Pops {
         self: &Arc<Self>,
         request: &RemotingCommand,
         by: Sender<'_>,
-    ) -> Outcome {
-        match self.try_change(request, by).await {
-            // Java clients decode the header of a rejection too.
-            Err(refusal) if !refusal.ask_leader => {
-                let header = ChangeInvisibleTimeResponseHeader::default();
-                Ok(refusal.into_response().with_header(&header))
-            }
-            outcome => outcome,
-        }
-    }
-
-    async fn try_change(self: &Arc<Self>, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
+    ) -> Result<ChangeInvisibleTimeResponseHeader, Refusal> {
         let header: ChangeInvisibleTimeRequestHeader = header(request)?;
         let (group, topic) = (&header.consumer_group, &header.topic);
         self.check_queue(group, topic, header.queue_id)?;
@@ -199,13 +145,11 @@ impl Pops {
                 [(receipt, Consumed::Failed)],
             );
         }
-        Ok(
-            RemotingCommand::success().with_header(&ChangeInvisibleTimeResponseHeader {
-                pop_time,
-                invisible_time: header.invisible_time,
-                revive_qid,
-            }),
-        )
+        Ok(ChangeInvisibleTimeResponseHeader {
+            pop_time,
+            invisible_time: header.invisible_time,
+            revive_qid,
+        })
     }
 }
 

@@ -7,13 +7,12 @@ use bytes::Bytes;
 use raftmq_pop::{Pop, Popped, Receipt};
 use raftmq_proto::body::PopLag;
 use raftmq_proto::filter::TagFilter;
-use tokio::sync::oneshot;
 
 use crate::base::request::Refusal;
 use crate::features::messaging::filter::Expression;
 use crate::features::messaging::quota::Turn;
+use crate::features::messaging::receive::Reply;
 
-pub(super) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
 /// Expanded by the owner, as a small bit set stands for many.
 pub(super) type Receipts = Box<dyn Iterator<Item = Receipt> + Send>;
 

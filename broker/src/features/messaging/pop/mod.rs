@@ -40,7 +40,6 @@ use raftmq_raft::Group;
 use raftmq_store::{Arrival, State};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
-use tracing::Instrument as _;
 
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::time::next_tick;
@@ -49,16 +48,13 @@ use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
+use crate::features::messaging::receive::{deposed, replied};
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::traces::Traces;
 use crate::queues::History;
-pub(crate) use acks::{handle_fault, invisible_time, receipt};
 pub(crate) use assignment::mode_key;
-pub(crate) use dead_letters::{dead_letter, ensure_dead_letter_topic};
 use job::Job;
 use owner::Owner;
-pub(crate) use owner::failure;
-pub(crate) use receive::{add_attempt_id, attempt_hash, conclude, count, found};
 use registry::{Mailbox, Registry};
 pub(crate) use source::Stored;
 
@@ -68,8 +64,6 @@ const SUBSCRIPTIONS_MAX: usize = 100_000;
 const MAILBOX_MAX: usize = 16_384;
 /// Memory of all long polls.
 const POLL_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// How long a request that is not held waits for its step.
-const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
 /// How often the leader looks whether the log was trimmed.
 const TRIM_PERIOD: Duration = Duration::from_secs(1);
 
@@ -92,7 +86,8 @@ pub(crate) struct Pops {
 struct Owners {
     leadership: Leadership,
     mailboxes: Registry,
-    start: mpsc::UnboundedSender<Owner>,
+    /// Dropping the set ends the owners with the leadership.
+    tasks: JoinSet<()>,
 }
 
 /// Totals over all subscriptions.
@@ -186,7 +181,9 @@ impl Pops {
         owners.mailboxes.insert(&group, &topic, &mailbox);
         let leadership = owners.leadership.clone();
         let owner = Owner::new(Arc::clone(self), leadership, group, topic, mailbox, inbox);
-        owners.start.send(owner).map_err(|_ended| deposed())
+        let runtime = &self.subscriptions.clients.runtime;
+        runtime.spawn_in(&mut owners.tasks, Box::pin(owner.run()));
+        Ok(())
     }
 
     /// Removes an owner's mailbox if `is_idle` holds while nobody can send to it.
@@ -376,37 +373,6 @@ impl Owners {
     }
 }
 
-/// Every request of POP may be repeated at the next leader.
-pub(crate) fn deposed() -> Refusal {
-    Refusal::not_leader("this member is no longer the leader")
-}
-
-/// Waits for an owner's reply, for `held` longer than a step may take.
-pub(crate) async fn replied<T>(
-    reply: oneshot::Receiver<Result<T, Refusal>>,
-    held: Duration,
-) -> Result<T, Refusal> {
-    match tokio::time::timeout(held + OUTCOME_WITHIN, reply).await {
-        Ok(outcome) => outcome.unwrap_or_else(|_ended| Err(deposed())),
-        Err(_elapsed) => Err(Refusal::error(format!(
-            "outcome unknown: not acknowledged by a quorum within {} ms",
-            OUTCOME_WITHIN.as_millis()
-        ))),
-    }
-}
-
-/// Waits for the outcome of a change, which a deposed leader may have applied.
-pub(crate) async fn changed<T>(reply: oneshot::Receiver<Result<T, Refusal>>) -> Result<T, Refusal> {
-    let outcome = replied(reply, Duration::ZERO).await;
-    outcome.map_err(|refusal| match refusal.ask_leader {
-        true => Refusal {
-            ask_leader: true,
-            ..Refusal::error("outcome unknown: the leader has changed")
-        },
-        false => refusal,
-    })
-}
-
 impl LeaderService for Pops {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         struct Leading(Arc<Pops>);
@@ -416,31 +382,23 @@ impl LeaderService for Pops {
             }
         }
         Box::pin(async move {
-            let (start, mut starting) = mpsc::unbounded_channel();
-            *self.owners.write() = Some(Owners {
-                leadership,
-                mailboxes: Registry::default(),
-                start,
-            });
             let _leading = Leading(Arc::clone(&self));
-            let owners = async {
-                // Dropping the set ends the owners with the leadership.
-                let mut running = JoinSet::new();
-                while let Some(owner) = starting.recv().await {
-                    running.spawn(Box::pin(owner.run()).in_current_span());
-                    while running.try_join_next().is_some() {}
-                }
-            };
             // The watchers come first: they have subscribed before any owner reads the state.
-            let watchers = async {
-                tokio::join!(
-                    self.watch_deletions(),
-                    self.watch_offsets(),
-                    self.watch_trims(),
-                    self.watch_archive()
-                )
+            let owners = async {
+                *self.owners.write() = Some(Owners {
+                    leadership,
+                    mailboxes: Registry::default(),
+                    tasks: JoinSet::new(),
+                });
+                self.load_all().await;
             };
-            tokio::join!(watchers, owners, self.load_all());
+            tokio::join!(
+                self.watch_deletions(),
+                self.watch_offsets(),
+                self.watch_trims(),
+                self.watch_archive(),
+                owners
+            );
         })
     }
 }

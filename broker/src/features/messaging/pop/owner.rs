@@ -15,22 +15,22 @@ use std::time::{Duration, Instant};
 
 use raftmq_pop::{Now, Receipt, Subscription, rows};
 use raftmq_proto::table;
-use raftmq_raft::{Decision, ProposeError, Unsettled, sim};
+use raftmq_raft::{Decision, Unsettled, sim};
 use raftmq_remoting::log_limited;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
+use super::Pops;
 use super::acks::rejection;
 use super::dead_letters::Place;
-use super::job::{Job, Poll, Polled, Reply};
+use super::job::{Job, Poll, Polled};
 use super::registry::Mailbox;
 use super::source::Stored;
-use super::{Pops, deposed};
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::leader::Leadership;
-use crate::features::cluster::metadata_writer::refusal_of;
 use crate::features::messaging::offsets::rows_with_prefix;
+use crate::features::messaging::receive::{Reply, deposed, failure};
 
 /// Between two refreshes: looks at trims, offsets of pulling consumers and retry topics.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
@@ -406,13 +406,5 @@ impl Drop for Owner {
     fn drop(&mut self) {
         self.held.clear();
         self.count(0);
-    }
-}
-
-/// What a failed step means for its requests.
-pub(crate) fn failure(error: &ProposeError) -> Refusal {
-    match error {
-        ProposeError::Unknown | ProposeError::Closed => deposed(),
-        error => refusal_of(error),
     }
 }

@@ -6,85 +6,39 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftmq_pop::rows::RETRY_QUEUES;
-use raftmq_pop::{BATCH_MAX, Pop, Received};
+use raftmq_pop::{Pop, Received};
 use raftmq_proto::body::{SubscriptionGroupConfig, perm};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    NotificationRequestHeader, NotificationResponseHeader, PeekMessageRequestHeader,
-    PollingInfoRequestHeader, PollingInfoResponseHeader, PopMessageRequestHeader,
-    PopMessageResponseHeader,
+    NotificationRequestHeader, PeekMessageRequestHeader, PollingInfoRequestHeader,
+    PollingInfoResponseHeader, PopMessageRequestHeader, PopMessageResponseHeader,
 };
 use raftmq_proto::message::name;
 use raftmq_proto::message::receipt::ORDERLY;
-use raftmq_proto::message::record::{self, RecordRef};
-use raftmq_proto::random::random;
+use raftmq_proto::message::record::RecordRef;
 use raftmq_remoting::{log_limited, weight};
 use tokio::sync::oneshot;
 
-use super::acks::invisible_time;
 use super::job::{Filter, Job, Poll, Polled};
-use super::{POLL_BYTES_MAX, Pops, replied};
+use super::{POLL_BYTES_MAX, Pops};
 use crate::base::groups::is_ordered;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header, is_from_front};
 use crate::features::messaging::pull::HOLD_MAX_MS;
+use crate::features::messaging::receive::polls::{
+    self, ATTEMPT_ID, Caller, POLL_OVERHEAD, attempt_hash, count, found,
+};
+use crate::features::messaging::receive::receipts::invisible_time;
+use crate::features::messaging::receive::replied;
 use crate::features::messaging::subscriptions::rules::filter_of;
 use crate::features::messaging::traces::Consumed;
 use crate::queues::MessageCopy;
 
-const ATTEMPT_ID: &str = "attemptId";
 /// RocketMQ's text for any filter that it cannot use.
 const PARSE_FAILED: &str = "parse the consumer's subscription failed";
-/// Estimated memory of a long poll: its task, and how much a compiled filter exceeds its text.
-const POLL_OVERHEAD: usize = 3072;
+/// By how much the memory of a compiled filter is estimated to exceed its text.
 const FILTER_EXPANSION: usize = 100;
-
-#[derive(Clone, Copy)]
-struct Caller<'a> {
-    address: std::net::SocketAddr,
-    arrived: Instant,
-    user: Option<&'a str>,
-}
-
-/// Gives a poll an ID, under which the next leader delivers the same messages if the response of
-/// this one is lost.
-pub(crate) fn add_attempt_id(request: &mut RemotingCommand) {
-    if request.ext_fields.get(ATTEMPT_ID).is_none_or(str::is_empty) {
-        request.ext_fields.insert_display(ATTEMPT_ID, random());
-    }
-}
-
-/// Responds to a poll, or has the next leader do it. Without an outcome its client has gone.
-pub(crate) fn conclude(
-    pending: PendingRequest,
-    outcome: Option<Outcome>,
-    dispatch: Arc<dyn Redirect>,
-) {
-    match outcome {
-        Some(Err(refusal)) if refusal.ask_leader => dispatch.again(pending),
-        Some(outcome) => pending.finish(outcome),
-        None => {}
-    }
-}
-
-/// FNV-1a, which is stored in rows. Never 0.
-pub(crate) fn attempt_hash(id: Option<&str>) -> u64 {
-    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    id.map_or(0, |id| id.bytes().fold(0xcbf2_9ce4_8422_2325, step).max(1))
-}
-
-pub(crate) fn count(wanted: i32) -> Result<usize, Refusal> {
-    let text = || format!("maxMsgNums = {wanted} is not allowed: 1 to {BATCH_MAX}");
-    match usize::try_from(wanted) {
-        Ok(count @ 1..=BATCH_MAX) => Ok(count),
-        Ok(0) | Err(_) => Err(Refusal::invalid(text())),
-        Ok(_) => Err(Refusal::invalid(format!(
-            "pop message's num is greater than {BATCH_MAX}: {}",
-            text()
-        ))),
-    }
-}
 
 impl Pops {
     /// Checks that a group may read a queue.
@@ -130,27 +84,11 @@ impl Pops {
         Ok(known)
     }
 
-    /// Handles `POP_MESSAGE` (200050) and `NOTIFICATION` (200054). If another member leads by
-    /// then, the request goes back to `dispatch`.
-    pub(crate) fn process(
-        self: &Arc<Self>,
-        mut pending: PendingRequest,
-        dispatch: Arc<dyn Redirect>,
-    ) {
-        add_attempt_id(&mut pending.request);
-        pending.hold(|_| None);
-        let pops = Arc::clone(self);
-        self.subscriptions.clients.runtime.spawn(async move {
-            let polled = pops.poll(
-                &pending.request,
-                Caller {
-                    address: pending.client(),
-                    arrived: pending.arrived(),
-                    user: pending.principal.user(),
-                },
-            );
-            let outcome = pops.subscriptions.while_wanted(&pending, polled).await;
-            conclude(pending, outcome, dispatch);
+    /// Handles `POP_MESSAGE` (200050) and `NOTIFICATION` (200054).
+    pub(crate) fn process(self: &Arc<Self>, pending: PendingRequest, dispatch: Arc<dyn Redirect>) {
+        let this = Arc::clone(self);
+        polls::start(&self.subscriptions, pending, dispatch, |request, caller| {
+            Box::pin(async move { this.poll(request, caller).await })
         });
     }
 
@@ -199,17 +137,8 @@ impl Pops {
             attempt_id: header.attempt_id,
             ..PopMessageRequestHeader::default()
         };
-        let (has_msg, polling_full) = match self.hold(request, &as_pop, caller).await {
-            Ok(polled) => (polled.is_ready, false),
-            Err(full) if full.code == response::POLLING_FULL => (false, true),
-            Err(refusal) => return Err(refusal),
-        };
-        Ok(
-            RemotingCommand::success().with_header(&NotificationResponseHeader {
-                has_msg,
-                polling_full,
-            }),
-        )
+        let polled = self.hold(request, &as_pop, caller).await;
+        polls::notified(polled.map(|it| it.is_ready))
     }
 
     async fn hold(
@@ -401,37 +330,12 @@ impl Pops {
     }
 }
 
-pub(crate) fn found(
-    code: i32,
-    header: &PopMessageResponseHeader,
-    records: Vec<Bytes>,
-) -> RemotingCommand {
-    let remark = match records.is_empty() {
-        true => "NO_MESSAGE_IN_QUEUE",
-        false => "FOUND",
-    };
-    let response = RemotingCommand::response(code, Some(remark.to_owned()));
-    response.with_header(header).with_body(records)
-}
-
 /// The record as the consumer gets it: with its attempts, and in the popped topic.
 fn delivered(message: Received, topic: &Arc<str>) -> Result<Bytes, Refusal> {
     if message.attempts == 1 && message.queue < RETRY_QUEUES {
         return Ok(message.record);
     }
-    let unreadable = |error: record::RecordError| Refusal::error(error.to_string());
-    let stored = RecordRef::parse(&message.record).map_err(unreadable)?;
-    let mut copy = MessageCopy::new(stored, Arc::clone(topic), message.queue);
-    copy.reconsume_times = copy
-        .reconsume_times
-        .saturating_add_unsigned(message.attempts - 1);
-    copy.half = stored.prepared_transaction_offset().cast_unsigned();
-    let mut bytes = copy
-        .messages(stored.store_host())
-        .map_err(unreadable)?
-        .records;
-    record::stamp_queue_offset(&mut bytes, message.offset);
-    record::stamp_physical_offset(&mut bytes, stored.physical_offset());
-    record::stamp_store_timestamp(&mut bytes, stored.store_timestamp());
-    Ok(bytes.freeze())
+    let stored = RecordRef::parse(&message.record)?;
+    let copy = MessageCopy::new(stored, Arc::clone(topic), message.queue);
+    polls::delivery(stored, copy, message.offset, message.attempts)
 }
