@@ -9,9 +9,6 @@ use raftmq_store::State;
 
 use crate::{Error, Result};
 
-/// Rows that a scan holds in memory.
-const PAGE: usize = 1024;
-
 fn malformed() -> Error {
     Error::Store("an archive metadata row is malformed".to_owned())
 }
@@ -73,22 +70,13 @@ pub fn packs(
     from: u64,
     mut visit: impl FnMut(PackId, PackRow) -> bool,
 ) -> Result<()> {
-    let mut from = from.to_be_bytes().to_vec();
-    // Most scans end within one segment.
-    let mut page = 64;
-    loop {
-        let rows = state.rows(table::ARCHIVE_PACKS, &from, page)?;
-        for (key, value) in &rows {
-            if !visit(PackId::of_key(key).ok_or_else(malformed)?, decode(value)?) {
-                return Ok(());
-            }
+    for row in state.scan(table::ARCHIVE_PACKS, &from.to_be_bytes()) {
+        let (key, value) = row?;
+        if !visit(PackId::of_key(&key).ok_or_else(malformed)?, decode(&value)?) {
+            break;
         }
-        match rows.last() {
-            Some((key, _)) if rows.len() == page => from = [key, &[0][..]].concat(),
-            _ => return Ok(()),
-        }
-        page = PAGE;
     }
+    Ok(())
 }
 
 pub(crate) fn dead_key(since_ms: i64, id: PackId) -> Vec<u8> {

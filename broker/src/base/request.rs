@@ -122,6 +122,12 @@ impl From<RecordError> for Refusal {
     }
 }
 
+impl From<raftmq_store::Error> for Refusal {
+    fn from(error: raftmq_store::Error) -> Refusal {
+        Refusal::error(error.to_string())
+    }
+}
+
 /// The typed header of a request.
 pub(crate) fn header<H: Header>(request: &RemotingCommand) -> Result<H, Refusal> {
     Ok(H::decode(&request.ext_fields)?)

@@ -175,6 +175,23 @@ impl State {
         Ok(rows)
     }
 
+    /// The rows of a table in the order of their keys, from `from` on, until the first error.
+    /// They are read in pages, so the result is no snapshot.
+    pub fn scan(&self, table: u16, from: &[u8]) -> impl Iterator<Item = Result<Row>> + use<'_> {
+        let mut next = Some((from.to_vec(), SCAN_PAGE_MIN));
+        let pages = std::iter::from_fn(move || {
+            let (from, max) = next.take()?;
+            let page = match self.rows(table, &from, max) {
+                Ok(page) => page,
+                Err(error) => return Some(vec![Err(error)]),
+            };
+            let after = page.get(max - 1).map(|(key, _)| [key, &[0][..]].concat());
+            next = after.map(|after| (after, SCAN_PAGE_MAX.min(4 * max)));
+            Some(page.into_iter().map(Ok).collect())
+        });
+        pages.flatten()
+    }
+
     /// Physical offset of the first record that a row names; the log must not begin after it.
     ///
     /// # Errors
@@ -198,6 +215,9 @@ impl State {
 
 /// Most rows read from the database at once, when many of them are found to be deleted.
 const STORED_MAX: usize = 4096;
+/// Most scans end after a few rows, so their pages grow from the first size to the second.
+const SCAN_PAGE_MIN: usize = 4;
+const SCAN_PAGE_MAX: usize = 1024;
 
 impl Inner {
     /// At most `max` rows between two database keys. `table` is given when this table has no row
@@ -281,6 +301,21 @@ mod tests {
         let applied = state.apply(&[entry]).unwrap().remove(0);
         assert_eq!(applied.refused.is_empty(), applied.refused_ops.is_empty());
         applied.refused_ops.is_empty()
+    }
+
+    #[test]
+    fn a_scan_yields_each_row_once_wherever_its_pages_end() {
+        let log = CommitLog::memory();
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::open(dir.path(), log.clone(), by_hand()).unwrap();
+        // Each key is the closest successor of the one before it.
+        let keys = Vec::from_iter((8..40).map(|length| vec![0; length]));
+        let writes = Vec::from_iter(keys.iter().map(|it| Write::put(200, it.clone(), "v")));
+        assert!(apply(&state, &log, Step { records: 0, writes }, &[]));
+        for (nth, from) in keys.iter().enumerate() {
+            let found = Vec::from_iter(state.scan(200, from).map(|row| row.unwrap().0));
+            assert_eq!(found, keys[nth..]);
+        }
     }
 
     /// A message and its row come together or not at all, and the row keeps the message's part of the log.

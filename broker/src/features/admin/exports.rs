@@ -22,8 +22,6 @@ use crate::config::later::DelayConfig;
 use crate::features::messaging::timers::due::due_of;
 use crate::queues;
 
-/// How many rows of the timer table are read at a time.
-const CHUNK: usize = 1024;
 /// Maximum number of rows that are counted: for each one a record is read.
 const TIMERS_MAX: usize = 200_000;
 
@@ -105,33 +103,24 @@ pub(super) fn delay_offsets(
 /// Counts the waiting messages that have a delivery time instead of a delay level, by the topic that they go to.
 fn timers_by_topic(state: &State) -> Result<TimerMetricsSerializeWrapper, Refusal> {
     let mut counts = BTreeMap::<String, TimerMetric>::new();
-    let (mut from, mut seen) = (Vec::new(), 0);
     let now = now_ms();
-    loop {
-        let rows = state.rows(table::TIMERS, &from, CHUNK);
-        let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
-        seen += rows.len();
-        if seen > TIMERS_MAX {
+    for (seen, row) in state.scan(table::TIMERS, &[]).enumerate() {
+        if seen == TIMERS_MAX {
             return Err(Refusal::busy(format!(
                 "more than {TIMERS_MAX} delayed messages are pending, too many to count by topic"
             )));
         }
-        for (key, _) in &rows {
-            // The record may be gone: the message may have been delivered since its row was read.
-            let record = table::record_of(key).and_then(|at| queues::record_at(state, at).ok());
-            let record = record.as_deref().map(RecordRef::parse);
-            if let Some(Ok(record)) = record
-                && record.topic() == name::TIMER_TOPIC
-                && let Some(topic) = record.property(properties::REAL_TOPIC)
-            {
-                let metric = counts.entry(topic.to_owned()).or_default();
-                metric.count += 1;
-                metric.time_stamp = now;
-            }
-        }
-        match rows.last().filter(|_| rows.len() == CHUNK) {
-            Some((last, _)) => from = [last, &[0][..]].concat(),
-            None => break,
+        let (key, _) = row?;
+        // The record may be gone: the message may have been delivered since its row was read.
+        let record = table::record_of(&key).and_then(|at| queues::record_at(state, at).ok());
+        let record = record.as_deref().map(RecordRef::parse);
+        if let Some(Ok(record)) = record
+            && record.topic() == name::TIMER_TOPIC
+            && let Some(topic) = record.property(properties::REAL_TOPIC)
+        {
+            let metric = counts.entry(topic.to_owned()).or_default();
+            metric.count += 1;
+            metric.time_stamp = now;
         }
     }
     Ok(TimerMetricsSerializeWrapper {

@@ -29,7 +29,6 @@ use crate::queues;
 const PENDING_SHOWN_MAX: usize = 200;
 /// Each row that is examined costs a read of the log.
 const PENDING_SCANNED_MAX: usize = 100_000;
-const CHUNK: usize = 1024;
 
 impl Admin {
     /// Whether a summary may show a topic or group to its sender.
@@ -196,26 +195,18 @@ fn stored(state: &State, topic: &str) -> u64 {
 }
 
 fn pending(state: &State, table: u16, topic: Option<&str>) -> Result<PendingMessages, Refusal> {
-    let (mut found, mut from) = (PendingMessages::default(), Vec::new());
-    for _ in 0..PENDING_SCANNED_MAX / CHUNK {
-        let rows = state.rows(table, &from, CHUNK);
-        let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
-        let next = rows.get(CHUNK - 1).map(|(key, _)| [key, &[0][..]].concat());
-        for (key, value) in rows {
-            let message = describe(state, &PendingRow { table, key, value });
-            let message = message.filter(|it| topic.is_none_or(|topic| topic == it.topic));
-            if message.is_some() && found.messages.len() == PENDING_SHOWN_MAX {
-                found.truncated = true;
-                return Ok(found);
-            }
-            found.messages.extend(message);
+    let mut found = PendingMessages::default();
+    for (seen, row) in state.scan(table, &[]).enumerate() {
+        let (key, value) = row?;
+        let message = describe(state, &PendingRow { table, key, value });
+        let message = message.filter(|it| topic.is_none_or(|topic| topic == it.topic));
+        let is_surplus = message.is_some() && found.messages.len() == PENDING_SHOWN_MAX;
+        if is_surplus || seen == PENDING_SCANNED_MAX {
+            found.truncated = true;
+            break;
         }
-        match next {
-            Some(next) => from = next,
-            None => return Ok(found),
-        }
+        found.messages.extend(message);
     }
-    found.truncated = true;
     Ok(found)
 }
 

@@ -15,9 +15,6 @@ use super::Offsets;
 use super::pending_offsets::OffsetKey;
 use crate::base::request::Refusal;
 
-/// Rows that are read at a time.
-const CHUNK: usize = 1024;
-
 /// The wanted rows of a table whose keys have a prefix.
 pub(crate) fn rows_with_prefix(
     state: &State,
@@ -25,21 +22,15 @@ pub(crate) fn rows_with_prefix(
     prefix: &[u8],
     is_wanted: impl Fn(&[u8]) -> bool,
 ) -> Result<Vec<Row>, Refusal> {
-    let (mut found, mut from) = (Vec::new(), prefix.to_vec());
-    // Most prefixes have few rows.
-    let mut max = 16;
-    loop {
-        let rows = state.rows(table, &from, max);
-        let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
-        let last = rows.get(max - 1).filter(|(key, _)| key.starts_with(prefix));
-        let next = last.map(|(key, _)| [key, &[0][..]].concat());
-        let rows = rows.into_iter();
-        found.extend(rows.filter(|(key, _)| key.starts_with(prefix) && is_wanted(key)));
-        match next {
-            Some(next) => (from, max) = (next, CHUNK),
-            None => return Ok(found),
+    let mut found = Vec::new();
+    for row in state.scan(table, prefix) {
+        let row = row?;
+        if !row.0.starts_with(prefix) {
+            break;
         }
+        found.extend(is_wanted(&row.0).then_some(row));
     }
+    Ok(found)
 }
 
 impl Offsets {

@@ -115,8 +115,7 @@ impl Offsets {
         let state = &self.group.store().state;
         let mut writes = Vec::new();
         for table in [table::POP_CURSORS, table::RESETS, table::POP_MODES] {
-            let rows = state.rows(table, &prefix, DELETES_PER_ENTRY - writes.len());
-            let rows = rows.map_err(|error| Refusal::error(error.to_string()))?;
+            let rows = state.rows(table, &prefix, DELETES_PER_ENTRY - writes.len())?;
             let own = rows
                 .into_iter()
                 .take_while(|(key, _)| key.starts_with(&prefix));

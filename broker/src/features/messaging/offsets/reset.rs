@@ -45,8 +45,6 @@ const DONE_WITHIN: Duration = Duration::from_secs(4);
 /// Where consumers also pull from followers, the leader does not see how far they have come since a reset. After so long it takes what they
 /// save for their new position.
 const OLD_POSITIONS_FOR: Duration = Duration::from_secs(60);
-/// How many rows are read at a time.
-const CHUNK: usize = 1024;
 /// How many rows one entry deletes: with the longest names they fit the smallest segment.
 pub(super) const DELETES_PER_ENTRY: usize = 2048;
 /// The timestamp in request 222 that stands for the end of the queue.
@@ -476,39 +474,33 @@ impl Offsets {
 
     /// Takes over the resets that are young enough, and returns the keys of all other rows.
     fn read_resets(&self) -> Vec<Vec<u8>> {
-        let (mut from, mut old) = (Vec::new(), Vec::new());
-        loop {
-            let rows = match self.group.store().state.rows(table::RESETS, &from, CHUNK) {
-                Ok(rows) => rows,
+        let mut old = Vec::new();
+        for row in self.group.store().state.scan(table::RESETS, &[]) {
+            let (row, value) = match row {
+                Ok(row) => row,
                 Err(error) => {
                     tracing::warn!(%error, "cannot read the pending offset resets");
                     return old;
                 }
             };
-            let is_last = rows.len() < CHUNK;
-            for (row, value) in rows {
-                from = [&row[..], &[0]].concat();
-                match parse(&row, &value) {
-                    Some((key, offset, _)) if self.resets.get(&key).is_none() => {
-                        self.resets.put(key, offset, None);
-                    }
-                    Some((key, _, since)) => {
-                        let (age_ms, now) = (
-                            self.group.clock().now_ms().saturating_sub(since),
-                            Instant::now(),
-                        );
-                        let reset = self.resets.rows.lock().get(&key).copied();
-                        if reset.is_some_and(|reset| reset.is_expired(age_ms, now)) {
-                            old.push(row);
-                        }
-                    }
-                    None => old.push(row),
+            match parse(&row, &value) {
+                Some((key, offset, _)) if self.resets.get(&key).is_none() => {
+                    self.resets.put(key, offset, None);
                 }
-            }
-            if is_last {
-                return old;
+                Some((key, _, since)) => {
+                    let (age_ms, now) = (
+                        self.group.clock().now_ms().saturating_sub(since),
+                        Instant::now(),
+                    );
+                    let reset = self.resets.rows.lock().get(&key).copied();
+                    if reset.is_some_and(|reset| reset.is_expired(age_ms, now)) {
+                        old.push(row);
+                    }
+                }
+                None => old.push(row),
             }
         }
+        old
     }
 }
 

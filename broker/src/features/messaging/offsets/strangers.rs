@@ -227,8 +227,7 @@ impl Offsets {
         let (safe, redirect): (_, fn(i64) -> Admission) = match committed {
             Some(committed) if !is_broadcasting => (committed, Admission::ToCommitted),
             _ => {
-                let at_fork = queues::offset_at(&self.group.store().state, topic, queue_id, fork);
-                let at_fork = at_fork.map_err(|error| Refusal::error(error.to_string()))?;
+                let at_fork = queues::offset_at(&self.group.store().state, topic, queue_id, fork)?;
                 (wire(at_fork), Admission::ToFork)
             }
         };

@@ -36,8 +36,7 @@ impl Pops {
     }
 
     fn stored_mode(&self, group: &str, topic: &str) -> Result<Option<Mode>, Refusal> {
-        let row = self.state().row(POP_MODES, &mode_key(group, topic));
-        let row = row.map_err(|error| Refusal::error(error.to_string()))?;
+        let row = self.state().row(POP_MODES, &mode_key(group, topic))?;
         Ok(row.and_then(|json| Mode::from_json(&json).ok()))
     }
 

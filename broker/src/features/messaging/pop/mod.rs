@@ -278,8 +278,7 @@ impl Pops {
     fn subscriptions(&self, table: u16, prefix: &[u8]) -> Result<BTreeSet<Names>, Refusal> {
         let (mut found, mut from) = (BTreeSet::new(), prefix.to_vec());
         loop {
-            let first = self.state().rows(table, &from, 1);
-            let first = first.map_err(|error| Refusal::error(error.to_string()))?;
+            let first = self.state().rows(table, &from, 1)?;
             let key = first.first().filter(|(key, _)| key.starts_with(prefix));
             let Some((group, topic, _)) = key.and_then(|(key, _)| rows::parse(key)) else {
                 return Ok(found);

@@ -92,10 +92,7 @@ impl Owner {
         for id in core.queue_ids().collect::<Vec<_>>() {
             let key = rows::cursor_key(&prefix, id);
             let row = self.pops.state().row(table::POP_CURSORS, &key);
-            if row
-                .map_err(|error| Refusal::error(error.to_string()))?
-                .is_none()
-            {
+            if row?.is_none() {
                 core.forget(id);
             }
         }

@@ -88,9 +88,7 @@ impl Quotas {
         require_level(state, FEATURE_LEVEL_QUOTAS, "a quota")?;
         let _one_at_a_time = self.updating.lock().await;
         let term = self.group.role().borrow().term;
-        let row = state
-            .row(QUOTAS, key.as_bytes())
-            .map_err(|it| Refusal::error(it.to_string()))?;
+        let row = state.row(QUOTAS, key.as_bytes())?;
         let old: Rates = row
             .as_deref()
             .and_then(|it| from_json(it).ok())

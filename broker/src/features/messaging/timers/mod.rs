@@ -179,49 +179,33 @@ impl Delivery {
         store_host: SocketAddr,
     ) -> raftmq_store::Result<Delivery> {
         let mut delivery = Delivery::default();
-        // Mostly nothing is due, and reading the first row is enough to know that.
-        let first = state.rows(table::TIMERS, from, 1)?;
-        let first = first.first().and_then(|(key, _)| due_of(key));
-        if first.is_none_or(|due_ms| due_ms > now_ms) {
-            delivery.next_ms = first;
-            return Ok(delivery);
-        }
-        let mut from = from.to_vec();
-        loop {
-            let rows = state.rows(table::TIMERS, &from, STEP_MESSAGES_MAX + 1)?;
-            let last = rows.last().filter(|_| rows.len() > STEP_MESSAGES_MAX);
-            let after = last.map(|(key, _)| [&**key, &[0]].concat());
-            for (key, _) in rows {
-                let due_ms = due_of(&key).unwrap_or_default();
-                if due_ms > now_ms || delivery.is_full() {
-                    delivery.next_ms = Some(due_ms);
-                    return Ok(delivery);
-                }
-                match message(state, &key, now_ms, store_host) {
-                    Ok(Some(message)) => {
-                        delivery.bytes += message.records.len();
-                        delivery.messages.push(message);
-                    }
-                    // The row is deleted even if its message can never be delivered: it would be read for ever.
-                    Ok(None) => {}
-                    // The row stays until the damage is repaired. Messages that are due later do not wait for that.
-                    Err(error @ raftmq_store::Error::Corrupt { .. }) => {
-                        tracing::debug!(
-                            %error,
-                            "a delayed message is corrupt; waiting for its repair"
-                        );
-                        continue;
-                    }
-                    Err(error) => return Err(error),
-                }
-                delivery.writes.push(Write::delete(table::TIMERS, key));
+        for row in state.scan(table::TIMERS, from) {
+            let (key, _) = row?;
+            let due_ms = due_of(&key).unwrap_or_default();
+            if due_ms > now_ms || delivery.is_full() {
+                delivery.next_ms = Some(due_ms);
+                return Ok(delivery);
             }
-            match after {
-                // All of these messages are damaged.
-                Some(after) if delivery.writes.is_empty() => from = after,
-                _ => return Ok(delivery),
+            match message(state, &key, now_ms, store_host) {
+                Ok(Some(message)) => {
+                    delivery.bytes += message.records.len();
+                    delivery.messages.push(message);
+                }
+                // The row is deleted even if its message can never be delivered: it would be read for ever.
+                Ok(None) => {}
+                // The row stays until the damage is repaired. Messages that are due later do not wait for that.
+                Err(error @ raftmq_store::Error::Corrupt { .. }) => {
+                    tracing::debug!(
+                        %error,
+                        "a delayed message is corrupt; waiting for its repair"
+                    );
+                    continue;
+                }
+                Err(error) => return Err(error),
             }
+            delivery.writes.push(Write::delete(table::TIMERS, key));
         }
+        Ok(delivery)
     }
 }
 

@@ -28,8 +28,6 @@ use crate::queues;
 
 /// How long a recall may take.
 const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
-/// Rows that are read at a time.
-const ROWS_AT_ONCE: usize = 1024;
 /// How much earlier than the message's due time the time in its recall handle may be: RocketMQ rounds that down, and a message that
 /// was imported from RocketMQ's store keeps its handle.
 const ROUNDED_MS: i64 = 1000;
@@ -198,25 +196,17 @@ fn copies(
     due: RangeInclusive<i64>,
 ) -> raftmq_store::Result<Vec<Pending>> {
     let hash = key_hash(&handle.unique_key).to_be_bytes();
-    let mut from = row_prefix(*due.start()).to_vec();
     let mut found = Vec::new();
-    loop {
-        let rows = state.rows(table::TIMERS, &from, ROWS_AT_ONCE)?;
-        let is_full = rows.len() == ROWS_AT_ONCE;
-        for (key, value) in rows {
-            if due_of(&key).is_none_or(|due_ms| due_ms > *due.end()) || found.len() > COPIES_MAX {
-                return Ok(found);
-            }
-            if value.starts_with(&hash) {
-                found.extend(copy_at(state, &key, handle)?);
-            }
-            from = key;
+    for row in state.scan(table::TIMERS, &row_prefix(*due.start())) {
+        let (key, value) = row?;
+        if due_of(&key).is_none_or(|due_ms| due_ms > *due.end()) || found.len() > COPIES_MAX {
+            break;
         }
-        if !is_full {
-            return Ok(found);
+        if value.starts_with(&hash) {
+            found.extend(copy_at(state, &key, handle)?);
         }
-        from.push(0);
     }
+    Ok(found)
 }
 
 fn copy_at(state: &State, key: &[u8], handle: &Handle) -> raftmq_store::Result<Option<Pending>> {
