@@ -35,7 +35,6 @@ fn may_be_committed(id: PackId, term: u64, settled: u64, all_follow: bool) -> bo
         || (id.term < term && !all_follow)
 }
 
-/// The upper half of a term, which a takeover raises.
 impl<H: Host> Archiver<H> {
     /// Fails unless the prefix is this leader's. Returns a pin that forbids deleting packs, if any.
     ///
