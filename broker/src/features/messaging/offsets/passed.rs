@@ -21,19 +21,19 @@ impl Offsets {
         if offset <= 0 || min <= offset || name::is_system_group(group) {
             return;
         }
+        // The count is replicated within a round. The log has it even if this leader dies first.
+        log_limited!(
+            warn,
+            topic,
+            group,
+            offset,
+            min,
+            "a consumer has missed removed messages"
+        );
         let (mut passed, key) = (self.passed.lock(), (topic.to_owned(), group.to_owned()));
         if passed.len() < PAIRS_MAX || passed.contains_key(&key) {
             let count = passed.entry(key).or_default();
             *count = count.saturating_add(min.abs_diff(offset));
-        } else {
-            log_limited!(
-                warn,
-                topic,
-                group,
-                offset,
-                min,
-                "a consumer has missed removed messages"
-            );
         }
     }
 
