@@ -11,6 +11,7 @@ use raftmq_proto::message::record::RecordError;
 use raftmq_proto::reason::{self, Reason};
 use raftmq_remoting::{Responder, Session, audit};
 use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 
 use super::access::Access;
 use super::counters::Requests;
@@ -125,6 +126,15 @@ impl From<RecordError> for Refusal {
 impl From<raftmq_store::Error> for Refusal {
     fn from(error: raftmq_store::Error) -> Refusal {
         Refusal::error(error.to_string())
+    }
+}
+
+impl From<JoinError> for Refusal {
+    fn from(error: JoinError) -> Refusal {
+        match error.is_cancelled() {
+            true => Refusal::ending(),
+            false => Refusal::error(error.to_string()),
+        }
     }
 }
 

@@ -55,7 +55,7 @@ impl Dispatch {
             return Ok(());
         };
         let checked = find(self, &pending.request).and_then(|bytes| {
-            let record = RecordRef::parse(&bytes).map_err(|it| Refusal::error(it.to_string()))?;
+            let record = RecordRef::parse(&bytes)?;
             self.guard.check_record(pending, action, &record)
         });
         // A missing message is a rejection too: it could be applied before the handler looks.

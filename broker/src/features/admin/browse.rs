@@ -49,7 +49,6 @@ impl Admin {
         let place = place.map_err(|error| Refusal::error(error.to_string()))?;
         let place = place.ok_or_else(queues::slow_bucket)?;
         respond(move || {
-            let failed = |error: raftmq_store::Error| Refusal::error(error.to_string());
             let mut body = Vec::new();
             if let Place::Chunk(chunk) = place {
                 for unit in chunk.units(from, count) {
@@ -59,9 +58,9 @@ impl Admin {
                 }
                 return Ok(body);
             }
-            for unit in queues::units(&state, &topic, queue_id, from, count).map_err(failed)? {
+            for unit in queues::units(&state, &topic, queue_id, from, count)? {
                 if body.len() < BYTES_MAX {
-                    let record = queues::record(&state, &unit, [].iter()).map_err(failed)?;
+                    let record = queues::record(&state, &unit, [].iter())?;
                     body.extend_from_slice(&record.unwrap_or_default());
                 }
             }

@@ -3,7 +3,7 @@
 use raftmq_proto::frame::RemotingCommand;
 
 use super::Admin;
-use crate::base::request::{Outcome, Refusal};
+use crate::base::request::Outcome;
 use crate::features::cluster::metadata_writer::Change;
 
 /// How many queues one call of `sweep` looks up. The sweep in the background waits for it to
@@ -19,11 +19,8 @@ impl Admin {
             while !store.state.sweep(SWEEP_QUEUES)? {}
             Ok(())
         });
-        match cleaned.await {
-            Ok(Ok(())) => Ok(RemotingCommand::success()),
-            Ok(Err(error)) => Err(Refusal::error(error.to_string())),
-            Err(error) => Err(Refusal::error(error.to_string())),
-        }
+        cleaned.await??;
+        Ok(RemotingCommand::success())
     }
 
     /// Answers `CLEAN_UNUSED_TOPIC` (316): deletes the queues of topics that do not exist.

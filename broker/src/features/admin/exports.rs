@@ -49,8 +49,7 @@ impl Admin {
     /// Answers `GET_TIMER_METRICS` (61).
     pub(crate) async fn timer_metrics(&self) -> Outcome {
         let state = self.group.store().state.clone();
-        let counted = spawn_blocking(move || timers_by_topic(&state)).await;
-        let body = counted.map_err(|error| Refusal::error(error.to_string()))??;
+        let body = spawn_blocking(move || timers_by_topic(&state)).await??;
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
 
@@ -58,9 +57,7 @@ impl Admin {
     pub(crate) async fn all_delay_offsets(&self, delays: &DelayConfig) -> Outcome {
         let (state, delays) = (self.group.store().state.clone(), delays.clone());
         let now_ms = self.group.clock().now_ms();
-        let found = spawn_blocking(move || delay_offsets(&state, &delays, now_ms)).await;
-        let found = found.map_err(|error| Refusal::error(error.to_string()))?;
-        let body = found.map_err(|error| Refusal::error(error.to_string()))?;
+        let body = spawn_blocking(move || delay_offsets(&state, &delays, now_ms)).await??;
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
 }

@@ -35,10 +35,7 @@ impl Admin {
         let store = self.group.store().clone();
         let wanted = header.clone();
         let find = move || find(&store.state, &wanted, max);
-        let found = crate::base::runtime::spawn_blocking(find).await;
-        let (records, found) = found
-            .map_err(|error| Refusal::error(error.to_string()))?
-            .map_err(|error| Refusal::error(error.to_string()))?;
+        let (records, found) = crate::base::runtime::spawn_blocking(find).await??;
         let archived = self.query_archive(header, unique, max, &records).await?;
         let remark = archived.is_partial.then(|| PARTIAL.to_owned());
         let records: Vec<Bytes> = (archived.records.into_iter().chain(records))

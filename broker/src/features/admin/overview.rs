@@ -177,8 +177,7 @@ impl Admin {
 pub(super) async fn respond(
     body: impl FnOnce() -> Result<Vec<u8>, Refusal> + Send + 'static,
 ) -> Outcome {
-    let body = spawn_blocking(body).await;
-    let body = body.map_err(|error| Refusal::error(error.to_string()))??;
+    let body = spawn_blocking(body).await??;
     Ok(RemotingCommand::success().with_body(body))
 }
 

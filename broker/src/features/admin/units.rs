@@ -36,8 +36,7 @@ impl Admin {
         let units = match from {
             Some(from) => queues::units(state, &topic, queue_id, from, max),
             None => Ok(Vec::new()),
-        };
-        let units = units.map_err(|error| Refusal::error(error.to_string()))?;
+        }?;
         let mut body = QueryConsumeQueueResponseBody {
             max_queue_index: wire(bounds.max),
             min_queue_index: wire(bounds.min),

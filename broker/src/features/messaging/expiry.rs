@@ -124,10 +124,8 @@ impl Expiry {
             let indexed = holders.indexed(&topic)?.filter(|_| !is_purge);
             let (name, archived) = (topic.topic_name.clone(), purge.unwrap_or_default());
             find(&own, name, before_ms, &archived, indexed.as_ref())
-        })
-        .await;
-        let found = found.map_err(|_ended| Refusal::ending())?;
-        let (expire, count) = found.map_err(|error| Refusal::error(error.to_string()))?;
+        });
+        let (expire, count) = found.await??;
         let Some((&queue_id, &min)) = expire.minimums.first_key_value() else {
             return Ok(0);
         };

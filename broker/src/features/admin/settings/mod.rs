@@ -106,8 +106,7 @@ impl Settings {
         let is_replicated = self.set_retention(&settings).await?;
         let file = self.config_file();
         let change = move || running.change(&body, file.as_deref(), now_ms());
-        let changed = spawn_blocking(change).await;
-        let changed = changed.map_err(|error| Refusal::error(error.to_string()))?;
+        let changed = spawn_blocking(change).await?;
         let changed = changed.map_err(rejection)?;
         group_retention::adopt(&self.group, self.topics.owner())?;
         if let Some(change) = address_change {

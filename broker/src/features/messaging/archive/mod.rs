@@ -110,8 +110,7 @@ impl Archive {
         }
         let with_topics = request.ext_fields.get("topics") != Some("false");
         let archive = Arc::clone(self);
-        let status = spawn_blocking(move || archive.status(with_topics)).await;
-        let status = status.map_err(|_ended| Refusal::ending())?;
+        let status = spawn_blocking(move || archive.status(with_topics)).await?;
         let mut status = status.map_err(|error| Refusal::error(error.to_string()))?;
         // No error would be taken for a successful check.
         if !self.is_checked.load(Relaxed) {

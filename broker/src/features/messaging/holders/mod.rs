@@ -69,8 +69,7 @@ impl Holders {
         work: impl FnOnce(&Holders) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let this = Arc::clone(self);
-        let done = spawn_blocking(move || work(&this)).await;
-        done.map_err(|_ended| Refusal::ending())?
+        spawn_blocking(move || work(&this)).await?
     }
 }
 

@@ -59,9 +59,7 @@ async fn read(
     max: usize,
 ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Refusal> {
     let state = group.store().state.clone();
-    let rows = spawn_blocking(move || state.rows(table, &from, max)).await;
-    let rows = rows.map_err(|_cancelled| Refusal::ending())?;
-    rows.map_err(|error| Refusal::error(error.to_string()))
+    Ok(spawn_blocking(move || state.rows(table, &from, max)).await??)
 }
 
 fn unreadable(key: &[u8]) -> Refusal {

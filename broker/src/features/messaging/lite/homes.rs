@@ -124,7 +124,7 @@ impl Lites {
                     let (this, topic, names) =
                         (Arc::clone(self), Arc::clone(topic), names.to_vec());
                     let new = spawn_blocking(move || this.unknown(&topic.topic_name, names));
-                    if new.await.map_err(|_ended| Refusal::ending())??.is_empty() {
+                    if new.await??.is_empty() {
                         return Ok(());
                     }
                 }

@@ -77,7 +77,7 @@ impl Lites {
             let view = View::of(&store, &topic)?;
             Ok(read(&mut view.ok_or_else(|| Refusal::no_topic(&topic))?)?)
         });
-        read.await.map_err(|_ended| Refusal::ending())?
+        read.await?
     }
 
     /// The consumer groups of each parent that has any.

@@ -205,7 +205,7 @@ impl Lites {
             let counted = self.lite_topics();
             let (this, parent) = (Arc::clone(&self), topic.clone());
             let lookup = spawn_blocking(move || this.unknown(&parent, names));
-            names = lookup.await.map_err(|_ended| Refusal::ending())??;
+            names = lookup.await??;
             let Some(name) = names.first() else {
                 return Ok(None);
             };

@@ -61,8 +61,7 @@ impl SendProcessor {
                 .filter_map(marked)
                 .collect::<Result<Vec<_>, _>>()
         });
-        let marked = marked.await.map_err(|_cancelled| Refusal::ending())?;
-        let marked = marked.map_err(|error| Refusal::error(error.to_string()))?;
+        let marked = marked.await??;
         Ok(RemotingCommand::success().with_body(to_json(&marked)))
     }
 }

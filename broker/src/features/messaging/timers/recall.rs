@@ -119,11 +119,7 @@ impl Timers {
             handle.due_ms <= self.latest_ms() || handle.due_ms > self.suspect_from_ms();
         let unique_key = handle.unique_key.clone();
         let state = state.clone();
-        let rows = match spawn_blocking(move || find(&state, &handle)).await {
-            Ok(Ok(rows)) => rows,
-            Ok(Err(error)) => return Err(Refusal::error(error.to_string())),
-            Err(_) => return Err(Refusal::ending()),
-        };
+        let rows = spawn_blocking(move || find(&state, &handle)).await??;
         if !rows.is_empty() {
             let has_more = rows.len() > COPIES_MAX;
             let delete = |it: Pending| [Some(Write::delete(table::TIMERS, it.key)), it.forget];

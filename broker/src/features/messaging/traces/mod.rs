@@ -168,7 +168,7 @@ impl Traces {
             }
             batch
         });
-        let batch = batch.await.map_err(|_cancelled| Refusal::ending())?;
+        let batch = batch.await?;
         let records = batch.records(&topic, self.addresses.leader());
         let (records, count) = records.map_err(|error| Refusal::illegal(error.to_string()))?;
         if count > 0 {

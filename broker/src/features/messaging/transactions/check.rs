@@ -232,7 +232,7 @@ impl Transactions {
     /// Handles request 39 from the leader: asks a producer that is connected here.
     pub(crate) fn pass_on(&self, pending: &PendingRequest) -> Result<RemotingCommand, Refusal> {
         let body = pending.request.body.to_bytes();
-        let half = RecordRef::parse(&body).map_err(|error| Refusal::error(error.to_string()))?;
+        let half = RecordRef::parse(&body)?;
         let group = half.property(properties::PGROUP).unwrap_or_default();
         if self.ask_here(group, &pending.request) {
             return Ok(RemotingCommand::success());

@@ -112,8 +112,7 @@ impl Transactions {
         }
         let half = record.prepared_transaction_offset().cast_unsigned();
         let (claim, term) = self.claim(half).await?;
-        let given_up = state.given_up_transaction(half);
-        let given_up = given_up.map_err(|error| Refusal::error(error.to_string()))?;
+        let given_up = state.given_up_transaction(half)?;
         let copy = MessageCopy::new(record, name::TRANS_HALF_TOPIC.into(), 0);
         let messages = copy.messages(self.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;

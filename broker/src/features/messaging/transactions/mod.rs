@@ -147,8 +147,7 @@ impl Transactions {
         let row = match state.open_transaction(half) {
             Ok(None) => state.given_up_transaction(half),
             open => open,
-        };
-        let row = row.map_err(|error| Refusal::error(error.to_string()))?;
+        }?;
         let bytes = match &row {
             Some(row) => queues::pending_record(state, row),
             None => queues::record_at(state, half),

@@ -100,8 +100,7 @@ impl AccessRules {
         }
         let unreadable = |error: raftmq_access::Error| Refusal::error(error.to_string());
         let rules = self.refresh().await.map_err(unreadable)?;
-        let writes = spawn_blocking(move || rules.plan(&change, now_ms())).await;
-        let writes = writes.map_err(|error| Refusal::error(error.to_string()))?;
+        let writes = spawn_blocking(move || rules.plan(&change, now_ms())).await?;
         let writes = writes.map_err(|error| Refusal::new(failure, error.to_string()))?;
         if !writes.is_empty() {
             let ops = vec![Op::Step(Step { records: 0, writes })];
