@@ -222,15 +222,18 @@ async fn the_timeout_covers_the_connect() {
             Err(_full) => break,
         }
     }
-    let started = Instant::now();
-    let failed = client()
-        .invoke(&address.to_string(), echo(""), Duration::from_millis(100))
-        .await;
+    // Only the request's own timeout can end it before the test's deadline.
+    let client = Client::new(ClientOptions {
+        connect_timeout: 100 * SOON,
+        ..ClientOptions::default()
+    });
+    let address = address.to_string();
+    let invoked = client.invoke(&address, echo(""), Duration::from_millis(100));
+    let failed = tokio::time::timeout(SOON, invoked).await.unwrap();
     assert!(
         matches!(failed, Err(ClientError::Connect { .. })),
         "{failed:?}"
     );
-    assert!(started.elapsed() < Duration::from_secs(2));
 }
 
 #[tokio::test]

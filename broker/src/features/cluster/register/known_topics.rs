@@ -96,23 +96,19 @@ impl KnownTopics {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
+    use futures::FutureExt as _;
 
     use super::*;
 
     /// Nameservers that answer are waited for, others are not.
     #[tokio::test]
     async fn waits_for_nameservers_that_answer() {
-        let registered = Arc::new(KnownTopics::new(2));
-        registered.wait_until_known(5).await;
+        let registered = KnownTopics::new(2);
+        assert!(registered.wait_until_known(5).now_or_never().is_some());
         registered.note("a:1", 4);
-        let waits = Arc::clone(&registered);
-        let waiting = tokio::spawn(async move { waits.wait_until_known(5).await });
-        tokio::task::yield_now().await;
-        assert!(!waiting.is_finished());
+        let mut waiting = std::pin::pin!(registered.wait_until_known(5));
+        assert!(waiting.as_mut().now_or_never().is_none());
         registered.note("a:1", 5);
-        let begun = Instant::now();
-        waiting.await.unwrap();
-        assert!(begun.elapsed() < KNOWN_WITHIN);
+        assert!(waiting.now_or_never().is_some());
     }
 }
