@@ -191,7 +191,15 @@ impl Cluster {
     /// Stops a member as a crash would: nothing is handed over, nothing is saved.
     pub fn kill(&mut self, id: u64) {
         if let Some(group) = self.groups.remove(&id) {
+            // An aborted member still responds until its thread drops its tasks.
+            let (running, dropped) = std::sync::mpsc::channel::<()>();
+            let task = async move {
+                let _running = running;
+                std::future::pending::<()>().await;
+            };
+            drop(group.event_loop().map(|thread| thread.spawn(task)));
             group.abort();
+            dropped.recv().unwrap_err();
         }
     }
 
