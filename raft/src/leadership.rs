@@ -11,7 +11,7 @@ use raftmq_proto::command::Write;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::{Group, ProposeError, Step, Stored};
+use crate::{Group, ProposeError, Role, Step, Stored, until_role};
 
 /// Pause before a step is submitted again to a full proposer.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
@@ -56,14 +56,14 @@ impl Leadership {
     /// Runs `work`, and returns when this leadership is over. Work that has finished earlier is
     /// therefore not repeated before the next leadership.
     pub async fn during(&self, work: impl Future) {
-        let mut role = self.group.role();
+        let is_over = |role: &Role| !role.serving || role.term != self.term;
         let work = async {
             work.await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;
-            _ = role.wait_for(|role| !role.serving || role.term != self.term) => {}
+            () = until_role(self.group.role(), is_over) => {}
             () = work => {}
         }
     }

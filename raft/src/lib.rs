@@ -96,7 +96,7 @@ pub use proposer::{
 pub use quorum_state::{QuorumLoss, QuorumState};
 pub use recovery::era_of;
 pub use regions::{RegionMember, RegionStatus, SwitchError};
-pub use role::{NotLeader, Role, RoleState};
+pub use role::{NotLeader, Role, RoleState, until_role};
 pub use seed::{SeedClient, SeedCopy, SeedStream, open_store};
 pub use transfer::TransferError;
 pub use upkeep::{DiskTrouble, ScrubStats};

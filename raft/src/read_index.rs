@@ -117,8 +117,7 @@ impl Confirm {
             return None;
         }
         let term = vote.leader_id.term;
-        let mut role = self.role.clone();
-        let deposed = role.wait_for(|role| role.term > term);
+        let deposed = crate::until_role(self.role.clone(), |role| role.term > term);
         let confirmed = async {
             let followed = self.followed(vote, &config).await;
             if followed {
@@ -130,7 +129,7 @@ impl Confirm {
             confirmed = tokio::time::timeout(self.patience, confirmed) => {
                 confirmed.is_ok_and(|confirmed| confirmed).then_some(term)
             }
-            _role = deposed => None,
+            () = deposed => None,
         }
     }
 

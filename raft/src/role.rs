@@ -89,3 +89,14 @@ impl Role {
         }
     }
 }
+
+/// Waits until the role meets a condition, or the member has stopped.
+///
+/// `select!` needs this in place of `wait_for`, whose result holds the role's lock while the other
+/// branches are dropped. A destructor that reads the role would deadlock with the Raft thread.
+pub async fn until_role(
+    mut role: tokio::sync::watch::Receiver<Role>,
+    is_met: impl FnMut(&Role) -> bool,
+) {
+    drop(role.wait_for(is_met).await);
+}

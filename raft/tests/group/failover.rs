@@ -353,6 +353,48 @@ async fn leadership_is_not_handed_to_a_member_that_could_not_take_it() {
     cluster.store("t", 0, b"y").await;
 }
 
+/// The destructors of a leader's services read the role, so its lock must be free while they run.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_role_can_change_while_a_leaders_work_is_dropped() {
+    struct Service(
+        std::sync::mpsc::SyncSender<()>,
+        std::sync::mpsc::Receiver<()>,
+    );
+    impl Drop for Service {
+        fn drop(&mut self) {
+            self.0.send(()).unwrap();
+            let released = self.1.recv_timeout(PATIENCE);
+            released.expect("the Raft thread is not blocked");
+        }
+    }
+
+    let cluster = Cluster::started("dropped", 3).await;
+    let leader = cluster.leader().await;
+    let group = cluster.group(leader);
+    let leadership = raftmq_raft::Leadership::next(group).await.unwrap();
+    let (dropping, is_dropping) = std::sync::mpsc::sync_channel(1);
+    let (release, released) = std::sync::mpsc::channel();
+    let service = Service(dropping, released);
+    let work = async move {
+        let _service = service;
+        std::future::pending::<()>().await;
+    };
+    let runtime = tokio::runtime::Handle::current();
+    let leading = std::thread::spawn(move || runtime.block_on(leadership.during(work)));
+    let next_term = async || {
+        let term = group.role().borrow().term;
+        while group.role().borrow().term == term {
+            let current = cluster.group(cluster.leader().await);
+            drop(current.transfer_leader(None).await);
+        }
+    };
+    next_term().await;
+    is_dropping.recv().unwrap();
+    next_term().await;
+    release.send(()).unwrap();
+    leading.join().unwrap();
+}
+
 /// The transfer begins before the restarted member has received a heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_transferred_to_a_member_that_just_restarted() {

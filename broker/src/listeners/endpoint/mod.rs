@@ -160,10 +160,9 @@ impl Keeper {
 
     async fn run(&self) {
         while let Some(term) = self.stand_in_until_leading().await {
-            let mut over = self.group.role();
-            let over = over.wait_for(|role| !leads_in(role, term));
+            let over = raftmq_raft::until_role(self.group.role(), |role| !leads_in(role, term));
             tokio::select! {
-                _ = over => {}
+                () = over => {}
                 () = self.keep_open(term) => {}
             }
             if !self.stands_in() && self.stop_serving(self.notice()) {
