@@ -182,6 +182,14 @@ mod tests {
     }
 
     #[test]
+    fn a_quorum_without_any_entry_has_no_candidate() {
+        let mut census = census(&[&[0, 1, 2]], &[1, 2]);
+        assert!(!census.needs_salvage());
+        census.replies.values_mut().for_each(|it| it.last = None);
+        assert!(census.needs_salvage());
+    }
+
+    #[test]
     fn a_recovering_responder_is_no_witness() {
         let mut census = census(&[&[0, 1, 2, 3, 4]], &[1, 2, 3]);
         census.replies.get_mut(&3).unwrap().recovering = true;

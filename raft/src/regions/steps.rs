@@ -83,6 +83,11 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_without_a_vote_still_moves_the_leadership() {
+        assert_eq!(step(&[3, 4, 5], 0, "west", &[]), Step::Transfer(3));
+    }
+
+    #[test]
     fn a_single_standby_replaces_the_follower_that_is_down() {
         let mut layout = Layout::east_and_west(&[0, 1, 2]);
         layout.regions.retain(|id, _| *id <= 3);

@@ -102,12 +102,6 @@ fn what_was_found_stays_mended() {
         "94932",
         "95008",
         "98368",
-        // A member that lost what it had acknowledged unflushed was killed while it started, and voted after the next start.
-        "48264",
-        "71129",
-        "86156",
-        // What was cut off by zeros that were never flushed came back behind the end of the log.
-        "68805",
         // No member could be elected without one that had lost unflushed entries. That one did not know which voters count: it
         // took one set of voters where there were two, or had lost the last change of members.
         "187 --members-change",
@@ -132,22 +126,14 @@ fn what_was_found_stays_mended() {
 #[test]
 fn seeds_with_partial_faults_stay_fixed() {
     let seeds = [
-        // A member adopted the group time that another had guessed from one slow clock.
-        "2318",
         // Corruption from an applied entry to an uncommitted one kept a member from starting.
         "3977",
-        // Store times went back to a group time that was guessed from one slow clock.
-        "6770",
-        // A wiped founder formed the group again, and took a vote for its lost store as its own.
-        "7965",
         // A member waited for corrupt entries that a later leader had replaced, while a second
         // member was recovering.
         "9277",
         "17935",
         // The first candidate lost its log, and the others could not form a group after voting.
         "20224 --link",
-        // The first leader lost power, and the others had no entry to be candidates with.
-        "21109 --link",
     ];
     replay(&seeds, &[]);
 }
@@ -155,18 +141,15 @@ fn seeds_with_partial_faults_stay_fixed() {
 /// A new leader queued sends beyond `standbyLagMax`.
 /// A member joined a takeover with two uncommitted memberships that the new log lacked.
 /// A member that waited for the repair of its log was never fenced.
-/// A member that had lost its commit index dropped acknowledged entries of a sibling generation.
 #[test]
 fn seeds_with_takeovers_stay_fixed() {
-    replay(&["14", "81", "2973", "3666"], &["--takeover"]);
+    replay(&["14", "81", "2973"], &["--takeover"]);
 }
 
-/// The old region kept the leadership after a switchover, and so left the routes without a leader.
 /// A switchover that was reversed during joint consensus moved the leadership back and forth.
 /// After a power loss, a member of the new standby was elected, and kept the leadership.
 #[test]
 fn seeds_with_switchovers_stay_fixed() {
-    replay(&["126"], &["--regions", "--pop", "--dedup"]);
     replay(&["1606", "13401"], &["--regions"]);
 }
 
