@@ -1,9 +1,9 @@
 //! One term in which this member serves as the leader, for the work that only a leader does.
 //!
 //! Such work begins when the member serves, its steps carry the term, and it is dropped wherever it
-//! waits when the term is over. So it does not have to check which member leads. What it has decided
-//! from the applied state still holds when its step is applied, as long as no other task of this
-//! member changes the same rows.
+//! waits when the term is over. So it does not have to check which member leads. What it has
+//! decided from the applied state still holds when its step is applied, as long as no other task of
+//! this member changes the same rows.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub struct Decision {
 pub enum Unsettled {
     /// No quorum has confirmed this leader. The owner's memory still equals the rows.
     Unconfirmed,
-    /// A step was not applied. The owner's memory is ahead of the rows, so it has to load them again.
+    /// A step was not applied. The owner's memory is ahead of the rows, so it must reload them.
     Failed(ProposeError),
 }
 

@@ -1,6 +1,6 @@
 //! The cluster from which the leader's link copies a queue: its nameserver and its broker.
 //!
-//! Its queue is a function of the time. Its responses are late, fail, or come from a stale follower.
+//! Its queue is a function of the time. Its responses are late, fail, or are stale.
 
 use bytes::BytesMut;
 use raftmq_proto::body::{BrokerData, ClusterInfo, MASTER_ID, QueueData, TopicRouteData, to_json};

@@ -191,9 +191,9 @@ impl Delivery {
                     delivery.bytes += message.records.len();
                     delivery.messages.push(message);
                 }
-                // The row is deleted even if its message can never be delivered: it would be read for ever.
+                // The row of a message that can never be delivered would otherwise stay forever.
                 Ok(None) => {}
-                // The row stays until the damage is repaired. Messages that are due later do not wait for that.
+                // The row stays until the log is repaired. Later messages do not wait for that.
                 Err(error @ raftmq_store::Error::Corrupt { .. }) => {
                     tracing::debug!(
                         %error,
