@@ -55,6 +55,9 @@ use crate::run::{Flaw, Variant};
 use crate::workload::{CLIENTS, Client};
 use crate::world::Surroundings;
 
+/// Between two checks whether all messages are consumed.
+const END_CHECK_PAUSE: Nanos = 200 * MS;
+
 /// What happens at a time.
 #[derive(Debug)]
 enum Due {
@@ -146,6 +149,7 @@ struct Simulation {
     /// Clients want nothing new stored.
     closing: bool,
     proof: Vec<u64>,
+    next_end_check: Nanos,
     /// Members whose clock has been wrong at any time.
     wrong_clocks: BTreeSet<usize>,
     /// Terms and unknown outcomes before the first fault.
@@ -205,6 +209,7 @@ impl Simulation {
             outage: None,
             closing: false,
             proof: Vec::new(),
+            next_end_check: 0,
             wrong_clocks: BTreeSet::new(),
             disturbances: None,
             archive,
@@ -499,13 +504,17 @@ impl Simulation {
         let is_quiet = is_quiet && self.producers.are_done();
         let is_settled = |id: &usize| self.plan.wan.is_none() || self.are_regions_settled(*id);
         let is_quiet = is_quiet && leader.is_some_and(is_settled);
-        // Looked at last, as it is read from the database.
+        // The remaining conditions read the database and every message of the run.
+        if !is_quiet || os::now() < self.next_end_check {
+            return Ok(false);
+        }
+        self.next_end_check = os::now() + END_CHECK_PAUSE;
         let waits = |id: &usize| {
             let state = &self.members[*id].group()?.store().state;
             let copies = self.plan.link && !link_source::is_copied(state)?;
             Some(copies || !state.rows(table::TIMERS, &[], 1).ok()?.is_empty())
         };
-        let is_quiet = is_quiet && leader.and_then(waits) == Some(false) && self.is_all_acked();
+        let is_quiet = leader.and_then(waits) == Some(false) && self.is_all_acked();
         let is_quiet = is_quiet && self.is_lite_consumed();
         Ok(is_quiet && leader.is_some_and(|id| self.is_archive_settled(*id)))
     }
