@@ -1,0 +1,26 @@
+#!/bin/bash
+# Simulates the seeds FIRST..END with all features. Continues after a failure, and then exits with 1.
+# The archive excludes lite topics, regions exclude changes of members, and a seed with regions takes
+# four times as long. So each of those three gets ten of every 500 seeds.
+set -euo pipefail
+
+NUMBER='^(0|[1-9][0-9]*)$'
+if [ $# != 3 ] || ! [[ $2 =~ $NUMBER && $3 =~ $NUMBER ]] || (($2 >= $3 || $2 % 500 || $3 % 500)); then
+    echo "usage: all-features.sh SIMULATOR FIRST END, with multiples of 500 and FIRST below END" >&2
+    exit 2
+fi
+SIMULATOR="$1"
+status=0
+
+# run FROM TO OPTION...: simulates a part of the current block.
+run() {
+    "$SIMULATOR" "$((block + $1))..$((block + $2))" --pop --dedup --link "${@:3}" || status=1
+}
+
+for ((block = $2; block < $3; block += 500)); do
+    run 0 470 --lite
+    run 470 480 --lite --regions
+    run 480 490 --archive
+    run 490 500 --lite --members-change
+done
+exit "$status"
