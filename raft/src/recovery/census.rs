@@ -76,6 +76,14 @@ impl Census {
         })
     }
 
+    /// The floor for a group that has had elections, and has lost all its entries before any was
+    /// replicated. If it began at term 1 again, a late entry of its former leader would outrank the
+    /// new leader's entries.
+    pub(super) fn floor_of_lost_start(&self) -> Option<Vote> {
+        let highest = self.replies.values().map(term).max()?;
+        (highest > 0 && self.is_blank()).then(|| spent_vote(highest))
+    }
+
     pub(super) fn is_voter(&self) -> bool {
         self.configs.iter().any(|set| set.contains(&self.self_id))
     }
@@ -187,6 +195,17 @@ mod tests {
         assert!(!census.needs_salvage());
         census.replies.values_mut().for_each(|it| it.last = None);
         assert!(census.needs_salvage());
+    }
+
+    #[test]
+    fn a_group_that_is_formed_again_continues_above_its_terms() {
+        let mut census = census(&[&[0, 1, 2]], &[1, 2]);
+        assert_eq!(census.floor_of_lost_start(), None);
+        census.has_membership = false;
+        census.replies.values_mut().for_each(|it| it.last = None);
+        assert_eq!(census.floor_of_lost_start(), Some(spent_vote(2)));
+        census.replies.values_mut().for_each(|it| it.term = 0);
+        assert_eq!(census.floor_of_lost_start(), None);
     }
 
     #[test]

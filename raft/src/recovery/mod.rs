@@ -125,6 +125,13 @@ impl VotingRecovery {
         if let (None, Some(floor)) = (self.vote.vote(), census.floor()) {
             self.save_floor(floor).await?;
         }
+        if let (None, Some(floor)) = (self.vote.vote(), census.floor_of_lost_start())
+            && !self.options.join
+        {
+            // In this order, because a member with a vote cannot write the first entry.
+            self.write_first_entry().await;
+            self.save_floor(floor).await?;
+        }
         self.network.identity.lineage.decide(self.vote.term());
         Some(match exists {
             true => VoterState::Recovering,
@@ -153,6 +160,11 @@ impl VotingRecovery {
                 Ok(true) | Err(_) => return,
             }
         }
+        self.write_first_entry().await;
+    }
+
+    async fn write_first_entry(&self) {
+        let options = &self.options;
         match self.raft.initialize(options.nodes()).await {
             Ok(()) => tracing::info!(group = %options.group, member = options.self_id,
                 members = options.peers.len(), "formed the group"),

@@ -153,6 +153,23 @@ fn seeds_with_switchovers_stay_fixed() {
     replay(&["1606", "13401"], &["--regions"]);
 }
 
+/// The first leader is wiped before it has replicated anything. Its successor reused term 1.
+#[test]
+fn seeds_with_a_lost_start_reuse_no_term() {
+    let output = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"))
+        .args(["2205", "--pop", "--lite", "--dedup", "--link"])
+        .env("RUST_LOG", "info")
+        .output()
+        .expect("the simulation");
+    let trace = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{trace}");
+    let after_wipe = trace.split_once("is wiped").unwrap_or_default().1;
+    assert!(
+        after_wipe.contains("formed the group"),
+        "this seed no longer reaches its case"
+    );
+}
+
 fn replay(seeds: &[&str], options: &[&str]) {
     for words in seeds {
         let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
