@@ -480,6 +480,9 @@ impl NetVote<Types> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse, RPCError> {
         let term = rpc.vote.leader_id.term;
+        if term <= self.election.spent.load(Ordering::Relaxed) {
+            return Err(Unreachable::from_string("this term may have had a leader").into());
+        }
         if rpc.leadership_transfer_from.is_some() {
             self.election.transferred.store(term, Ordering::Relaxed);
         }

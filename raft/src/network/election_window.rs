@@ -16,6 +16,9 @@ pub(crate) struct ElectionWindow {
     latest: Mutex<Option<(u64, Instant)>>,
     /// The term of the latest candidacy that a leadership transfer started.
     pub(crate) transferred: AtomicU64,
+    /// The highest term that this member may have won with a store that it has lost. Invariant: it
+    /// asks for no vote up to that term, because the voters would repeat theirs.
+    pub(crate) spent: AtomicU64,
     paused_until: Mutex<Option<Instant>>,
 }
 

@@ -7,6 +7,7 @@ mod term;
 mod witness;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -128,7 +129,10 @@ impl VotingRecovery {
         if let (None, Some(floor)) = (self.vote.vote(), census.floor_of_lost_start())
             && !self.options.join
         {
-            // In this order, because a member with a vote cannot write the first entry.
+            // In this order, because a member with a vote cannot write the first entry. Writing it
+            // also begins an election in term 1.
+            let election = &self.network.election;
+            election.spent.store(floor.leader_id.term, Relaxed);
             self.write_first_entry().await;
             self.save_floor(floor).await?;
         }
