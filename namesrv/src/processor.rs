@@ -28,6 +28,9 @@ use admin::Admin;
 /// Most config changes that wait for the disk. Each occupies a thread.
 const WRITES_MAX: usize = 128;
 
+/// The KV namespace that every leader updates as often as it registers. That is not logged.
+const LOG_PROGRESS: &str = "BROKER_LOG_PROGRESS";
+
 /// The route table, the configurations and the connections, on which all requests work.
 pub(crate) struct Processor {
     pub(crate) security: Arc<Security>,
@@ -234,7 +237,10 @@ fn reply(responder: Responder, user: Option<&str>, request: &RemotingCommand, an
             | code::REGISTER_TOPIC_IN_NAMESRV
             | code::UPDATE_NAMESRV_CONFIG
     );
-    if is_change {
+    let is_routine = request.code == code::PUT_KV_CONFIG
+        && answer.code == response::SUCCESS
+        && request.ext_fields.get("namespace") == Some(LOG_PROGRESS);
+    if is_change && !is_routine {
         audit(
             responder.connection().source(),
             user,

@@ -86,7 +86,9 @@ impl Admin {
             Some("true") => self.kv.put_if_absent(namespace, key, value)?,
             _ => self.kv.put(namespace, key, value)?,
         }
-        info!(namespace, key, "key-value entry set");
+        if namespace != super::LOG_PROGRESS {
+            info!(namespace, key, "key-value entry set");
+        }
         Ok(RemotingCommand::success())
     }
 

@@ -10,7 +10,7 @@ pub use raftmq_store::term::era_of;
 use raftmq_store::term::{first_of_era, generation_of};
 
 /// The first term of the era after that of `term`. `None` if the generation has no further era.
-pub(super) fn next_era(term: u64) -> Option<u64> {
+pub fn next_era(term: u64) -> Option<u64> {
     let first = first_of_era(era_of(term) + 1);
     (generation_of(first) == generation_of(term)).then_some(first)
 }

@@ -18,8 +18,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::census::Census;
-pub use self::era::era_of;
+pub use self::era::{era_of, next_era};
 pub(crate) use self::rollback::RollbackCheck;
+pub(crate) use self::term::impose_vote;
 pub(crate) use self::witness::Witness;
 use crate::encoding::newest_membership;
 use crate::network::{Network, RepairSource};
@@ -278,7 +279,7 @@ impl VotingRecovery {
             let last_term = longest.filter(|it| it.index > 0).map(|it| it.term);
             // Once for each loss: the next leader's entries must not make this member depose it.
             if before.abstains()
-                && let Some(term) = last_term.and_then(era::next_era)
+                && let Some(term) = last_term.and_then(next_era)
                 && term > self.vote.term()
                 && census.is_voter()
             {

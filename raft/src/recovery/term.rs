@@ -15,13 +15,21 @@ use tokio::time::{Instant, timeout};
 use super::census::Census;
 use super::{ASK_AGAIN, VotingRecovery};
 use crate::members::names;
-use crate::types::{Vote, VoteRequest, log_id, vote_despite_lease};
+use crate::types::{Raft, Vote, VoteRequest, log_id, vote_despite_lease};
 
 /// Interval between warnings while too few voters respond.
 const WARN_EVERY: Duration = Duration::from_secs(10);
 /// How long a member whose config names no other member listens for a leader before it forms a
 /// group: its group may have grown since. A leader reconnects several times within this time.
 const LISTEN_FOR: Duration = Duration::from_millis(250);
+
+/// Has the Raft core take `vote`, unless it has a higher one. `None` if the core has stopped.
+pub(crate) async fn impose_vote(raft: &Raft, vote: Vote) -> Option<()> {
+    // Neither this member's log nor a lease may cause a rejection.
+    let last = LogId::new(vote.leader_id.term, u64::MAX);
+    let request = VoteRequest::new(vote, Some(log_id(last)));
+    vote_despite_lease(raft, request).await.ok().map(drop)
+}
 
 impl VotingRecovery {
     /// Surveys the other members until their responses allow this member to take part.
@@ -80,10 +88,7 @@ impl VotingRecovery {
     /// Returns once this member's saved vote has at least the term of `floor`.
     pub(super) async fn raise_term(&self, floor: Vote) -> Option<()> {
         let term = floor.leader_id.term;
-        // Neither this member's log nor a lease may cause a rejection.
-        let index = u64::MAX;
-        let request = VoteRequest::new(floor, Some(log_id(LogId { term, index })));
-        vote_despite_lease(&self.raft, request).await.ok()?;
+        impose_vote(&self.raft, floor).await?;
         // The metrics show a vote once it is durable.
         let mut metrics = self.raft.server_metrics();
         while metrics.borrow_watched().vote.leader_id.term < term {

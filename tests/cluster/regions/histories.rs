@@ -13,8 +13,9 @@ use raftmq_tests::pending::Pending;
 use raftmq_tests::segments::require_identical;
 use raftmq_tests::standby::wait_lag;
 use raftmq_tests::wait::wait_ok;
-use raftmq_tests::wire::Connection;
+use raftmq_tests::wire::{Connection, Request};
 
+const GET_KV_CONFIG: i32 = 101;
 const EAST: usize = 0;
 const WEST: usize = 1;
 const TOPIC: &str = "Orders";
@@ -187,6 +188,79 @@ fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
     cluster.passed()
 }
 
+/// A snapshot keeps the vote and the creation times, so only the nameserver knows what is missing.
+#[test]
+fn consumers_from_before_a_disk_snapshot_was_put_back_skip_nothing() -> Result<()> {
+    let mut cluster = Cluster::start(Options::single())?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, EAST, 10)?;
+    let broker = &mut connect(&cluster, EAST)?;
+    calls::call(broker, &calls::group_request("Shared", 16))?;
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    cluster.kill_all();
+    let store = cluster.members[EAST].store.clone();
+    let snapshot = cluster.root().join("snapshot");
+    let copied = Command::new("cp")
+        .arg("-a")
+        .args([&store, &snapshot])
+        .status()?;
+    ensure!(copied.success());
+    fs::remove_file(snapshot.join("birth"))?;
+
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    send(&cluster, EAST, 5)?;
+    // An election saves the wait for the next periodic registration.
+    cluster.kill_all();
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    wait_recorded(&cluster, EAST)?;
+    cluster.kill_all();
+    fs::remove_dir_all(&store)?;
+    fs::rename(&snapshot, &store)?;
+    cluster.start_all()?;
+    cluster.wait_said(EAST, "stores were replaced or rolled back")?;
+    cluster.wait_serving()?;
+    require_no_skips(&mut cluster, EAST)?;
+    cluster.passed()
+}
+
+#[test]
+fn consumers_from_before_all_stores_were_wiped_skip_nothing() -> Result<()> {
+    let mut cluster = Cluster::start(Options::default())?;
+    let leader = cluster.wait_leader()?;
+    wait_recorded(&cluster, leader)?;
+    cluster.kill_all();
+    for member in &cluster.members {
+        wipe(&member.store)?;
+    }
+    release_name(&cluster)?;
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    cluster.create_topic(TOPIC, 1)?;
+    let leader = cluster.wait_leader()?;
+    send(&cluster, leader, 20)?;
+    let mut stale = Consumer::join(&cluster, leader, "Shared", "stale")?;
+    ensure!(stale.commit(15)?.is_none(), "its commit has counted");
+    ensure!(stale.pull(15)? == (20, 0) && stale.pull(0)? == (0, 20));
+    ensure!(Consumer::join(&cluster, leader, "Broadcast", "old")?.pull(15)? == (20, 0));
+    cluster.passed()
+}
+
+/// Waits until the nameserver has recorded an entry of the leader's term.
+fn wait_recorded(cluster: &Cluster, leader: usize) -> Result<()> {
+    let term = calls::runtime_info(&mut connect(cluster, leader)?, "raftTerm")?;
+    let get = Request::new(GET_KV_CONFIG)
+        .field("namespace", "BROKER_LOG_PROGRESS")
+        .field("key", GROUP);
+    wait_ok("the record", WITHIN, STEP, || {
+        let nameserver = &mut Connection::open(&cluster.nameserver_addresses())?;
+        let response = calls::call(nameserver, &get)?;
+        ensure!(response.text("value")?.contains(&format!(":{term}:")));
+        Ok(())
+    })
+}
+
 fn release_name(cluster: &Cluster) -> Result<()> {
     let release = ["deleteKvConfig", "-s", "BROKER_LOG_ID", "-k", GROUP];
     cluster.admin(&release).map(drop)
@@ -225,7 +299,9 @@ fn a_site_that_was_installed_again_is_fenced_salvaged_and_rejoins() -> Result<()
     // The original config file lacks the line that a sole member adds when its group grows.
     let conf = &cluster.members[EAST].conf;
     fs::write(conf, fs::read_to_string(conf)?.replace("raftJoin=true", ""))?;
+    // The site's nameserver was installed again too.
     release_name(&cluster)?;
+    cluster.admin(&["deleteKvConfig", "-s", "BROKER_LOG_PROGRESS", "-k", GROUP])?;
     cluster.start_member(EAST)?;
     cluster.wait_serving()?;
     cluster.create_topic(TOPIC, 1)?;

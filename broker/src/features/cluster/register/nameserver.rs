@@ -7,7 +7,8 @@ use raftmq_proto::body::{ClusterInfo, DataVersion};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    QueryDataVersionRequestHeader, RegisterBrokerRequestHeader, UnRegisterBrokerRequestHeader,
+    GetKVConfigRequestHeader, QueryDataVersionRequestHeader, RegisterBrokerRequestHeader,
+    UnRegisterBrokerRequestHeader,
 };
 use raftmq_proto::message::record::body_crc;
 use raftmq_proto::properties_file;
@@ -38,6 +39,8 @@ pub(super) enum Failure {
     NameTaken(String),
     #[error("registration waits until this member has replicated the log's ID")]
     CatchingUp,
+    #[error("registration waits for an election: the nameserver knows entries that this log lacks")]
+    Outdated,
 }
 
 impl Failure {
@@ -61,6 +64,26 @@ pub(super) async fn call(
     let reply = client.invoke(address, request, CALL_TIMEOUT).await?;
     match reply.code {
         response::SUCCESS => Ok(()),
+        _ => Err(Failure::rejected(reply)),
+    }
+}
+
+/// Reads a value of the nameserver's KV config.
+pub(super) async fn kv_value(
+    client: &Client,
+    address: &str,
+    namespace: &str,
+    key: &str,
+) -> Result<Option<String>, Failure> {
+    let header = GetKVConfigRequestHeader {
+        namespace: namespace.to_owned(),
+        key: key.to_owned(),
+    };
+    let get = RemotingCommand::request(request::GET_KV_CONFIG).with_header(&header);
+    let reply = client.invoke(address, get, CALL_TIMEOUT).await?;
+    match reply.code {
+        response::SUCCESS => Ok(reply.ext_fields.get("value").map(str::to_owned)),
+        response::QUERY_NOT_FOUND | response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
         _ => Err(Failure::rejected(reply)),
     }
 }

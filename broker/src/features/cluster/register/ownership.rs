@@ -12,13 +12,13 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{GetKVConfigRequestHeader, PutKVConfigRequestHeader};
+use raftmq_proto::header::PutKVConfigRequestHeader;
 use raftmq_remoting::{Client, log_limited};
 use tokio::time::timeout;
 
-use super::nameserver::{CALL_TIMEOUT, Failure, call};
+use super::nameserver::{Failure, call, kv_value};
 
 /// KV namespace of the bindings. Key: broker name. Value: log ID.
 const NAMESPACE: &str = "BROKER_LOG_ID";
@@ -36,17 +36,7 @@ pub(super) struct Claim<'a> {
 impl Claim<'_> {
     /// The log that a nameserver binds the name to.
     pub(super) async fn owner(&self, address: &str) -> Result<Option<String>, Failure> {
-        let header = GetKVConfigRequestHeader {
-            namespace: NAMESPACE.to_owned(),
-            key: self.name.to_owned(),
-        };
-        let get = RemotingCommand::request(request::GET_KV_CONFIG).with_header(&header);
-        let reply = self.client.invoke(address, get, CALL_TIMEOUT).await?;
-        match reply.code {
-            response::SUCCESS => Ok(reply.ext_fields.get("value").map(str::to_owned)),
-            response::QUERY_NOT_FOUND | response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
-            _ => Err(Failure::rejected(reply)),
-        }
+        kv_value(self.client, address, NAMESPACE, self.name).await
     }
 
     /// Binds the name at a nameserver that has no binding, unless the other nameservers know of

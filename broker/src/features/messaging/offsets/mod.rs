@@ -6,7 +6,6 @@ pub(crate) const SAVE_WITHIN: Duration = Duration::from_secs(1);
 mod broadcast;
 mod cursors;
 mod delete;
-mod forks;
 mod marks;
 mod pass_on;
 mod passed;

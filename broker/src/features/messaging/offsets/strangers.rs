@@ -1,6 +1,6 @@
 //! Keeps consumers that come from another history from skipping messages of this one.
 //!
-//! After a [fork](super::forks), the queue offsets of the other history are assigned again, and a
+//! After a [fork](forks), the queue offsets of the other history are assigned again, and a
 //! request does not say in which history its offset was reached. So each consumer is a *stranger*
 //! to a queue until it has pulled at an offset that is safe in every history: up to its consumer
 //! group's offset or, if the group has none, up to the fork.
@@ -22,9 +22,10 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 
+use super::Offsets;
 use super::reset::DELETES_PER_ENTRY;
-use super::{Offsets, forks};
 use crate::base::request::{Outcome, Refusal, wire};
+use crate::features::cluster::forks;
 use crate::queues;
 
 /// Key: see [`Consumer::key`]. Value: a [`Visit`].

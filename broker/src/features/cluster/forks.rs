@@ -1,5 +1,5 @@
-//! Where this log has left another history: at a takeover, a restore, or an election despite lost
-//! entries.
+//! Where this log has left another history: at a takeover, a restore, or after entries or whole
+//! stores were lost.
 //!
 //! Every member finds a recent fork in its applied terms, so no request precedes its discovery. The
 //! leader also records it, because a trim removes those terms.
@@ -49,12 +49,12 @@ fn all(state: &State) -> BTreeMap<Arc<str>, (u64, Option<i64>)> {
 }
 
 /// The positions of the forks that still count.
-pub(super) fn positions(state: &State) -> Vec<u64> {
+pub(crate) fn positions(state: &State) -> Vec<u64> {
     all(state).into_values().map(|(at, _)| at).collect()
 }
 
 /// The operations that record new forks, and forget those that no longer count.
-pub(super) fn changes(state: &State, now_ms: i64) -> Vec<Op> {
+pub(crate) fn changes(state: &State, now_ms: i64) -> Vec<Op> {
     let change = |(key, (position, recorded)): (Arc<str>, (u64, Option<i64>))| {
         let (namespace, key) = (NAMESPACE.to_owned(), key.to_string());
         match recorded {
