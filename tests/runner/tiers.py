@@ -23,7 +23,6 @@ SLOW = [
     r"runner",
     r"workflow",
     r"tests/sim/determinism ",
-    r"tests/sim/seeds (seeds_with_|what_was_found)",
     r"tests/sim/teeth (archives_that|members_that_take_a_corrupt_tail)",
 ]
 # By guarantee, the jobs of other steps that are in the first tier.

@@ -100,3 +100,36 @@ impl Tail {
         store.log.flush()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raftmq_store::StoreOptions;
+
+    use super::*;
+    use crate::types::Node;
+
+    #[test]
+    fn the_first_entries_of_interrupted_takeovers_are_truncated() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut options = StoreOptions::new(directory.path(), "g", 0);
+        options.segment_bytes = 4 << 20;
+        let store = Store::open(options).unwrap();
+        let nodes = BTreeMap::from([(0, Node::new("host:1"))]);
+        let membership = Membership::new(vec![[0].into()], nodes).unwrap();
+        let mut tail = Tail::read(&store, &[]).unwrap();
+        tail.membership = Some((LogId::new(0, 0), membership));
+        for number in 0..3 {
+            let generation = pb::Generation {
+                number,
+                voters: vec![0],
+                ..pb::Generation::default()
+            };
+            tail.found(&store, &generation).unwrap();
+        }
+        let tail = Tail::read(&store, &[]).unwrap();
+        tail.cut_at_fork(&store, &tail.ends).unwrap();
+        assert_eq!(store.log.next_index(), 3);
+        tail.cut_at_fork(&store, &tail.ends[..1]).unwrap();
+        assert_eq!(store.log.next_index(), 1);
+    }
+}

@@ -6,6 +6,7 @@ mod failover;
 mod health;
 mod membership;
 mod network;
+mod rare_states;
 mod replication;
 mod seed;
 mod support;

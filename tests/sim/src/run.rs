@@ -320,8 +320,7 @@ pub struct Variant {
     /// With ASYNC_FLUSH all machines lose power at once, now and then. Acknowledged messages may be lost then, and nothing else
     /// may go wrong.
     pub outages: bool,
-    /// No message waits for its time, the log is not trimmed, and no store or vote is lost. Some
-    /// seeds of `tests/seeds.rs` need this to show the same faults.
+    /// No message waits for its time, the log is not trimmed, and no store or vote is lost.
     pub messages_only: bool,
     /// The only fault is the loss of the leader, and its successor has a time limit.
     pub failover: bool,

@@ -4,6 +4,7 @@
 pub mod bad_disk;
 pub mod logs;
 mod ports;
+pub mod prepared;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -35,6 +36,13 @@ pub struct Echo {
     pub member: u64,
     /// Replies kept back, as a held pull is.
     pub held: Mutex<Vec<Reply>>,
+}
+
+impl Echo {
+    pub fn new(member: u64) -> Arc<Echo> {
+        let held = Mutex::default();
+        Arc::new(Echo { member, held })
+    }
 }
 
 /// Code of a request that [`Echo`] holds.
@@ -126,15 +134,21 @@ impl Cluster {
     }
 
     pub async fn start(&mut self, id: u64) {
-        let options = self.options(id);
-        let store = open_store(&options, self.folder(id)).await;
-        let echo = Arc::new(Echo {
-            member: id,
-            held: Mutex::default(),
-        });
-        let group = Group::start(options, store, echo.clone()).await.unwrap();
-        self.echoes.insert(id, echo);
-        self.groups.insert(id, group);
+        self.start_together(&[id]).await;
+    }
+
+    /// Starts members concurrently, because the start of one may wait for a repair by another.
+    pub async fn start_together(&mut self, ids: &[u64]) {
+        let starts = futures::future::join_all(ids.iter().map(async |&id| {
+            let echo = Echo::new(id);
+            let group = Group::start(self.options(id), self.open(id).await, echo.clone());
+            (id, echo, group.await.unwrap())
+        }));
+        let started = tokio::time::timeout(PATIENCE, starts).await;
+        for (id, echo, group) in started.expect("the members start in time") {
+            self.echoes.insert(id, echo);
+            self.groups.insert(id, group);
+        }
     }
 
     /// Restarts the members that ask for it, until `done`.
