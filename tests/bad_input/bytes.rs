@@ -136,7 +136,7 @@ fn garbage_on_a_remoting_port_closes_that_connection_only() -> Result<()> {
 
 #[test]
 fn garbage_on_the_raft_port_does_not_disturb_the_group() -> Result<()> {
-    let mut cluster = start(Options::default().steady())?;
+    let mut cluster = start(Options::default())?;
     let leader = cluster.wait_leader()?;
     let mut pieces = hopeless();
     // A good beginning of HTTP/2, then nonsense.

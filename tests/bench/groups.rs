@@ -71,7 +71,7 @@ pub(crate) fn table(
 fn start(count: u64) -> Result<(Cluster, Vec<Process>)> {
     let mut cluster = Cluster::prepare(Options {
         segment_bytes: SEGMENT_BYTES,
-        ..Options::default()
+        ..Options::stock()
     })?;
     cluster.start_nameserver(0)?;
     let mut commands = Vec::new();

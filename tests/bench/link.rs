@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub(crate) fn table(round_trip: Duration, seconds: u64, rounds: u64) -> Result<String> {
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
-        ..Options::default()
+        ..Options::stock()
     };
     let (mut from, mut to) = (Cluster::start(options.clone())?, Cluster::start(options)?);
     let messages = fill(&mut from, BATCHES * seconds)?;

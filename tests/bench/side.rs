@@ -114,7 +114,7 @@ impl Side {
         let others = children()?;
         let options = Options {
             segment_bytes: SEGMENT_BYTES,
-            ..Options::default()
+            ..Options::stock()
         };
         let mut security = Security::new();
         let (address, servers) = match kind {

@@ -23,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub(crate) fn table(round_trip: Duration, time: Duration) -> Result<String> {
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
-        ..Options::default()
+        ..Options::stock()
     };
     let (mut cluster, proxies) = (
         Cluster::start(options.with("regionId", "east"))?,

@@ -12,10 +12,10 @@ use raftmq_tests::soak::{Elected, soak};
 #[test]
 fn as_much_load_as_the_machine_takes_makes_no_election() -> Result<()> {
     for _ in 0..2 {
-        match soak(Options::default(), Duration::from_secs(10)) {
+        match soak(Options::stock(), Duration::from_secs(10)) {
             Err(error) if error.is::<Elected>() => say(format!("once more: {error}")),
             outcome => return outcome,
         }
     }
-    soak(Options::default(), Duration::from_secs(10))
+    soak(Options::stock(), Duration::from_secs(10))
 }

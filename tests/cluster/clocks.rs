@@ -20,7 +20,7 @@ fn start() -> Result<Cluster> {
     let options = Options {
         faulty: true,
         segment_bytes: 4 << 20,
-        ..Options::default().steady()
+        ..Options::default()
     };
     let mut cluster = Cluster::start(
         options

@@ -76,7 +76,7 @@ fn a_drained_broker_stays_drained_through_a_failover_and_a_restart() -> Result<(
 
 #[test]
 fn a_drain_holds_if_only_the_leader_s_config_has_it_too() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     cluster.create_topic("T", 1)?;
     cluster.kill(0)?;
     let config = std::fs::read_to_string(&cluster.members[0].conf)?;

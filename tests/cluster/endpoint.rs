@@ -17,7 +17,7 @@ const STEP: Duration = Duration::from_millis(10);
 fn with_endpoint() -> Options {
     Options {
         leader_endpoint: Some("127.0.0.1".to_owned()),
-        ..Options::default()
+        ..Options::stock()
     }
 }
 

@@ -11,7 +11,7 @@ use raftmq_tests::trial::{Load, Trial};
 /// The system test of `test.sh --quick`.
 #[test]
 fn the_leader_is_killed_once() -> Result<()> {
-    let mut trial = Trial::begin(Options::default(), Load::default())?;
+    let mut trial = Trial::begin(Options::stock(), Load::default())?;
     trial.wait_everybody()?;
     trial.kill_leader()?;
     trial.finish()
@@ -23,7 +23,7 @@ fn the_leader_is_killed_once() -> Result<()> {
 #[test]
 fn the_leader_is_killed_repeatedly() -> Result<()> {
     let mut trial = Trial::begin(
-        Options::default(),
+        Options::stock(),
         Load {
             java: true,
             ..Load::default()

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use raftmq_tests::calls::{self, Refusal};
 use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN};
+use raftmq_tests::time_targets::time_target;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::wait_for;
 use raftmq_tests::wire::Connection;
@@ -68,7 +69,7 @@ fn a_leader_without_followers_serves_nothing() -> Result<()> {
     };
     let refusal = error.downcast_ref::<Refusal>();
     ensure!(refusal.is_some(), "no answer at all: {error:#}");
-    ensure!(took < Duration::from_secs(4), "a refusal took {took:?}");
+    time_target("the rejection", took, 4000);
     ensure!(
         refusal.is_some_and(|refusal| [1, 2, 14].contains(&refusal.code)),
         "a code on which no producer tries again: {error:#}"

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls::{self, PATIENCE, request, response};
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::figures::{ms, say};
+use raftmq_tests::time_targets::time_target;
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
 
@@ -15,7 +16,7 @@ const GROUP: &str = "ForwardedGroup";
 /// Every request of a producer's or consumer's daily life, through each follower.
 #[test]
 fn a_follower_takes_every_request() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     let leader = cluster.wait_leader()?;
     let mut at_leader = Connection::open(&cluster.members[leader].address())?;
     let mut expected = 0;
@@ -206,18 +207,12 @@ fn a_held_pull_at_a_follower_is_answered() -> Result<()> {
 /// 3 s that a stock client waits: by the next leader, or with a refusal if a repetition could carry the request out twice.
 #[test]
 fn a_frozen_leader_keeps_no_request() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default())?;
+    let mut cluster = Cluster::start(Options::stock())?;
     cluster.create_topic(TOPIC, 1)?;
-    // There are three attempts, as the machine may stall, too, or the first election fail.
-    let mut times = Vec::new();
-    while times.len() < 3 {
-        let answered = ask_while_frozen(&mut cluster)?;
-        if answered < Duration::from_millis(2800) {
-            return cluster.passed();
-        }
-        times.push(answered);
-    }
-    bail!("a frozen leader's requests were answered after {times:?}")
+    // The better of two, because an election may need a second round.
+    let took = ask_while_frozen(&mut cluster)?.min(ask_while_frozen(&mut cluster)?);
+    time_target("the responses", took, 2800);
+    cluster.passed()
 }
 
 /// Freezes the leader until a follower has answered a question and a send, and returns how long that took.

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::figures::{ms, say};
+use raftmq_tests::time_targets::time_target;
 use raftmq_tests::trial::{Load, Trial};
 
 /// Each member is made the leader by command, stopped and started again, while our producers, plain ones that try once,
@@ -36,7 +37,6 @@ fn rolling_restart(java_poll: Duration, go: bool, forward_ms: &str) -> Result<()
         trial.history().len(),
         ms(slowest)
     ));
-    // A generous limit, as this figure is measured on a quiet machine.
-    ensure!(slowest < Duration::from_secs(3), "a send took {slowest:?}");
+    time_target("the slowest send", slowest, 3000);
     trial.finish()
 }

@@ -13,7 +13,7 @@ fn to_member(cluster: &Cluster, member: usize) -> Result<Connection> {
 
 #[test]
 fn a_session_survives_a_leader_kill_and_a_restart_of_all() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     let first = cluster.wait_leader()?;
     let mut session = Session::start(&mut to_member(&cluster, first)?)?;
     cluster.kill(first)?;
@@ -30,7 +30,7 @@ fn a_session_survives_a_leader_kill_and_a_restart_of_all() -> Result<()> {
 
 #[test]
 fn a_session_survives_a_switchover() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady().with("regionId", "east"))?;
+    let mut cluster = Cluster::start(Options::default().with("regionId", "east"))?;
     let mut session = Session::start(&mut to_member(&cluster, 0)?)?;
     standby::add_behind(&mut cluster, |it, index| Ok(it.raft_address(index)))?;
     cluster.admin(&["switchRegion", "-g", GROUP, "-r", "west", "-w", "0"])?;

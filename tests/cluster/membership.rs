@@ -20,7 +20,7 @@ const REMOVED: &str = "this member is not in the group's membership";
 /// of the first three is left, and after a restart of all the members are those in the log, not those in the confs.
 #[test]
 fn members_come_and_go_under_load() -> Result<()> {
-    let mut trial = Trial::begin(Options::default().steady(), Load::default())?;
+    let mut trial = Trial::begin(Options::default(), Load::default())?;
     refusals(&trial.cluster)?;
 
     let third = trial.cluster.prepare_joining()?;
@@ -102,7 +102,7 @@ fn members_come_and_go_under_load() -> Result<()> {
 /// A member is stopped and started at another address. Only the group is told; the confs of the others stay as they are.
 #[test]
 fn a_member_moves_under_load() -> Result<()> {
-    let mut trial = Trial::begin(Options::default().steady(), Load::default())?;
+    let mut trial = Trial::begin(Options::default(), Load::default())?;
     let leader = trial.cluster.wait_leader()?;
     let (mover, other) = ((leader + 1) % 3, (leader + 2) % 3);
     trial.cluster.terminate(mover, WITHIN)?;
@@ -138,7 +138,7 @@ fn a_member_moves_under_load() -> Result<()> {
 /// A learner that does not answer, or lacks too much, gets no vote and nothing else changes, until it has caught up.
 #[test]
 fn a_learner_that_is_behind_gets_no_vote() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     let leader = cluster.wait_leader()?;
     let learner = cluster.prepare_joining()?;
     cluster.start_member(learner)?;
@@ -183,7 +183,7 @@ fn a_learner_that_is_behind_gets_no_vote() -> Result<()> {
 #[test]
 fn the_status_tells_who_lacks_what() -> Result<()> {
     const MESSAGES: u64 = 1_000;
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     let leader = cluster.wait_leader()?;
     let (frozen, other) = ((leader + 1) % 3, (leader + 2) % 3);
     wait_without_lag(&cluster, frozen)?;

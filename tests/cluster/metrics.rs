@@ -306,7 +306,7 @@ fn a_given_port_that_is_taken_keeps_the_broker_from_starting() -> Result<()> {
 fn ages_ignore_a_wrong_clock_on_the_leader() -> Result<()> {
     let mut metered = MeteredCluster::start_with(Options {
         faulty: true,
-        ..Options::default().steady()
+        ..Options::default()
     })?;
     metered.cluster.create_topic(TOPIC, 1)?;
     let leader = metered.cluster.wait_leader()?;

@@ -138,7 +138,7 @@ fn a_second_log_gets_the_name_only_from_an_operator() -> Result<()> {
 /// A wiped member whose config names only itself forms a second group while the others are down.
 #[test]
 fn a_second_log_accepts_no_send_while_nameservers_are_down() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     let nameserver = cluster.nameserver_addresses();
     let binding = Request::new(GET_KV_CONFIG)
         .field("namespace", "BROKER_LOG_ID")
@@ -179,7 +179,7 @@ fn a_second_log_accepts_no_send_while_nameservers_are_down() -> Result<()> {
 
 #[test]
 fn a_wiped_member_keeps_the_name_and_can_lead_under_it() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     let member = (cluster.wait_leader()? + 1) % 3;
     cluster.kill(member)?;
     std::fs::remove_dir_all(&cluster.members[member].store)?;

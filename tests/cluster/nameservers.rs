@@ -7,6 +7,7 @@ use raftmq_client::{Message, Producer, ProducerOptions};
 use raftmq_tests::calls::{self, request};
 use raftmq_tests::cluster::{Cluster, GROUP, Options, leader_of};
 use raftmq_tests::figures::{ms, say};
+use raftmq_tests::time_targets::time_target;
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
 use serde_json::{Value, json};
@@ -42,10 +43,7 @@ fn a_dead_or_hanging_nameserver_slows_nobody() -> Result<()> {
             "nameserver {fault}: a new client's first send took {}",
             ms(first)
         ));
-        ensure!(
-            first < FIRST_SEND,
-            "nameserver {fault}: a first send took {first:?}"
-        );
+        time_target("a first send", first, FIRST_SEND.as_millis());
 
         let leader = cluster.wait_leader()?;
         let old = cluster.members[leader].address();
@@ -53,22 +51,16 @@ fn a_dead_or_hanging_nameserver_slows_nobody() -> Result<()> {
         let started = Instant::now();
         wait_for(
             "the other nameserver to name a new leader",
-            FAILOVER,
+            Duration::from_secs(30),
             Duration::from_millis(5),
             || {
                 let members = cluster.registered(1).ok()?;
                 (leader_of(&members)? != old).then_some(())
             },
         )?;
-        say(format!(
-            "nameserver {fault}: new leader registered after {}",
-            ms(started.elapsed())
-        ));
+        time_target("the new route", started.elapsed(), FAILOVER.as_millis());
         let after = new_client_sends(&cluster.nameserver_addresses())?;
-        ensure!(
-            after < FAILOVER,
-            "nameserver {fault}: a send after the failover took {after:?}"
-        );
+        time_target("a send after the failover", after, FAILOVER.as_millis());
         cluster.passed()?;
     }
     Ok(())
@@ -116,14 +108,7 @@ fn a_restarted_nameserver_learns_the_routes() -> Result<()> {
     cluster.wait_registered(next)?;
     cluster.wait_topic(TOPIC)?;
     let took = started.elapsed();
-    say(format!(
-        "a restarted nameserver knew the group after {}",
-        ms(took)
-    ));
-    ensure!(
-        took < Duration::from_secs(5),
-        "members look every 2 s, it took {took:?}"
-    );
+    time_target("the registration, which is retried every 2 s,", took, 5000);
     cluster.passed()
 }
 
@@ -131,7 +116,7 @@ fn a_restarted_nameserver_learns_the_routes() -> Result<()> {
 /// leader of an earlier term. The route does not change.
 #[test]
 fn stale_messages_do_not_move_the_route() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     cluster.create_topic(TOPIC, 1)?;
     let old = cluster.wait_leader()?;
     cluster.kill(old)?;

@@ -20,7 +20,7 @@ fn a_large_store_survives_five_kills() -> Result<()> {
     let mut trial = Trial::begin(
         Options {
             segment_bytes: sized(16 << 20, 64 << 20),
-            ..Options::default().steady()
+            ..Options::default()
         },
         load,
     )?;

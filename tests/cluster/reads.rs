@@ -8,6 +8,7 @@ use raftmq_tests::cluster::{self, Cluster, Options};
 use raftmq_tests::figures::{ms, say};
 use raftmq_tests::history::History;
 use raftmq_tests::preload::preload;
+use raftmq_tests::time_targets::time_target;
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
 
@@ -201,14 +202,8 @@ fn the_last_member_serves_reads_and_refuses_the_rest() -> Result<()> {
             ms(first_refusal),
             refused.remark
         ));
-        ensure!(
-            first_read < Duration::from_millis(2_500),
-            "the first read took {first_read:?}"
-        );
-        ensure!(
-            first_refusal < Duration::from_millis(2_500),
-            "the first send took {first_refusal:?}"
-        );
+        time_target("the first read", first_read, 2500);
+        time_target("the first rejection", first_refusal, 2500);
         ensure!(
             [response::SYSTEM_ERROR, response::SERVICE_NOT_AVAILABLE].contains(&refused.code),
             "a code on which no producer tries again: {refused}"
@@ -271,7 +266,7 @@ fn check_alone(cluster: &Cluster, left: usize) -> Result<()> {
         refusal(calls::create_topic(&mut connection, "Never", 1))?,
     ];
     let took = started.elapsed();
-    ensure!(took < Duration::from_secs(2), "five refusals took {took:?}");
+    time_target("five rejections", took, 2000);
     // Old clients would take a refusal for a group that has never consumed, and start at the beginning or at the end. So
     // they get the offset that the member knows.
     let mut old = calls::query_offset_request(GROUP, TOPIC, 0);

@@ -23,7 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 fn east() -> Options {
-    Options::default().steady().with("regionId", "east")
+    Options::default().with("regionId", "east")
 }
 
 fn takeover(cluster: &Cluster) -> Result<Command> {

@@ -187,7 +187,6 @@ fn expected(rounds: u32) -> Vec<Expected<'static>> {
 #[test]
 fn forwarding_and_a_leader_change_count_nothing_twice() -> Result<()> {
     let options = Options::default()
-        .steady()
         .with("metricsLabel", "zone:a")
         .with("messageDelayLevel", "1s")
         .with("transactionTimeOut", "3600000");

@@ -17,7 +17,7 @@ const ASKED: usize = 16;
 /// them on; what it must not do is answer from before the freeze.
 #[test]
 fn a_frozen_leader_wakes_and_answers_nothing_stale() -> Result<()> {
-    let mut trial = Trial::begin(Options::default(), Load::default())?;
+    let mut trial = Trial::begin(Options::stock(), Load::default())?;
     for round in 1..=4 {
         trial.run_for(Duration::from_millis(500))?;
         let leader = trial.cluster.wait_leader()?;
@@ -115,7 +115,7 @@ fn require_fresh_pull(mut connection: Connection, queue: i32, last: i64) -> Resu
 /// A follower is frozen, and then all members are: none may lose anything or fall out of the group.
 #[test]
 fn frozen_followers_and_a_frozen_group_go_on() -> Result<()> {
-    let mut trial = Trial::begin(Options::default(), Load::default())?;
+    let mut trial = Trial::begin(Options::stock(), Load::default())?;
     for _ in 0..2 {
         let leader = trial.cluster.wait_leader()?;
         let follower = (leader + 1) % 3;

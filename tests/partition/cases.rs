@@ -13,6 +13,7 @@ use raftmq_tests::history::History;
 use raftmq_tests::network::Network;
 use raftmq_tests::preload::preload;
 use raftmq_tests::suite::{Case, leave_out};
+use raftmq_tests::time_targets::time_target;
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::virtual_ip::{self, VirtualIp};
 use raftmq_tests::wait::{pause, wait_ok};
@@ -324,18 +325,14 @@ fn alone() -> Result<()> {
                 ms(asked.slowest)
             ));
             // One lease, and time for a machine that is busy.
-            ensure!(
-                after(asked.answered) < Duration::from_millis(350 + 250),
-                "{what}: {asked:?}"
+            time_target(
+                &format!("the last {what}"),
+                after(asked.answered),
+                350 + 250,
             );
-            ensure!(
-                asked.refused.is_some() && after(asked.refused) < Duration::from_millis(2_500),
-                "{what}: {asked:?}"
-            );
-            ensure!(
-                asked.slowest < Duration::from_millis(1_500),
-                "{what}: {asked:?}"
-            );
+            ensure!(asked.refused.is_some(), "{what}: {asked:?}");
+            time_target("the first rejection", after(asked.refused), 2500);
+            time_target("the slowest rejection", asked.slowest, 1500);
         }
 
         // The others go on, and so does a consumer that reads from them.

@@ -9,6 +9,7 @@ import shutil
 import signal
 import sys
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 from . import jobs, rust, steps, tiers
@@ -35,6 +36,7 @@ def _arguments() -> argparse.Namespace:
     size.add_argument("--rest", action="store_true", help="what the first tier leaves out")
     size.add_argument("--all", action="store_true", help="both; the default with --only or FILTER")
     size.add_argument("--full", action="store_true", help="also long runs and all client versions")
+    size.add_argument("--timed", action="store_true", help="targets for times, on an idle machine")
     option = parser.add_argument
     option("--only", metavar="STEP", choices=steps.STEPS, action="append", help="can be repeated")
     option("--verbose", action="store_true", help="print the output of every test")
@@ -50,13 +52,15 @@ def _arguments() -> argparse.Namespace:
 def _tiers(arguments: argparse.Namespace) -> set[Tier]:
     if arguments.rest:
         return {Tier.REST}
-    selects = arguments.quick or arguments.only or arguments.filter
+    selects = arguments.quick or arguments.timed or arguments.only or arguments.filter
     return set(Tier) if arguments.all or arguments.full or selects else {Tier.FIRST}
 
 
 def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
     quick, full = arguments.quick, arguments.full
     chosen = set(arguments.only or (steps.QUICK if quick else steps.STEPS))
+    if arguments.timed and not arguments.only:
+        chosen = {"unit", "system"}
     wanted = _tiers(arguments)
     for job in steps.preparation(chosen, quick, full, rest=Tier.REST in wanted):
         print(f"==== {job.name}", flush=True)
@@ -73,6 +77,13 @@ def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
     if Tier.REST not in wanted:
         report.left_out = [job for job in todo if tiers.tier_of(job) not in wanted]
     todo = [job for job in todo if tiers.tier_of(job) in wanted]
+    if arguments.timed:
+        todo = [job for job in todo if tiers.is_timed(job)]
+        if not todo:
+            sys.exit("test.sh: only the steps unit and system have targets for times")
+    if arguments.timed or full:
+        os.environ["RAFTMQ_TESTS_TIMED"] = "1"
+        todo = [replace(job, slots=rust.ALONE) if tiers.is_timed(job) else job for job in todo]
     if arguments.filter:
         todo = [job for job in todo if not job.parser or arguments.filter in job.name]
         if not any(job.parser for job in todo):

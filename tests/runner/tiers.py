@@ -80,6 +80,14 @@ COMPAT = [
     "differential/pop",
     "dedup/kill",
 ]
+# The tests that call `time_target`. Only `--timed` and `--full` judge their times.
+TIMED = [
+    r"broker/in_process (group::|holders::the_remainder|grpc::consumers::polls_may_be_short)",
+    r"client/cluster sending::",
+    r"tests/cluster (followers::a_leader_without|forwarding::a_frozen|handover::a_rolling)",
+    r"tests/cluster (nameservers::a_(dead|restarted)|reads::)",
+    r"tests/partition a_member_alone",
+]
 _FAST = [pattern for patterns in GUARANTEES.values() for pattern in patterns]
 
 
@@ -89,7 +97,11 @@ def tier_of(job: Job) -> Tier:
     return Tier.FIRST if is_first_step != is_listed else Tier.REST
 
 
+def is_timed(job: Job) -> bool:
+    return any(re.match(it, job.name) for it in TIMED)
+
+
 def unmatched(jobs: Iterable[Job]) -> list[str]:
     """The patterns that match none of all jobs. A renamed test must not change its tier unseen."""
     names = [job.name for job in jobs]
-    return [it for it in SLOW + _FAST if not any(re.match(it, name) for name in names)]
+    return [it for it in SLOW + _FAST + TIMED if not any(re.match(it, name) for name in names)]

@@ -60,6 +60,7 @@ pub mod standby;
 pub mod subject;
 pub mod suite;
 pub mod tail;
+pub mod time_targets;
 pub mod trial;
 pub mod virtual_ip;
 pub mod wait;

@@ -155,7 +155,7 @@ impl Network {
         Options {
             sites: self.ends.iter().enumerate().map(site).collect(),
             nameserver_host: NAMESERVER.to_owned(),
-            ..Options::default()
+            ..Options::stock()
         }
     }
 

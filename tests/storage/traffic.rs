@@ -23,7 +23,6 @@ pub(crate) static LARGE: [u8; 1 << 19] = [0; 1 << 19];
 
 pub(crate) fn options() -> Options {
     crate::options()
-        .steady()
         .with("maxMessageSize", "524288")
         .with("recallMessageEnable", "true")
         .with("fileReservedTime", "72")

@@ -75,7 +75,7 @@ fn a_continuous_backup_of_format_13_restores() -> Result<()> {
         segment_bytes: 4 << 20,
         ..options()
     };
-    let mut cluster = Cluster::prepare(options.steady().with("maxMessageSize", "65536"))?;
+    let mut cluster = Cluster::prepare(options.with("maxMessageSize", "65536"))?;
     earlier::extract(&earlier::store(13), &cluster)?;
     let url = use_bucket(&mut cluster)?;
     storetool(&["verify-backup", &url])?;

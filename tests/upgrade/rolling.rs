@@ -128,7 +128,7 @@ fn downgrade_too_late(format: u64) -> Result<()> {
     let Some(earlier) = earlier::programs(format)? else {
         return Ok(());
     };
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     wait_level(&cluster, NEWEST_LEVEL)?;
     let member = (cluster.wait_leader()? + 1) % cluster.members.len();
     cluster.terminate(member, WITHIN)?;
@@ -155,7 +155,7 @@ fn options(programs: &Binaries) -> Options {
         ..Options::default()
     };
     // The clients here learn of a new leader at once; stock ones have routes that are up to 30 s old.
-    options.steady().with("shutdownForwardMs", "300")
+    options.with("shutdownForwardMs", "300")
 }
 
 /// A group under load whose members change their version.

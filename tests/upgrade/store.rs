@@ -90,7 +90,6 @@ pub(crate) fn prepare(
         ..options
     };
     let options = options
-        .steady()
         .with("maxMessageSize", "65536")
         .with("fileReservedTime", "876000")
         .with("slaveReadEnable", "true");

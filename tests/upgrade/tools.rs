@@ -22,7 +22,7 @@ fn run_tools(format: u64) -> Result<()> {
     let Some(earlier) = earlier::programs(format)? else {
         return Ok(());
     };
-    let mut cluster = Cluster::start(Options::default().steady())?;
+    let mut cluster = Cluster::start(Options::default())?;
     // Producers take the route of TBW102 for topics that do not exist yet. A new group creates TBW102 a moment after it
     // has elected a leader.
     cluster.wait_topic("TBW102")?;

@@ -12,6 +12,7 @@ use raftmq_proto::message::record::records;
 
 use crate::calls::{consumer_ids, heartbeat, pull, pull_header, query, save, send, update};
 use crate::support::{Member, within};
+use crate::time_targets::time_target;
 
 /// Waits for a leader, and returns it and the other members.
 pub(crate) async fn parts(members: impl Into<Vec<Member>>) -> (Member, Vec<Member>) {
@@ -224,7 +225,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
         ),
         "{answer:?}"
     );
-    assert!(start.elapsed() < Duration::from_secs(10));
+    time_target("the rejection", start.elapsed(), 10_000);
     assert_ne!(query(&last, None).await.0, response::SUCCESS);
     // The Go client drops a message that it gives back as soon as it has any answer, so it gets none for as long as it waits.
     let header = ConsumerSendMsgBackRequestHeader {
@@ -238,7 +239,10 @@ async fn without_a_quorum_nothing_is_acknowledged() {
             ..RemotingCommand::request(request::CONSUMER_SEND_MSG_BACK).with_header(&header)
         };
         assert_ne!(last.ask(request).await.code, response::SUCCESS);
-        assert_eq!(start.elapsed() > Duration::from_secs(3), waits);
+        match waits {
+            true => assert!(start.elapsed() > Duration::from_secs(3)),
+            false => time_target("the rejection", start.elapsed(), 3000),
+        }
     }
     let (answer, _) = pull(&last, &pull_header("T", 0)).await;
     assert_eq!(answer.code, response::SUCCESS);

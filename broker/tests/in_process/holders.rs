@@ -23,6 +23,7 @@ use crate::calls::{
 use crate::group::parts;
 use crate::quotas::quota;
 use crate::support::{Member, until};
+use crate::time_targets::time_target;
 
 const MIB: usize = 1024 * 1024;
 const TRIMS: &str = "fileReservedTime=0\ncleanResourceInterval=100\ndeleteWhen=0;1;2;3;4;5;6;7;8;\
@@ -153,7 +154,7 @@ async fn the_remainder_of_many_topics_and_groups_is_found_in_time() {
     }
     let began = Instant::now();
     assert_eq!(remaining(&member, &["Topic:*", "Group:*"]).await, []);
-    assert!(began.elapsed() < Duration::from_secs(5));
+    time_target("the request", began.elapsed(), 5000);
 }
 
 fn resize(consumers: &[SubscriptionGroupConfig]) -> RemotingCommand {

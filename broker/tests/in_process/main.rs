@@ -25,4 +25,7 @@ mod rules;
 mod silent;
 mod single_member;
 mod support;
+#[path = "../../../tests/src/time_targets.rs"]
+#[allow(unreachable_pub, reason = "the system tests export it")]
+mod time_targets;
 mod tls;

@@ -10,6 +10,9 @@ mod consuming;
 mod fake;
 mod security;
 mod sending;
+#[path = "../../../tests/src/time_targets.rs"]
+#[allow(unreachable_pub, reason = "the system tests export it")]
+mod time_targets;
 
 use std::time::Duration;
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::eventually;
 use crate::fake::{Cluster, GROUP, Mood, QUEUES};
+use crate::time_targets::time_target;
 
 fn producer(cluster: &Cluster) -> Producer {
     Producer::start(&cluster.name_server(), ProducerOptions::new("producers")).unwrap()
@@ -248,7 +249,7 @@ async fn a_send_survives_the_death_of_the_leader() {
         begun.elapsed()
     };
     let (took, ()) = tokio::join!(sends, election);
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    time_target("sends during an election", took, 2000);
     // Soon the route is known again and each send needs one attempt.
     let sent = producer.send(Message::new("T", "after")).await.unwrap();
     assert_eq!(sent.attempts, 1);
@@ -264,11 +265,7 @@ async fn a_follower_serves_while_the_route_is_stale() {
     for _ in 0..20 {
         producer.send(Message::new("T", "m")).await.unwrap();
     }
-    assert!(
-        begun.elapsed() < Duration::from_millis(2500),
-        "{:?}",
-        begun.elapsed()
-    );
+    time_target("20 sends", begun.elapsed(), 2500);
     // The first follower that served is kept: the dead leader does not cost each send an attempt.
     assert_eq!(cluster.asked(request::SEND_MESSAGE_V2, 1), 20);
 }
@@ -291,11 +288,7 @@ async fn a_leader_that_hangs_is_passed_over() {
             .attempts,
         2
     );
-    assert!(
-        begun.elapsed() < Duration::from_secs(10),
-        "{:?}",
-        begun.elapsed()
-    );
+    time_target("the send", begun.elapsed(), 10_000);
 }
 
 #[tokio::test]
@@ -353,7 +346,8 @@ async fn a_group_without_leader_ends_a_send_at_its_deadline() {
     assert!(matches!(failed, Error::Deadline { .. }), "{failed}");
     assert_eq!(failed.code(), Some(2));
     let took = begun.elapsed();
-    assert!((600..3000).contains(&took.as_millis()), "{took:?}");
+    assert!(took.as_millis() >= 600, "{took:?}");
+    time_target("the error", took, 3000);
 }
 
 #[tokio::test]
@@ -373,11 +367,7 @@ async fn a_dead_nameserver_slows_nobody() {
     let begun = Instant::now();
     producer.send(Message::new("T", "m")).await.unwrap();
     // Waiting for the silent one takes 3 s.
-    assert!(
-        begun.elapsed() < Duration::from_millis(2500),
-        "{:?}",
-        begun.elapsed()
-    );
+    time_target("the first send", begun.elapsed(), 2500);
 }
 
 #[tokio::test]
@@ -392,7 +382,7 @@ async fn no_nameserver_at_all_is_an_error_in_time() {
         failed.to_string().contains(&refusing.to_string()),
         "{failed}"
     );
-    assert!(begun.elapsed() < Duration::from_secs(2));
+    time_target("the error", begun.elapsed(), 2000);
     assert!(Producer::start(" ; ", ProducerOptions::new("p")).is_err());
     assert!(Producer::start("h:1", ProducerOptions::new("no spaces")).is_err());
 }

@@ -72,7 +72,7 @@ impl Setup<'_> {
     fn group(&self, s3: Option<&S3>, trims: bool, topics: &[&str]) -> Result<Cluster> {
         let mut options = Options {
             segment_bytes: self.segment_bytes(),
-            ..Options::default().with("maxMessageSize", "131072")
+            ..Options::stock().with("maxMessageSize", "131072")
         };
         if trims {
             options = options.prompt_retention().with("fileReservedTime", "0");

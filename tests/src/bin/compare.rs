@@ -53,7 +53,7 @@ fn main() -> Result<()> {
         log_bytes_max: 256 << 20,
         ..network
             .as_ref()
-            .map_or_else(Options::default, Network::options)
+            .map_or_else(Options::stock, Network::options)
     };
     let (name, _) = matches.subcommand().context("which one?")?;
     if name == "ours" {

@@ -69,7 +69,7 @@ fn main() -> Result<()> {
         };
         let forward = oldest + Duration::from_secs(1);
         let forward = forward.as_millis().to_string();
-        let options = Options::default().with("shutdownForwardMs", &forward);
+        let options = Options::stock().with("shutdownForwardMs", &forward);
         return switch(begin(options)?, transfers, rolling);
     }
     let kills = count(&matches, "kills");
@@ -81,7 +81,7 @@ fn main() -> Result<()> {
         "stop" => Fault::Stop,
         _ => Fault::Kill,
     };
-    fail_over(begin(Options::default())?, kills, fault)
+    fail_over(begin(Options::stock())?, kills, fault)
 }
 
 fn count(matches: &ArgMatches, name: &str) -> usize {
@@ -251,7 +251,7 @@ fn switch(mut trial: Trial, transfers: usize, rolling: usize) -> Result<()> {
 fn cold_start(rounds: usize, async_flush: bool) -> Result<()> {
     let (mut serving, mut memory) = (Series::default(), Vec::new());
     for _ in 0..rounds {
-        let mut cluster = Cluster::prepare(with_large_segments(Options::default(), async_flush))?;
+        let mut cluster = Cluster::prepare(with_large_segments(Options::stock(), async_flush))?;
         let started = Nanos::now();
         cluster.launch()?;
         serving.add(started.elapsed());

@@ -29,5 +29,5 @@ fn main() -> Result<()> {
     let minutes = matches.get_one::<f64>("minutes").copied().unwrap_or(60.0);
     let time = Duration::try_from_secs_f64(minutes * 60.0).context("minutes")?;
     let _turn = turn()?;
-    soak(Options::default().with_arguments(&matches)?, time)
+    soak(Options::stock().with_arguments(&matches)?, time)
 }

@@ -44,7 +44,7 @@ fn main() -> Result<()> {
     let _turn = turn()?;
     let mut cluster = Cluster::start(Options {
         segment_bytes: 1 << 30,
-        ..Options::default()
+        ..Options::stock()
     })?;
     cluster.create_topic(TOPIC, QUEUES)?;
     cluster.wait_topic(TOPIC)?;

@@ -67,6 +67,13 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
+        Options::stock().steady()
+    }
+}
+
+impl Options {
+    /// Three members with the product's election timeouts, for benchmarks and tests of failover.
+    pub fn stock() -> Options {
         Options {
             programs: None,
             members: 3,
@@ -82,9 +89,7 @@ impl Default for Options {
             secure: false,
         }
     }
-}
 
-impl Options {
     /// The programs with which all members and nameservers start.
     pub(super) fn programs(&self) -> Result<Binaries> {
         match &self.programs {
@@ -97,7 +102,7 @@ impl Options {
     pub fn single() -> Options {
         Options {
             members: 1,
-            ..Options::default()
+            ..Options::stock()
         }
     }
 

@@ -57,7 +57,7 @@ fn options(members: usize) -> Options {
         segment_bytes: SEGMENT,
         ..crate::options()
     };
-    let options = options.steady().prompt_retention();
+    let options = options.prompt_retention();
     options.with("archiveDeleteDelaySeconds", "1")
 }
 

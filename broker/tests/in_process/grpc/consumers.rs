@@ -8,6 +8,7 @@ use raftmq_proto::code::request;
 use super::client::{code, message, plain, poll, resource, system};
 use super::nodes::{Node, RENEWED_INVISIBLE, until};
 use crate::calls::command;
+use crate::time_targets::time_target;
 
 fn renewed(ms: i64) -> ReceiveMessageRequest {
     ReceiveMessageRequest {
@@ -48,7 +49,8 @@ async fn polls_may_be_short_and_end_before_the_deadline() {
     for ms in [0, 300] {
         let began = Instant::now();
         assert_eq!(client.receive(poll(ms)).await, []);
-        assert!((ms - 1..4000).contains(&(began.elapsed().as_millis() as i64)));
+        assert!(began.elapsed().as_millis() as i64 >= ms - 1);
+        time_target("a short poll", began.elapsed(), 4000);
     }
     let mut request = client.request(poll(60_000));
     request.set_timeout(Duration::from_secs(2));

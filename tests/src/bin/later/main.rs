@@ -254,7 +254,7 @@ fn main() -> Result<()> {
         return transactions::run(nameserver, producers, number("seconds"));
     }
     let _turn = turn()?;
-    let mut cluster = Cluster::start(Options::default())?;
+    let mut cluster = Cluster::start(Options::stock())?;
     cluster.create_topic(TOPIC, QUEUES)?;
     cluster.create_topic("Beside", 8)?;
     let runtime = tokio::runtime::Runtime::new()?;

@@ -113,7 +113,7 @@ fn main() -> Result<()> {
         segment_bytes: 1 << 30,
         ..network
             .as_ref()
-            .map_or_else(Options::default, Network::options)
+            .map_or_else(Options::stock, Network::options)
     };
     let mut cluster = Cluster::start(options.with_arguments(&matches)?)?;
     let links = network.as_ref().zip(round_trip);

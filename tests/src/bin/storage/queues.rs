@@ -23,7 +23,7 @@ pub(crate) fn measure(topics: usize, messages: usize) -> Result<()> {
         segment_bytes: 256 << 20,
         // Members log a line for each topic.
         log_bytes_max: 64 << 20,
-        ..Options::default()
+        ..Options::stock()
     })?;
     let leader = cluster.wait_leader()?;
     let address = cluster.members[leader].address();

@@ -24,7 +24,7 @@ const MEASURE: Duration = Duration::from_secs(8);
 pub(crate) fn measure(mib: usize, rate: usize, whole_log: bool) -> Result<()> {
     let options = Options {
         segment_bytes: (SEGMENT_MIB as u64) << 20,
-        ..Options::default()
+        ..Options::stock()
     };
     let options = options
         .with("seedRateMax", &(rate << 20).to_string())
