@@ -67,9 +67,16 @@ impl Subscribers {
                 }
             }
             Some(Action::Ack(batch)) => {
+                let mut redelivered = None;
                 for (nth, (name, message, _)) in batch.iter().enumerate() {
-                    let is_rejected = accepted.get(nth) == Some(&false);
-                    (histories[*name].acks).extend((!is_rejected).then_some((*message, call)));
+                    if accepted.get(nth) == Some(&false) {
+                        redelivered = Some(name);
+                        continue;
+                    }
+                    // The acks are concurrent. One that has overtaken a rejected one closes nothing,
+                    // because a redelivery includes the later messages of its batch.
+                    let done = done.filter(|_| redelivered != Some(name));
+                    histories[*name].acks.push((*message, Call { sent, done }));
                 }
             }
             _ => {}
