@@ -131,6 +131,7 @@ pub(crate) async fn start(
         group: options.group.clone(),
         network: network.clone(),
         repair_source: repair_source.clone(),
+        own_log: Arc::default(),
         vote: vote.clone(),
         voter_state: voter_state_tx.clone(),
     };

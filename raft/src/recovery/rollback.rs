@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use raftmq_store::{LogId, Result};
+use raftmq_store::Result;
 use tokio::sync::watch;
 
-use super::witness::lost_entry;
+use super::witness::OwnLog;
 use crate::network::{Network, RepairSource};
 use crate::pb;
 use crate::vote_keeper::VoteKeeper;
@@ -20,6 +20,7 @@ pub(crate) struct RollbackCheck {
     pub(crate) group: String,
     pub(crate) network: Network,
     pub(crate) repair_source: Arc<RepairSource>,
+    pub(crate) own_log: Arc<OwnLog>,
     pub(crate) vote: Arc<VoteKeeper>,
     pub(crate) voter_state: watch::Sender<VoterState>,
 }
@@ -60,10 +61,10 @@ impl RollbackCheck {
     fn disqualifies(&self, witness: u64, witnessed: Option<pb::Witnessed>) -> bool {
         let is_voter = *self.voter_state.borrow() == VoterState::Full;
         let log = self.repair_source.log();
-        let lost: Option<LogId> = witnessed
-            .filter(|_| is_voter)
-            .and_then(|witnessed| lost_entry(witnessed, log, &self.vote));
-        let Some(lost) = lost else {
+        // The log is read first, because a new leader raises the term before it truncates the log.
+        let last = log.last().or_else(|| log.purged());
+        let lost = self.own_log.lost_entry(witnessed, last, self.vote.term());
+        let Some(lost) = lost.filter(|_| is_voter) else {
             return false;
         };
         self.voter_state.send_replace(VoterState::Undecided);

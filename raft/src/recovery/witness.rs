@@ -6,16 +6,16 @@
 //! that with its log.
 //!
 //! Invariant: an intact member never contradicts a witness. It keeps a flushed entry until a leader
-//! of a later term replaces it, and a committed one forever.
+//! of a later term replaces it, and a committed one forever. [`OwnLog`] allows for an entry that was
+//! committed only after it had been replaced here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftmq_store::{CommitLog, LogId, State};
+use raftmq_store::{LogId, State};
 
 use crate::pb;
-use crate::vote_keeper::VoteKeeper;
 
 /// Members that are remembered; far more than a group has.
 const MEMBERS_MAX: usize = 64;
@@ -62,18 +62,29 @@ impl Witness {
     }
 }
 
-/// An entry that this member had according to `witnessed`, should still have, and lacks.
-pub(crate) fn lost_entry(
-    witnessed: pb::Witnessed,
-    log: &CommitLog,
-    vote: &VoteKeeper,
-) -> Option<LogId> {
-    if crate::sim::skips(crate::sim::Safeguard::Witnesses) {
-        return None;
+/// The newest entry that this member's log has had since its start.
+///
+/// One leader can replace an entry here, and the next one can still commit it from another member's
+/// log. This member then lacks a committed entry that it has had, although its store is intact.
+#[derive(Default)]
+pub(crate) struct OwnLog(Mutex<Option<LogId>>);
+
+impl OwnLog {
+    /// An entry that this member had according to `witnessed`, and has lost with its store. To be
+    /// called for every request, so also before a leader's stream truncates the log.
+    pub(super) fn lost_entry(
+        &self,
+        witnessed: Option<pb::Witnessed>,
+        last: Option<LogId>,
+        term: u64,
+    ) -> Option<LogId> {
+        if crate::sim::skips(crate::sim::Safeguard::Witnesses) {
+            return None;
+        }
+        let mut newest = self.0.lock();
+        *newest = last.max(*newest);
+        contradiction(witnessed?, *newest, term)
     }
-    // The log is read first, because a new leader raises the term before it truncates the log.
-    let last = log.last().or_else(|| log.purged());
-    contradiction(witnessed, last, vote.term())
 }
 
 fn contradiction(witnessed: pb::Witnessed, last: Option<LogId>, term: u64) -> Option<LogId> {
@@ -112,6 +123,21 @@ mod tests {
         assert_eq!(lost(Some((5, 19)), 5), Some(20));
         assert_eq!(lost(Some((4, 90)), 4), Some(20));
         assert_eq!(lost(None, 0), Some(20));
+    }
+
+    #[test]
+    fn an_entry_that_is_committed_after_its_truncation_is_not_lost() {
+        let entry = LogId::new(3, 20);
+        let witnessed = Some(pb::Witnessed {
+            flushed: Some(to_wire(entry)),
+            committed: Some(to_wire(entry)),
+        });
+        let truncated = Some(LogId::new(3, 18));
+        let intact = OwnLog::default();
+        assert_eq!(intact.lost_entry(None, Some(entry), 3), None);
+        assert_eq!(intact.lost_entry(witnessed, truncated, 5), None);
+        let older_copy = OwnLog::default();
+        assert_eq!(older_copy.lost_entry(witnessed, truncated, 5), Some(entry));
     }
 
     #[test]
