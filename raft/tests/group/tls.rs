@@ -7,7 +7,7 @@ use raftmq_raft::SeedClient;
 use raftmq_tls::generate::Authority;
 use raftmq_tls::{MemberFiles, MemberMode, MemberTls};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
+use tokio::net::TcpSocket;
 
 use crate::support::{Cluster, logs, until};
 
@@ -45,7 +45,8 @@ async fn enforcing(name: &str, ca: &Authority) -> Cluster {
 async fn is_admitted(cluster: &Cluster, tls: MemberTls) -> bool {
     let (name, peers) = (cluster.name.clone(), cluster.peers.clone());
     let barrier = move || SeedClient::new(&name, &peers, 0, tls).unwrap().barrier();
-    tokio::task::spawn_blocking(barrier).await.unwrap().is_ok()
+    let outcome = tokio::task::spawn_blocking(barrier).await.unwrap();
+    outcome.inspect_err(|why| println!("{why}")).is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,11 +93,14 @@ async fn strangers_are_rejected_and_cannot_lock_out_members() {
         until(cause, || logs::contains(cause).then_some(())).await;
     }
 
-    // More half-open handshakes than a member has places for connections.
+    // More half-open handshakes than a member has places for connections. They come from another
+    // host, because those that are processed late would evict a handshake of their own host.
     let mut stalled = Vec::new();
     for _ in 0..300 {
-        let address = cluster.peers[0].address();
-        let mut socket = TcpStream::connect(address).await.unwrap();
+        let address = cluster.peers[0].address().parse().unwrap();
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 2], 0).into()).unwrap();
+        let mut socket = socket.connect(address).await.unwrap();
         drop(socket.write_all(b"\x16\x03\x01\x02\0\x01\0\0").await);
         stalled.push(socket);
     }
