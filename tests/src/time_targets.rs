@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Prints a time with its target. A test that calls this belongs into `TIMED` of the runner's tiers.
+/// Prints a time with its target. A test that calls this belongs in `TIMED` of the runner's tiers.
 ///
 /// # Panics
 /// If the target is missed in `test.sh --timed` or `--full`, which run such tests one at a time.

@@ -6,8 +6,8 @@
 //! that with its log.
 //!
 //! Invariant: an intact member never contradicts a witness. It keeps a flushed entry until a leader
-//! of a later term replaces it, and a committed one forever. [`OwnLog`] allows for an entry that was
-//! committed only after it had been replaced here.
+//! of a later term replaces it, and a committed one forever. [`OwnLog`] allows for an entry that
+//! was committed only after it had been replaced here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -73,7 +73,7 @@ impl Subscribers {
                         redelivered = Some(name);
                         continue;
                     }
-                    // The acks are concurrent. One that has overtaken a rejected one closes nothing,
+                    // The acks are concurrent. One that overtakes a rejected one closes nothing,
                     // because a redelivery includes the later messages of its batch.
                     let done = done.filter(|_| redelivered != Some(name));
                     histories[*name].acks.push((*message, Call { sent, done }));

@@ -111,7 +111,7 @@ pub(super) async fn compare(
 async fn record(client: Arc<Client>, nameserver: String, header: PutKVConfigRequestHeader) {
     let put = RemotingCommand::request(request::PUT_KV_CONFIG).with_header(&header);
     if let Err(error @ Failure::Rejected(..)) = call(&client, &nameserver, put).await {
-        log_limited!(warn, nameserver, %error, "cannot record the log's progress on the nameserver");
+        log_limited!(warn, nameserver, %error, "cannot record the log's progress");
     }
 }
 
