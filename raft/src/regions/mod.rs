@@ -203,7 +203,9 @@ impl Regions {
             ..
         } = *self.members.transfer.role.borrow()
         else {
-            return Ok(());
+            // The proposer would admit the send unchecked if this member were elected meanwhile.
+            self.proposer.accepts()?;
+            return Err(ProposeError::NotLeader { leader: None });
         };
         let known = *self.limit.lock();
         let current = match known {
