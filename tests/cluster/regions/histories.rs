@@ -59,6 +59,17 @@ fn two_regions() -> Result<Cluster> {
     Ok(cluster)
 }
 
+/// One member with 10 messages, of which a consumer group has committed 8.
+fn partly_consumed() -> Result<Cluster> {
+    let mut cluster = Cluster::start(Options::single())?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, EAST, 10)?;
+    let broker = &mut connect(&cluster, EAST)?;
+    calls::call(broker, &calls::group_request("Shared", 16))?;
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    Ok(cluster)
+}
+
 fn lose_standby(cluster: &mut Cluster) -> Result<()> {
     require_identical(cluster)?;
     cluster.kill(WEST).map(drop)
@@ -151,12 +162,7 @@ fn consumers_from_before_a_takeover_skip_nothing() -> Result<()> {
 
 #[test]
 fn consumers_from_before_a_restore_skip_nothing() -> Result<()> {
-    let mut cluster = Cluster::start(Options::single())?;
-    cluster.create_topic(TOPIC, 1)?;
-    send(&cluster, EAST, 10)?;
-    let broker = &mut connect(&cluster, EAST)?;
-    calls::call(broker, &calls::group_request("Shared", 16))?;
-    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    let mut cluster = partly_consumed()?;
     let backup = cluster.root().join("backup");
     let backup = backup.to_str().context("a path")?;
     storetool(&cluster, EAST, &["backup", "--to", backup])?;
@@ -173,12 +179,7 @@ fn consumers_from_before_a_restore_skip_nothing() -> Result<()> {
 /// Without its vote file, a member knows that its store may lack entries.
 #[test]
 fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
-    let mut cluster = Cluster::start(Options::single())?;
-    cluster.create_topic(TOPIC, 1)?;
-    send(&cluster, EAST, 10)?;
-    let broker = &mut connect(&cluster, EAST)?;
-    calls::call(broker, &calls::group_request("Shared", 16))?;
-    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    let mut cluster = partly_consumed()?;
     cluster.kill_all();
     fs::remove_file(cluster.members[EAST].store.join("vote"))?;
     cluster.start_all()?;
@@ -191,12 +192,7 @@ fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
 /// A snapshot keeps the vote and the creation times, so only the nameserver knows what is missing.
 #[test]
 fn consumers_from_before_a_disk_snapshot_was_put_back_skip_nothing() -> Result<()> {
-    let mut cluster = Cluster::start(Options::single())?;
-    cluster.create_topic(TOPIC, 1)?;
-    send(&cluster, EAST, 10)?;
-    let broker = &mut connect(&cluster, EAST)?;
-    calls::call(broker, &calls::group_request("Shared", 16))?;
-    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    let mut cluster = partly_consumed()?;
     cluster.kill_all();
     let store = cluster.members[EAST].store.clone();
     let snapshot = cluster.root().join("snapshot");
