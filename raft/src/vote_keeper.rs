@@ -1,6 +1,7 @@
 //! The vote of this member and whether it may have lost entries, saved together in the vote file.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use parking_lot::{Mutex, RwLock};
 use raftmq_store::{Error, VoteFile};
@@ -47,6 +48,8 @@ pub(crate) struct VoteKeeper {
     /// Held while the file is written, so that readers of `saved` do not wait for the disk. True
     /// after [`discard_at_restart`](Self::discard_at_restart).
     writing: Mutex<bool>,
+    /// See [`spend_terms`](Self::spend_terms).
+    spent: AtomicU64,
 }
 
 impl VoteKeeper {
@@ -65,6 +68,7 @@ impl VoteKeeper {
             file,
             saved: RwLock::new(loaded.clone().unwrap_or_default()),
             writing: Mutex::new(false),
+            spent: AtomicU64::new(0),
         };
         if let Err(error) = loaded {
             tracing::error!(
@@ -112,12 +116,23 @@ impl VoteKeeper {
         self.file.save(&encode_vote(&LOST))
     }
 
+    /// Has a vote in any term up to `term` saved as a spent vote in `term`. So a member that
+    /// crashes before the Raft core has passed that term does not restart below it.
+    pub(crate) fn spend_terms(&self, term: u64) {
+        self.spent.store(term, SeqCst);
+    }
+
     fn change(&self, change: impl FnOnce(&mut SavedVote)) -> raftmq_store::Result<()> {
         let discarded = self.writing.lock();
         let mut next = *self.saved.read();
         change(&mut next);
         if !*discarded {
-            self.file.save(&encode_vote(&next))?;
+            let spent = self.spent.load(SeqCst);
+            let is_spent = |it: &Vote| !it.committed && (1..=spent).contains(&it.leader_id.term);
+            let vote = next
+                .vote
+                .map(|it| if is_spent(&it) { spent_vote(spent) } else { it });
+            self.file.save(&encode_vote(&SavedVote { vote, ..next }))?;
         }
         *self.saved.write() = next;
         Ok(())
@@ -126,7 +141,25 @@ impl VoteKeeper {
 
 #[cfg(test)]
 mod tests {
+    use raftmq_store::{Store, StoreOptions};
+
     use super::*;
+
+    #[test]
+    fn a_restart_finds_no_vote_in_a_spent_term() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut options = StoreOptions::new(directory.path(), "g", 0);
+        options.segment_bytes = 4 << 20;
+        let store = Store::open(options).unwrap();
+        let open = || VoteKeeper::open(store.vote.clone()).unwrap();
+        let keeper = open();
+        keeper.spend_terms(3);
+        let (first, leader, later) = (Vote::new(1, 0), Vote::new_committed(3, 1), Vote::new(4, 0));
+        for (vote, saved) in [(first, spent_vote(3)), (leader, leader), (later, later)] {
+            keeper.set_vote(vote).unwrap();
+            assert_eq!((keeper.vote(), open().vote()), (Some(vote), Some(saved)));
+        }
+    }
 
     #[test]
     fn a_vote_for_an_earlier_store_of_this_member_is_spent() {

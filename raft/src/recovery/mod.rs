@@ -134,6 +134,7 @@ impl VotingRecovery {
             // also begins an election in term 1.
             let election = &self.network.election;
             election.spent.store(floor.leader_id.term, Relaxed);
+            self.vote.spend_terms(floor.leader_id.term);
             self.write_first_entry().await;
             self.save_floor(floor).await?;
         }
