@@ -17,8 +17,18 @@ pub(crate) type Passed = HashMap<(String, String), u64>;
 impl Offsets {
     /// Notes that the leader moves a consumer from `offset` forward to the minimum `min`.
     pub(crate) fn note_passed(&self, group: &str, topic: &str, offset: i64, min: i64) {
-        // A new consumer that wants all messages begins at 0, and has missed nothing.
-        if offset <= 0 || min <= offset || name::is_system_group(group) {
+        if min <= offset.max(0) || name::is_system_group(group) {
+            return;
+        }
+        // A new consumer that wants all messages also begins at 0, and has missed nothing.
+        if offset <= 0 {
+            log_limited!(
+                info,
+                topic,
+                group,
+                min,
+                "a consumer begins after removed messages"
+            );
             return;
         }
         // The count is replicated within a round. The log has it even if this leader dies first.
