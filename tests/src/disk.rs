@@ -4,6 +4,7 @@ use std::ffi::CString;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -12,13 +13,26 @@ use crate::figures::say;
 /// The file by which [`fill`] takes space.
 const BALLAST: &str = "ballast";
 
-/// A file system in memory; unmounted when dropped.
+/// A file system in memory or in a disk image; unmounted when dropped.
 #[derive(Debug)]
 pub struct Disk {
     path: PathBuf,
 }
 
 impl Disk {
+    /// Mounts the file system in `image` at `path`, through a loop device. Needs root.
+    pub fn attach(path: &Path, image: &Path) -> Result<Disk> {
+        std::fs::create_dir_all(path).with_context(|| format!("create {}", path.display()))?;
+        let status = Command::new("mount")
+            .arg("-oloop")
+            .args([image, path])
+            .status()?;
+        ensure!(status.success(), "mount {}: {status}", image.display());
+        Ok(Disk {
+            path: path.to_owned(),
+        })
+    }
+
     /// Mounts a file system of `bytes` bytes at `path`. Needs root.
     pub fn mount(path: &Path, bytes: u64) -> Result<Disk> {
         std::fs::create_dir_all(path).with_context(|| format!("create {}", path.display()))?;

@@ -1,22 +1,34 @@
-//! Notices that a store is a file copy.
+//! Notices that a store is a file copy, or a snapshot on another volume.
 //!
 //! A copy may be older than what its member has acknowledged and voted for, and its content cannot
 //! show that. So each start writes the file `birth`, which holds its own creation time. A copy of
-//! that file was created later than it says. A disk snapshot keeps the time, and is not noticed.
+//! that file was created later than it says. A disk snapshot keeps the time, so the file also names
+//! its volume. A volume that is rolled back in place is not noticed here.
 //!
 //! Invariant: a voter's copy loses its vote before its `birth` file is renewed. It then recovers as
 //! after any loss, and a group that consists of copies begins a new history.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use raftmq_raft::offline::{self, Ballot};
 use raftmq_raft::{GroupOptions, StartError};
 use raftmq_store::Store;
+use rustix::fs::{major, minor};
 
 const BIRTH: &str = "birth";
+/// The attributes in sysfs that identify a volume wherever it is attached: those of NVMe, SCSI,
+/// virtio, device mapper and loop devices. A file system's UUID would not do, as a snapshot has it.
+const VOLUME_IDS: [&str; 5] = [
+    "wwid",
+    "device/wwid",
+    "serial",
+    "dm/uuid",
+    "loop/backing_file",
+];
 
 /// Discards the vote of a copied store. To be called before the member joins its group.
 pub(super) fn check(store: &Store, options: &GroupOptions) -> Result<(), StartError> {
@@ -24,8 +36,8 @@ pub(super) fn check(store: &Store, options: &GroupOptions) -> Result<(), StartEr
     // A standby or a learner has no vote that could count, and a takeover begins a new history.
     if is_copy(&path) && is_voter(store, options.self_id) {
         tracing::warn!(group = %options.group, member = options.self_id,
-            "this store is a file copy, and may lack entries that its member has acknowledged: \
-             the member does not vote until it has caught up");
+            "this store is a file copy or is on another volume, and may lack entries that its \
+             member has acknowledged: the member does not vote until it has caught up");
         let lost = Ballot {
             vote: None,
             recovering: true,
@@ -51,9 +63,34 @@ fn created(path: &Path) -> io::Result<u128> {
     Ok(since_epoch.map_err(io::Error::other)?.as_nanos())
 }
 
+/// The ID of the volume that holds a file, and the attribute that it is from.
+fn volume_of(path: &Path) -> Option<(&'static str, String)> {
+    let device = fs::metadata(path).ok()?.dev();
+    let directory = format!("/sys/dev/block/{}:{}", major(device), minor(device));
+    volume_id(Path::new(&directory))
+}
+
+/// `device` is a block device's directory in sysfs.
+fn volume_id(device: &Path) -> Option<(&'static str, String)> {
+    let is_partition = device.join("partition").exists();
+    let disk = device.join(if is_partition { ".." } else { "." });
+    VOLUME_IDS.into_iter().find_map(|attribute| {
+        let id = fs::read(disk.join(attribute)).ok()?;
+        let id = id.trim_ascii().escape_ascii().to_string();
+        (!id.is_empty()).then_some((attribute, id))
+    })
+}
+
 fn is_copy(path: &Path) -> bool {
-    let recorded = fs::read_to_string(path).map(|it| it.trim().parse().ok());
-    recorded.is_ok_and(|recorded| recorded.is_none() || recorded != created(path).ok())
+    let Ok(content) = fs::read_to_string(path) else {
+        return false;
+    };
+    let mut lines = content.lines();
+    let time = lines.next().and_then(|it| it.trim().parse().ok());
+    // Another driver, or a container without sysfs, says nothing about the volume.
+    let volumes = (lines.next().and_then(|it| it.split_once('='))).zip(volume_of(path));
+    let is_moved = volumes.is_some_and(|(was, is)| was.0 == is.0 && was.1 != is.1);
+    time.is_none() || time != created(path).ok() || is_moved
 }
 
 /// Always makes a new file, so that a copy is also noticed after it has overwritten this one.
@@ -62,6 +99,9 @@ fn renew(path: &Path) -> io::Result<()> {
     let write = || {
         let mut file = File::create(&next)?;
         writeln!(file, "{}", created(&next)?)?;
+        if let Some((attribute, id)) = volume_of(&next) {
+            writeln!(file, "{attribute}={id}")?;
+        }
         file.sync_all()?;
         fs::rename(&next, path)?;
         // Some file systems report the time of the last change, and every start would find a copy.
@@ -99,5 +139,19 @@ mod tests {
         assert!(is_copy(&path), "overwritten in place");
         renew(&path).unwrap();
         assert!(!is_copy(&path));
+    }
+
+    #[test]
+    fn a_partition_has_the_id_of_its_disk() {
+        let disk = tempfile::tempdir().unwrap();
+        let (serial, partition) = (disk.path().join("serial"), disk.path().join("vdb1"));
+        fs::create_dir(&partition).unwrap();
+        fs::write(partition.join("partition"), "1\n").unwrap();
+        fs::write(&serial, "\n").unwrap();
+        assert_eq!(volume_id(&partition), None);
+        fs::write(&serial, "vol-7  \n").unwrap();
+        for device in [disk.path(), &partition] {
+            assert_eq!(volume_id(device), Some(("serial", "vol-7".to_owned())));
+        }
     }
 }

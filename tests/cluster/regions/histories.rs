@@ -8,10 +8,11 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::disk::wipe;
+use raftmq_tests::disk::{Disk, wipe};
 use raftmq_tests::pending::Pending;
 use raftmq_tests::segments::require_identical;
 use raftmq_tests::standby::wait_lag;
+use raftmq_tests::suite::leave_out;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 
@@ -62,12 +63,16 @@ fn two_regions() -> Result<Cluster> {
 /// One member with 10 messages, of which a consumer group has committed 8.
 fn partly_consumed() -> Result<Cluster> {
     let mut cluster = Cluster::start(Options::single())?;
-    cluster.create_topic(TOPIC, 1)?;
-    send(&cluster, EAST, 10)?;
-    let broker = &mut connect(&cluster, EAST)?;
-    calls::call(broker, &calls::group_request("Shared", 16))?;
-    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    consume_partly(&mut cluster)?;
     Ok(cluster)
+}
+
+fn consume_partly(cluster: &mut Cluster) -> Result<()> {
+    cluster.create_topic(TOPIC, 1)?;
+    send(cluster, EAST, 10)?;
+    let broker = &mut connect(cluster, EAST)?;
+    calls::call(broker, &calls::group_request("Shared", 16))?;
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8).map(drop)
 }
 
 fn lose_standby(cluster: &mut Cluster) -> Result<()> {
@@ -121,6 +126,11 @@ impl Consumer {
 /// The fork is at offset 10, and the other history had reached 15. The group's offset is 8.
 fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
     send(cluster, member, 10)?;
+    require_redirects(cluster, member)
+}
+
+/// As [`require_no_skips`], once this history has reached offset 20.
+fn require_redirects(cluster: &mut Cluster, member: usize) -> Result<()> {
     let mut fresh = Consumer::join(cluster, member, "Shared", "fresh")?;
     ensure!(fresh.pull(8)? == (0, 20) && fresh.commit(12)? == Some(12));
     let mut stale = Consumer::join(cluster, member, "Shared", "stale")?;
@@ -214,10 +224,84 @@ fn consumers_from_before_a_disk_snapshot_was_put_back_skip_nothing() -> Result<(
     cluster.kill_all();
     fs::remove_dir_all(&store)?;
     fs::rename(&snapshot, &store)?;
+    // Producers with cached routes reach the leader before it reaches the nameserver.
+    cluster.nameservers[0].process = None;
     cluster.start_all()?;
+    cluster.wait_leader()?;
+    send(&cluster, EAST, 10)?;
+    cluster.start_nameserver(0)?;
     cluster.wait_said(EAST, "stores were replaced or rolled back")?;
     cluster.wait_serving()?;
+    require_redirects(&mut cluster, EAST)?;
+    cluster.passed()
+}
+
+/// No nameserver knows more than this snapshot, so only the volume shows it.
+#[test]
+fn consumers_from_before_a_snapshot_on_a_new_volume_skip_nothing() -> Result<()> {
+    let mut cluster = Cluster::prepare(Options::single())?;
+    let store = cluster.members[EAST].store.clone();
+    let [original, snapshot] = ["original", "snapshot"].map(|it| cluster.root().join(it));
+    fs::File::create(&original)?.set_len(8 << 30)?;
+    let formatted = Command::new("mkfs.ext4").arg("-q").arg(&original).status();
+    let volume = formatted
+        .ok()
+        .and_then(|_| Disk::attach(&store, &original).ok());
+    if volume.is_none() {
+        return leave_out("mounting a disk image needs root, a loop device and mkfs.ext4");
+    }
+    cluster.launch()?;
+    consume_partly(&mut cluster)?;
+    cluster.kill_all();
+    drop(volume);
+
+    let volume = Disk::attach(&store, &original)?;
+    cluster.start_all()?;
+    cluster.wait_serving()?;
+    ensure!(cluster.said(EAST, "on another volume") == 0);
+    cluster.kill_all();
+    drop(volume);
+
+    ensure!(
+        Command::new("cp")
+            .args([&original, &snapshot])
+            .status()?
+            .success()
+    );
+    let volume = Disk::attach(&store, &snapshot)?;
+    cluster.start_all()?;
+    cluster.wait_serving()?;
     require_no_skips(&mut cluster, EAST)?;
+    cluster.kill_all();
+    drop(volume);
+    cluster.passed()
+}
+
+#[test]
+fn consumers_skip_nothing_in_a_log_that_gets_its_name_back() -> Result<()> {
+    let mut cluster = partly_consumed()?;
+    let store = cluster.members[EAST].store.clone();
+    let aside = cluster.root().join("aside");
+    let restart = |cluster: &mut Cluster| {
+        release_name(cluster)?;
+        cluster.start_all()?;
+        cluster.wait_serving()?;
+        wait_recorded(cluster, EAST)
+    };
+    // An earlier fork must not pass for the one that is needed now.
+    cluster.kill_all();
+    fs::remove_file(store.join("vote"))?;
+    restart(&mut cluster)?;
+    cluster.kill_all();
+    fs::rename(&store, &aside)?;
+    restart(&mut cluster)?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, EAST, 7)?;
+    cluster.kill_all();
+    fs::remove_dir_all(&store)?;
+    fs::rename(&aside, &store)?;
+    restart(&mut cluster)?;
+    ensure!(Consumer::join(&cluster, EAST, "Broadcast", "old")?.pull(7)? == (20, 0));
     cluster.passed()
 }
 

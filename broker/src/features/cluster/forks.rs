@@ -11,8 +11,8 @@ use raftmq_proto::command::{DeleteKv, Op, PutKv};
 use raftmq_raft::era_of;
 use raftmq_store::{LogId, State};
 
-/// Key: the last term before a fork. Value: the fork's position as a big-endian `u64`, then the
-/// time in ms at which it was recorded.
+/// Key: the last term before a fork, or that of [`found_late`]. Value: the fork's position as a
+/// big-endian `u64`, then the time in ms at which it was recorded.
 const NAMESPACE: &str = "raftmq.forks";
 /// A fork counts for at least this long, and for as long as it is in the log.
 const KEPT_MS: i64 = 3 * 24 * 3600 * 1000;
@@ -53,16 +53,25 @@ pub(crate) fn positions(state: &State) -> Vec<u64> {
     all(state).into_values().map(|(at, _)| at).collect()
 }
 
+fn record(key: String, position: u64, now_ms: i64) -> Op {
+    Op::PutKv(PutKv {
+        namespace: NAMESPACE.to_owned(),
+        key,
+        value: [position.to_be_bytes(), now_ms.to_be_bytes()].concat(),
+    })
+}
+
+/// The operation that records a fork which the terms do not show. It counts from the next term on.
+pub(crate) fn found_late(term: u64, position: u64, now_ms: i64) -> Op {
+    record(format!("{term}@{position}"), position, now_ms)
+}
+
 /// The operations that record new forks, and forget those that no longer count.
 pub(crate) fn changes(state: &State, now_ms: i64) -> Vec<Op> {
     let change = |(key, (position, recorded)): (Arc<str>, (u64, Option<i64>))| {
         let (namespace, key) = (NAMESPACE.to_owned(), key.to_string());
         match recorded {
-            None => Some(Op::PutKv(PutKv {
-                namespace,
-                key,
-                value: [position.to_be_bytes(), now_ms.to_be_bytes()].concat(),
-            })),
+            None => Some(record(key, position, now_ms)),
             Some(time) if position < state.log_start() && now_ms.saturating_sub(time) > KEPT_MS => {
                 Some(Op::DeleteKv(DeleteKv { namespace, key }))
             }

@@ -37,6 +37,8 @@ pub(super) struct Session {
     pub(super) nameservers: watch::Receiver<Vec<String>>,
     pub(super) client: Arc<Client>,
     pub(super) group: Group,
+    /// See [`progress::compare`].
+    pub(super) start_position: u64,
     pub(super) standing: Arc<Standing>,
 }
 
@@ -210,8 +212,16 @@ impl Session {
             && role.broker_id == 0
             && is_due
         {
-            let name = &info.names.broker;
-            progress::compare(&self.client, &self.address, &self.group, name, log_id).await?;
+            let (name, start) = (&info.names.broker, self.start_position);
+            progress::compare(
+                &self.client,
+                &self.address,
+                &self.group,
+                name,
+                log_id,
+                start,
+            )
+            .await?;
             *last = Some((role.term, Instant::now()));
         }
         Ok(())
