@@ -33,7 +33,7 @@ apt() {
     elif has sudo; then
         sudo DEBIAN_FRONTEND=noninteractive "${command[@]}"
     else
-        die "missing: ${PACKAGES[*]}. Install them, or run this as root."
+        die "missing: ${MISSING[*]}. Install them, or run this as root."
     fi
 }
 
@@ -99,7 +99,9 @@ if $ALL_TESTS; then
 fi
 
 if [ ${#PACKAGES[@]} -gt 0 ] || $LIBCLANG_WANTED; then
-    has apt-get || die "missing: ${PACKAGES[*]-} $($LIBCLANG_WANTED && echo libclang). Only apt-get is known to this script: install them by hand."
+    MISSING=("${PACKAGES[@]}")
+    ! $LIBCLANG_WANTED || MISSING+=(libclang)
+    has apt-get || die "missing: ${MISSING[*]}. Only apt-get is known to this script: install them by hand."
     echo "setup: apt-get update"
     apt update
     if $LIBCLANG_WANTED; then
