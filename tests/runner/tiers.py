@@ -80,12 +80,12 @@ COMPAT = [
     "differential/pop",
     "dedup/kill",
 ]
-# The tests that call `time_target`. Only `--timed` and `--full` judge their times.
+# The tests that use `time_targets`. Only `--timed` and `--full` judge their times.
 TIMED = [
     r"broker/in_process (group::|holders::the_remainder|grpc::consumers::polls_may_be_short)",
     r"client/cluster sending::",
     r"tests/cluster (followers::a_leader_without|forwarding::a_frozen|handover::a_rolling)",
-    r"tests/cluster (nameservers::a_(dead|restarted)|reads::)",
+    r"tests/cluster (calm::|nameservers::a_(dead|restarted)|reads::)",
     r"tests/partition a_member_alone",
 ]
 _FAST = [pattern for patterns in GUARANTEES.values() for pattern in patterns]

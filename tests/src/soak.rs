@@ -25,23 +25,6 @@ const HOLD: Duration = Duration::from_millis(500);
 /// How long the readers may take to reach the end after the senders have stopped.
 const READ_WITHIN: Duration = Duration::from_secs(60);
 
-/// The error when a member is in another term than at the start: there was an election.
-#[derive(Debug)]
-pub struct Elected {
-    name: String,
-    now: u64,
-    term: u64,
-}
-
-impl std::fmt::Display for Elected {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Elected { name, now, term } = self;
-        write!(f, "{name} is in term {now}, and all were in term {term}")
-    }
-}
-
-impl std::error::Error for Elected {}
-
 /// What the load has counted so far.
 #[derive(Debug, Default)]
 struct Counts {
@@ -217,7 +200,10 @@ fn require_term(cluster: &Cluster, term: u64) -> Result<()> {
     for member in &cluster.members {
         let now = term_of(&member.address())?;
         let name = member.name();
-        ensure!(now == term, Elected { name, now, term });
+        ensure!(
+            now == term,
+            "{name} is in term {now}, and all were in term {term}"
+        );
     }
     Ok(())
 }

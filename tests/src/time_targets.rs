@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// Whether this is `test.sh --timed` or `--full`.
+pub fn are_times_judged() -> bool {
+    std::env::var_os("RAFTMQ_TESTS_TIMED").is_some()
+}
+
 /// Prints a time with its target. A test that calls this belongs in `TIMED` of the runner's tiers.
 ///
 /// # Panics
@@ -10,6 +15,8 @@ use std::time::Duration;
 pub fn time_target(what: &str, took: Duration, target_ms: u128) {
     let result = format!("{what} took {took:?}; the target is {target_ms} ms");
     println!("{result}");
-    let is_judged = std::env::var_os("RAFTMQ_TESTS_TIMED").is_some();
-    assert!(!is_judged || took.as_millis() < target_ms, "{result}");
+    assert!(
+        !are_times_judged() || took.as_millis() < target_ms,
+        "{result}"
+    );
 }

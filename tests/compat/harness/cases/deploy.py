@@ -234,7 +234,7 @@ def endpoint(ctx: Context) -> None:
         cluster = OurCluster(folder / "cluster")
         try:
             call(cluster, "start", "--port-base", cluster.ports.base)
-            kill_the_leader(cluster, jars, folder)
+            kill_the_leader(cluster, jars, folder, ctx.short)
         finally:
             call(cluster, "stop")
 
@@ -245,7 +245,7 @@ def all_close(cluster: OurCluster) -> bool:
     return len(members) == len(MEMBERS) and all(m["answers"] and not m["recovering"] and m["lagEntries"] < 50 for m in members)
 
 
-def kill_the_leader(cluster: OurCluster, jars, folder) -> None:
+def kill_the_leader(cluster: OurCluster, jars, folder, short: bool) -> None:
     kills = 5
     times = []
     with spread(cluster, jars, folder, "Produce") as producer:
@@ -263,8 +263,10 @@ def kill_the_leader(cluster: OurCluster, jars, folder) -> None:
         longest_gap([record for record in sent if int(record["at"]) < end], killed) for killed, end in zip(times, ends)
     ]
     print(f"      deploy/endpoint: {jars.version}: {len(sent)} sends, {len(failed)} failed, {kills} kills; longest gaps {gaps} ms", flush=True)
-    # 4.x clients wait for 3 s when their connection dies under a send.
-    check(max(gaps) < (10_000 if jars.version.startswith("4.") else 5_000), f"the longest times without an acknowledgement are {gaps} ms; failed: {failed[:3]}")
+    # 4.x clients wait for 3 s when their connection dies under a send. A short run shares its
+    # cores, so it only shows that no client waits for its route refresh, every 30 s.
+    limit = 15_000 if short else 10_000 if jars.version.startswith("4.") else 5_000
+    check(max(gaps) < limit, f"the longest times without an acknowledgement are {gaps} ms; failed: {failed[:3]}")
     if not jars.version.startswith("4."):
         check(not failed, f"{len(failed)} of {len(sent) + len(failed)} sends failed, the first: {failed[:1]}")
     # As in `kill_each_leader`: a 4.x client may lose the send that is under way when a connection closes.
