@@ -209,6 +209,21 @@ pub struct Write {
     pub record: Option<u32>,
 }
 
+impl Op {
+    /// Sets a key-value pair, or deletes it if `value` is `None`.
+    pub fn set_kv(namespace: &str, key: &str, value: Option<Vec<u8>>) -> Op {
+        let (namespace, key) = (namespace.to_owned(), key.to_owned());
+        match value {
+            Some(value) => Op::PutKv(PutKv {
+                namespace,
+                key,
+                value,
+            }),
+            None => Op::DeleteKv(DeleteKv { namespace, key }),
+        }
+    }
+}
+
 impl Write {
     /// Puts a row.
     pub fn put(table: u16, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Write {

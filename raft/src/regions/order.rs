@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_store::State;
 
 const NAMESPACE: &str = "raftmq.regions";
@@ -63,13 +63,5 @@ pub(super) fn write_caught_up(generation: Option<u32>) -> Op {
 }
 
 fn write(key: &str, value: Option<Vec<u8>>) -> Op {
-    let (namespace, key) = (NAMESPACE.to_owned(), key.to_owned());
-    match value {
-        Some(value) => Op::PutKv(PutKv {
-            namespace,
-            key,
-            value,
-        }),
-        None => Op::DeleteKv(DeleteKv { namespace, key }),
-    }
+    Op::set_kv(NAMESPACE, key, value)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftmq_proto::body::{GroupForbidden, QuerySubscriptionResponseBody, TopicList};
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     QuerySubscriptionByConsumerRequestHeader, QueryTopicsByConsumerRequestHeader,
@@ -56,15 +56,8 @@ impl Admin {
         {
             name::check_group(&group).map_err(|error| Refusal::invalid(error.to_string()))?;
             name::check_topic(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-            let (namespace, key) = (FORBIDDEN.to_owned(), ban_key(&group, &topic));
-            let op = match readable {
-                true => Op::DeleteKv(DeleteKv { namespace, key }),
-                false => Op::PutKv(PutKv {
-                    namespace,
-                    key,
-                    value: Vec::new(),
-                }),
-            };
+            let ban = (!readable).then(Vec::new);
+            let op = Op::set_kv(FORBIDDEN, &ban_key(&group, &topic), ban);
             self.metadata.apply(vec![Change::Do(op)]).await?;
             tracing::info!(
                 group,
@@ -87,12 +80,7 @@ impl Admin {
 pub(super) fn allow_all(state: &State, group: &str) -> Vec<Change> {
     let keys = state.kv_of(FORBIDDEN).into_iter().map(|(key, _)| key);
     let of_group = keys.filter(|key| key.split_once('@').is_some_and(|(_, of)| of == group));
-    let allow = |key: Arc<str>| {
-        Change::Do(Op::DeleteKv(DeleteKv {
-            namespace: FORBIDDEN.to_owned(),
-            key: key.to_string(),
-        }))
-    };
+    let allow = |key: Arc<str>| Change::Do(Op::set_kv(FORBIDDEN, &key, None));
     of_group.map(allow).collect()
 }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_raft::era_of;
 use raftmq_store::{LogId, State};
 
@@ -53,30 +53,24 @@ pub(crate) fn positions(state: &State) -> Vec<u64> {
     all(state).into_values().map(|(at, _)| at).collect()
 }
 
-fn record(key: String, position: u64, now_ms: i64) -> Op {
-    Op::PutKv(PutKv {
-        namespace: NAMESPACE.to_owned(),
-        key,
-        value: [position.to_be_bytes(), now_ms.to_be_bytes()].concat(),
-    })
+fn record(key: &str, position: u64, now_ms: i64) -> Op {
+    let value = [position.to_be_bytes(), now_ms.to_be_bytes()].concat();
+    Op::set_kv(NAMESPACE, key, Some(value))
 }
 
 /// The operation that records a fork which the terms do not show. It counts from the next term on.
 pub(crate) fn found_late(term: u64, position: u64, now_ms: i64) -> Op {
-    record(format!("{term}@{position}"), position, now_ms)
+    record(&format!("{term}@{position}"), position, now_ms)
 }
 
 /// The operations that record new forks, and forget those that no longer count.
 pub(crate) fn changes(state: &State, now_ms: i64) -> Vec<Op> {
-    let change = |(key, (position, recorded)): (Arc<str>, (u64, Option<i64>))| {
-        let (namespace, key) = (NAMESPACE.to_owned(), key.to_string());
-        match recorded {
-            None => Some(record(key, position, now_ms)),
-            Some(time) if position < state.log_start() && now_ms.saturating_sub(time) > KEPT_MS => {
-                Some(Op::DeleteKv(DeleteKv { namespace, key }))
-            }
-            Some(_) => None,
+    let change = |(key, (position, recorded)): (Arc<str>, (u64, Option<i64>))| match recorded {
+        None => Some(record(&key, position, now_ms)),
+        Some(time) if position < state.log_start() && now_ms.saturating_sub(time) > KEPT_MS => {
+            Some(Op::set_kv(NAMESPACE, &key, None))
         }
+        Some(_) => None,
     };
     all(state).into_iter().filter_map(change).collect()
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_proto::message::name;
 use raftmq_raft::Group;
 use raftmq_scaling::resize::Resize;
@@ -142,13 +142,6 @@ pub(crate) fn set_resize(topic: &str, value: Option<&Resize>) -> Op {
 }
 
 fn set(namespace: &str, key: &str, value: Option<impl Serialize>) -> Op {
-    let (namespace, key) = (namespace.to_owned(), key.to_owned());
-    match value.map(|it| serde_json::json!(it).to_string().into_bytes()) {
-        Some(value) => Op::PutKv(PutKv {
-            namespace,
-            key,
-            value,
-        }),
-        None => Op::DeleteKv(DeleteKv { namespace, key }),
-    }
+    let value = value.map(|it| serde_json::json!(it).to_string().into_bytes());
+    Op::set_kv(namespace, key, value)
 }

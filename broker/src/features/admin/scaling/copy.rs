@@ -11,7 +11,7 @@ use base64::Engine as _;
 use futures::future::try_join_all;
 use raftmq_proto::code::request::{RAFT_EXPORT_USERS, RAFT_INVENTORY};
 use raftmq_proto::code::response;
-use raftmq_proto::command::{OffsetRow, Op, PutKv, SaveOffsets, Step, Write};
+use raftmq_proto::command::{OffsetRow, Op, SaveOffsets, Step, Write};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::signature::Secret;
 use raftmq_proto::table;
@@ -221,11 +221,7 @@ impl Scaling {
                     table::FEATURE_LEVEL_POP,
                 )?
             }
-            (_, ("ReadBan", key)) => Op::PutKv(PutKv {
-                namespace: FORBIDDEN.to_owned(),
-                key: key.to_owned(),
-                value: Vec::new(),
-            }),
+            (_, ("ReadBan", key)) => Op::set_kv(FORBIDDEN, key, Some(Vec::new())),
             _ => {
                 return Err(Refusal::invalid(format!(
                     "{key} comes from a newer version: upgrade this broker group"

@@ -8,7 +8,7 @@
 
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::code::response;
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_proto::lite::{BIND_TOPIC, bound_topic};
 use raftmq_proto::message::name;
 use raftmq_proto::{dedup, retention};
@@ -75,12 +75,7 @@ pub(super) fn before(state: &State, op: &Op) -> Option<Vec<Op>> {
         }
         _ => return None,
     };
-    let delete = |key: &str| {
-        Op::DeleteKv(DeleteKv {
-            namespace: namespace.to_owned(),
-            key: key.to_owned(),
-        })
-    };
+    let delete = |key: &str| Op::set_kv(namespace, key, None);
     let Some(setting) = setting else {
         return state.kv(namespace, &key).map(|_| vec![delete(&key)]);
     };
@@ -90,11 +85,8 @@ pub(super) fn before(state: &State, op: &Op) -> Option<Vec<Op>> {
         all.select_nth_unstable_by(excess, |a, b| a.1.cmp(&b.1));
     }
     let position = state.applied_position().to_be_bytes();
-    let put = Op::PutKv(PutKv {
-        namespace: namespace.to_owned(),
-        key,
-        value: [&position[..], setting.as_bytes()].concat(),
-    });
+    let value = [&position[..], setting.as_bytes()].concat();
+    let put = Op::set_kv(namespace, &key, Some(value));
     let oldest = all.iter().take(excess).map(|it| delete(&it.0));
     Some(oldest.chain([put]).collect())
 }

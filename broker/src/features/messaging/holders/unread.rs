@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::body::TopicConfig;
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_proto::message::name;
 use raftmq_proto::table::FEATURE_LEVEL_SAFEGUARDS;
 use raftmq_remoting::log_limited;
@@ -87,16 +87,9 @@ impl Rows {
     }
 
     fn operation(&self, key: &Key) -> Result<Op, Refusal> {
-        let (namespace, row) = (NAMESPACE.to_owned(), self.all.get(key));
+        let row = self.all.get(key).map(serde_json::to_vec).transpose();
         let key = format!("{}@{}", key.0, key.1);
-        Ok(match row {
-            Some(row) => Op::PutKv(PutKv {
-                namespace,
-                key,
-                value: serde_json::to_vec(row).map_err(failed)?,
-            }),
-            None => Op::DeleteKv(DeleteKv { namespace, key }),
-        })
+        Ok(Op::set_kv(NAMESPACE, &key, row.map_err(failed)?))
     }
 }
 

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use raftmq_proto::body::{LockBatchRequestBody, MessageQueue};
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_raft::{Group, Submission};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -350,11 +350,8 @@ impl Locks {
             )
         };
         let take = |queue: &MessageQueue| {
-            Op::PutKv(PutKv {
-                namespace: NAMESPACE.to_owned(),
-                key: key_of(&group, queue),
-                value: client.clone().into_bytes(),
-            })
+            let holder = client.clone().into_bytes();
+            Op::set_kv(NAMESPACE, &key_of(&group, queue), Some(holder))
         };
         let ops = marked.iter().map(take).collect();
         let marked = marked.into_iter().map(|queue| (group.clone(), queue));
@@ -427,10 +424,7 @@ impl Locks {
         marked: Vec<(String, MessageQueue)>,
     ) -> Result<(), Refusal> {
         let free = |(group, queue): &(String, MessageQueue)| {
-            Op::DeleteKv(DeleteKv {
-                namespace: NAMESPACE.to_owned(),
-                key: key_of(group, queue),
-            })
+            Op::set_kv(NAMESPACE, &key_of(group, queue), None)
         };
         let ops = marked.iter().map(free).collect();
         self.change(term, ops, marked).await

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use raftmq_proto::command::{DeleteKv, Op, PutKv};
+use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
@@ -325,11 +325,8 @@ impl Offsets {
             batch.map(|(key, visit)| (key.clone(), *visit)).collect()
         };
         let put = |(key, visit): &(String, Visit)| {
-            Op::PutKv(PutKv {
-                namespace: NAMESPACE.to_owned(),
-                key: key.clone(),
-                value: [visit.since.to_be_bytes(), visit.stale.to_be_bytes()].concat(),
-            })
+            let value = [visit.since.to_be_bytes(), visit.stale.to_be_bytes()].concat();
+            Op::set_kv(NAMESPACE, key, Some(value))
         };
         let ops = batch.iter().map(put).collect();
         if self.propose(term, ops).await.is_err() {
@@ -354,10 +351,7 @@ impl Offsets {
             _ => VISITS_MAX / 2,
         };
         keys.sort_unstable();
-        let delete = |key: &Arc<str>| {
-            let (namespace, key) = (NAMESPACE.to_owned(), key.to_string());
-            Op::DeleteKv(DeleteKv { namespace, key })
-        };
+        let delete = |key: &Arc<str>| Op::set_kv(NAMESPACE, key, None);
         for chunk in keys[..keys.len() - kept].chunks(DELETES_PER_ENTRY) {
             let ops = chunk.iter().map(delete).collect();
             if self.propose(term, ops).await.is_err() {
