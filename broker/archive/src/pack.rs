@@ -102,14 +102,6 @@ fn partition_of(hash: u64, partitions: usize) -> usize {
     (hash >> 32) as usize % partitions
 }
 
-/// The keys by which a message is found.
-pub fn keys_of<'a>(record: &RecordRef<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
-    let words = record.property(properties::KEYS).unwrap_or_default();
-    let words = words.split(' ').filter(|word| !word.is_empty());
-    let unique = record.property(properties::UNIQ_KEY);
-    unique.into_iter().chain(words)
-}
-
 /// Where the index partition of a hash is.
 pub fn partition_range(pack: &PackRow, hash: u64) -> Option<Range<u32>> {
     let partitions = pack.sections.len().checked_sub(1).filter(|it| *it > 0)?;
@@ -371,7 +363,7 @@ impl Builder {
             row.last_ms = row.last_ms.max(record.store_timestamp());
             row.count += 1;
             entries.push((position_hash(record.physical_offset()), number));
-            entries.extend(keys_of(&record).map(|key| (key_hash(topic, key), number)));
+            entries.extend(record.keys().map(|key| (key_hash(topic, key), number)));
         }
         // Repeated entries would let a partition outgrow the memory that a reader reserves for it.
         entries.sort_unstable();

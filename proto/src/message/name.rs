@@ -56,6 +56,9 @@ const SYSTEM_TOPICS: [&str; 10] = [
     CHECKPOINT_TOPIC,
 ];
 
+/// The topics in which pending messages wait until they are stored in their own queue.
+pub const PENDING_TOPICS: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC];
+
 const UNSENDABLE_TOPICS: [&str; 6] = [
     SCHEDULE_TOPIC,
     TRANS_HALF_TOPIC,

@@ -27,7 +27,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use bytes::{BufMut, BytesMut};
 use thiserror::Error;
 
-use super::properties::PROPERTIES_MAX;
+use super::properties::{KEYS, PROPERTIES_MAX, UNIQ_KEY};
 use super::sys_flag::{BORNHOST_V6, STOREHOST_V6, host_len};
 use crate::read::Reader;
 
@@ -484,6 +484,13 @@ impl<'a> RecordRef<'a> {
     /// The value of one property.
     pub fn property(&self, name: &str) -> Option<&'a str> {
         super::properties::get(self.properties, name)
+    }
+
+    /// The keys by which the message is found: its unique key, and the words of its `KEYS`.
+    pub fn keys(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let words = self.property(KEYS).unwrap_or_default();
+        let words = words.split(' ').filter(|word| !word.is_empty());
+        self.property(UNIQ_KEY).into_iter().chain(words)
     }
 
     /// Checks the body against its recorded checksum.

@@ -240,7 +240,7 @@ impl Reader {
                 let matching = chunk.records().filter(|record| {
                     record.physical_offset() < query.below
                         && query.times.contains(&record.store_timestamp())
-                        && pack::keys_of(record).any(|key| key == query.key)
+                        && record.keys().any(|key| key == query.key)
                         && self.is_live(record, it.topic_id)
                 });
                 let copy =

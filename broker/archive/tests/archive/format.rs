@@ -80,7 +80,7 @@ fn require_content(object: &Bytes, queues: &[Vec<u8>]) -> Footer {
         for record in records {
             let position = chunk.units(record.queue_offset(), 1)[0].physical_offset;
             assert_eq!(chunk.record(position).unwrap(), record.as_bytes());
-            let keys = pack::keys_of(&record).map(|key| pack::key_hash("T", key));
+            let keys = record.keys().map(|key| pack::key_hash("T", key));
             let hashes: Vec<_> = keys.chain([pack::position_hash(position)]).collect();
             assert_eq!(hashes.len(), 4);
             for hash in hashes {

@@ -105,7 +105,7 @@ async fn check_query(reader: &Arc<Reader>, live: &[Bytes], query: &Query) {
         let record = parse(it);
         record.topic() == query.topic
             && query.times.contains(&record.store_timestamp())
-            && pack::keys_of(&record).any(|key| key == query.key)
+            && record.keys().any(|key| key == query.key)
     };
     let mut expected: Vec<_> = live.iter().filter(is_match).cloned().collect();
     match query.is_oldest_first {

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 
 use super::super::Inner;
 use super::block::{self, BlockMeta};
-use super::{KEYS_MAX, Key, SPAN_MAX, family, hash, keys_of};
+use super::{KEYS_MAX, Key, SPAN_MAX, family, hash};
 
 /// Bytes of the log read at once.
 const READ_BYTES: u64 = 1024 * 1024;
@@ -232,7 +232,7 @@ fn keys_of_entry(entry: &StoredEntry, from: u64, out: &mut Vec<Key>) {
             && let Ok(record) = RecordRef::parse(bytes)
             && sys_flag::is_queued(record.sys_flag())
         {
-            out.extend(keys_of(&record).map(|key| Key {
+            out.extend(record.keys().map(|key| Key {
                 hash: hash(record.topic(), key),
                 position,
                 time_ms: record.store_timestamp(),

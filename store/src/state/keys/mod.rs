@@ -23,8 +23,6 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use parking_lot::{Condvar, Mutex};
-use raftmq_proto::message::properties;
-use raftmq_proto::message::record::RecordRef;
 use rocksdb::{ColumnFamily, DB, IteratorMode, WriteOptions};
 
 use crate::error::Result;
@@ -134,14 +132,6 @@ impl KeyIndex {
 fn family<'a>(db: &'a DB, path: &Path) -> Result<&'a ColumnFamily> {
     db.cf_handle(FAMILY)
         .ok_or_else(|| damaged(path, format!("column family {FAMILY} is missing")))
-}
-
-/// The keys of a record: its unique key, and the words of its KEYS.
-fn keys_of<'a>(record: &RecordRef<'a>) -> impl Iterator<Item = &'a str> {
-    let unique = record.property(properties::UNIQ_KEY);
-    let words = record.property(properties::KEYS).unwrap_or_default();
-    let words = words.split(' ').filter(|word| !word.is_empty());
-    unique.into_iter().chain(words)
 }
 
 /// FNV-1a over `topic#key`, mixed so that any of its bits make a good shorter hash. Databases

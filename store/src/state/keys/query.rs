@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 
 use super::super::{Inner, State};
 use super::block::{BlockMeta, is_capped};
-use super::{Key, family, hash, keys_of};
+use super::{Key, family, hash};
 
 /// Most records that a query reads. It ends there although there may be more messages: many records
 /// may have the hash of the key and not the key itself, or be in no queue any more.
@@ -142,7 +142,7 @@ impl Search<'_> {
         };
         let is_right = record.topic() == self.topic
             && (self.begin_ms..=self.end_ms).contains(&record.store_timestamp())
-            && keys_of(&record).any(|key| key == self.key);
+            && record.keys().any(|key| key == self.key);
         if !is_right {
             return Ok(false);
         }

@@ -86,12 +86,7 @@ pub(super) fn is_internal(topic: &str) -> bool {
 }
 
 fn is_pending(record: RecordRef<'_>) -> bool {
-    [
-        name::TIMER_TOPIC,
-        name::SCHEDULE_TOPIC,
-        name::TRANS_HALF_TOPIC,
-    ]
-    .contains(&record.topic())
+    name::PENDING_TOPICS.contains(&record.topic())
 }
 
 fn is_half(record: RecordRef<'_>) -> bool {

@@ -238,16 +238,6 @@ impl<K: Eq + Hash + Clone> Counters<K> {
     }
 }
 
-/// Whether `topic` is a system topic, in which messages wait until they are stored in their own queue.
-fn only_waits(topic: &str) -> bool {
-    [
-        name::SCHEDULE_TOPIC,
-        name::TIMER_TOPIC,
-        name::TRANS_HALF_TOPIC,
-    ]
-    .contains(&topic)
-}
-
 impl Stats {
     /// Starts counting for the `rocketmq_*` metrics.
     pub(crate) fn enable_rocketmq(&self, config: &RocketMqMetrics) {
@@ -264,7 +254,7 @@ impl Stats {
 
     /// Counts messages that this member, as the leader, has stored. Those that wait under a system topic do not count yet.
     pub(crate) fn put(&self, topic: &str, count: u32) {
-        if !only_waits(topic) {
+        if !name::PENDING_TOPICS.contains(&topic) {
             self.put.fetch_add(count.into(), Relaxed);
         }
     }
@@ -283,7 +273,7 @@ impl Stats {
                 calls: arrival.queue_offset_end - arrival.first,
             };
             self.topics.add(&arrival.topic, count);
-            if !only_waits(&arrival.topic) {
+            if !name::PENDING_TOPICS.contains(&&*arrival.topic) {
                 self.stored.add(count);
             }
         }

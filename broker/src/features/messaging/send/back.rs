@@ -27,13 +27,6 @@ const OUTCOME_WITHIN: Duration = Duration::from_secs(3);
 /// The delay level of a message's first retry. Each later retry has the next level.
 const FIRST_RETRY_LEVEL: i32 = 3;
 
-/// System topics whose messages are not delivered to consumers.
-const NOT_CONSUMED: [&str; 3] = [
-    name::TRANS_HALF_TOPIC,
-    name::SCHEDULE_TOPIC,
-    name::TIMER_TOPIC,
-];
-
 impl SendProcessor {
     /// Handles request 36, on the leader.
     pub(crate) async fn give_back(&self, request: &RemotingCommand) -> Outcome {
@@ -191,7 +184,7 @@ const READ_WRITE: i32 = perm::READ | perm::WRITE;
 fn check_consumed(record: &RecordRef<'_>, group: &str) -> Result<(), Refusal> {
     let topic = record.topic();
     let of_group = topic.strip_prefix(name::RETRY_TOPIC_PREFIX);
-    if NOT_CONSUMED.contains(&topic) || of_group.is_some_and(|of| of != group) {
+    if name::PENDING_TOPICS.contains(&topic) || of_group.is_some_and(|of| of != group) {
         return Err(Refusal::error(format!(
             "group {group} cannot send back a message of topic {topic}: it was not delivered to \
              this group"
