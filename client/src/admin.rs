@@ -21,10 +21,10 @@ use raftmq_proto::header::{
     RaftChangeMembersRequestHeader, RaftTransferLeaderRequestHeader,
 };
 use raftmq_proto::message::name;
+use raftmq_remoting::hedge;
 use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};
-use crate::hedge;
 use crate::instance::{Instance, InstanceOptions};
 use crate::nameservers::{check, expect_success, read_body, read_header};
 use crate::security::Security;

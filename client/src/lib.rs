@@ -21,7 +21,6 @@ mod call;
 mod callbacks;
 mod error;
 mod find;
-mod hedge;
 pub mod identity;
 mod instance;
 pub mod local_time;

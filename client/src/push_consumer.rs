@@ -25,14 +25,13 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::GetConsumerListByGroupRequestHeader;
 use raftmq_proto::message::name;
-use raftmq_remoting::log_limited;
+use raftmq_remoting::{hedge, log_limited};
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::allocate::averagely;
 use crate::call::{Plan, Target};
 use crate::error::{Error, Result};
-use crate::hedge;
 use crate::instance::{Consumer, Instance, InstanceOptions};
 use crate::message::MessageExt;
 use crate::nameservers::read_body;

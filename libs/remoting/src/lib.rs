@@ -26,6 +26,7 @@ mod descriptors;
 mod error;
 mod frames;
 mod greeting;
+pub mod hedge;
 mod input;
 mod log_limit;
 mod pace;

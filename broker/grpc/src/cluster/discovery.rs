@@ -15,12 +15,12 @@ use raftmq_proto::dedup;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{EnsureTopicRequestHeader, GetTopicConfigRequestHeader};
 use raftmq_proto::message::name;
-use raftmq_remoting::log_limited;
+use raftmq_remoting::{hedge, log_limited};
 use raftmq_scaling::layout::Layout;
 use tokio::time::{Instant, sleep};
 
 use super::routes::STALE_AFTER;
-use super::{Cluster, Route, Share, first_success};
+use super::{Cluster, Route, Share};
 use crate::caller::Caller;
 use crate::status::{self, Result, malformed};
 use crate::v2::{Code, MessageType, Status};
@@ -241,7 +241,7 @@ impl Cluster {
         let listed = shares.iter().filter(|share| share.down_since.is_none());
         let attempts =
             Vec::from_iter(listed.map(|it| self.config(topic, &it.broker, RESPONSE_WITHIN)));
-        first_success(attempts).await.ok()
+        hedge::first_ok(attempts).await.ok()
     }
 
     async fn config(&self, topic: &str, broker: &str, within: Duration) -> Result<TopicConfig> {

@@ -6,10 +6,11 @@ use raftmq_proto::body::SubscriptionGroupConfig;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::GetSubscriptionGroupConfigRequestHeader;
+use raftmq_remoting::hedge;
 use tokio::time::Instant;
 
 use super::discovery::RESPONSE_WITHIN;
-use super::{Cluster, Route, first_success};
+use super::{Cluster, Route};
 use crate::status::{self, Result, malformed};
 use crate::v2::{Code, Status};
 
@@ -47,7 +48,7 @@ impl Cluster {
                 None => attempts.push(self.remote_group(group, &share.broker)),
             }
         }
-        match first_success(attempts).await {
+        match hedge::first_ok(attempts).await {
             Ok(config) => {
                 let (config, mut cached) = (Arc::new(config), route.remote_groups.lock());
                 if cached.len() < CACHED_MAX || cached.contains_key(group) {

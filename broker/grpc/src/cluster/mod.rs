@@ -2,7 +2,6 @@
 
 mod discovery;
 mod groups;
-mod hedge;
 mod remote;
 mod route;
 mod routes;
@@ -28,7 +27,6 @@ use crate::limits::MIB;
 use crate::member::Member;
 use crate::status::{self, Result};
 use crate::v2::{Code, Status};
-pub(crate) use hedge::first_success;
 use remote::Directory;
 pub(crate) use route::{Route, Share};
 pub(crate) use routes::Lookup;

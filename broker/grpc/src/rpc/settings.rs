@@ -8,11 +8,12 @@ use raftmq_proto::code::request;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::PollingInfoRequestHeader;
 use raftmq_proto::lite;
+use raftmq_remoting::hedge;
 
 use super::{Filter, binding, names};
 use crate::call::Call;
 use crate::clients::Roles;
-use crate::cluster::{Cluster, Lookup, Route, first_success};
+use crate::cluster::{Cluster, Lookup, Route};
 use crate::status::{Result, is_transient, malformed};
 use crate::time::duration;
 use crate::v2::retry_policy::Strategy;
@@ -167,7 +168,7 @@ pub(super) async fn group_config(
             outcome
         });
     }
-    match first_success(attempts).await {
+    match hedge::first_ok(attempts).await {
         Ok(it) => SubscriptionGroupConfig::from_json(&it.body.into_bytes()).map_err(malformed),
         Err(failures) => {
             let may_pass = |it: &Status| is_transient(it) || it.code() == Code::TooManyRequests;

@@ -8,9 +8,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Client;
 use crate::error::ClientError;
+use crate::hedge::HEDGE_AFTER;
 
-/// How long a server has before the next one is asked too.
-const HEDGE_AFTER: Duration = Duration::from_millis(200);
 /// How long the last servers have to improve on a response that is not final.
 const GRACE: Duration = Duration::from_millis(500);
 /// Replaces [`GRACE`] for servers whose previous request failed.

@@ -6,13 +6,14 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 
-const HEDGE_AFTER: Duration = Duration::from_millis(200);
+/// How long a server has before the next one is asked too.
+pub(crate) const HEDGE_AFTER: Duration = Duration::from_millis(200);
 
 /// The first result of `attempts` that is `Ok`, or all errors in the order of arrival.
 ///
 /// An attempt starts when its predecessor has failed or is slow, so that all clients normally get
 /// their response from the same server.
-pub(crate) async fn first_ok<T, E>(
+pub async fn first_ok<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
 ) -> Result<T, Vec<E>> {
     let (mut untried, mut pending) = (attempts.into_iter(), FuturesUnordered::new());
