@@ -469,6 +469,15 @@ impl Admin {
         group: &str,
         client_id: &str,
     ) -> Result<ConsumerRunningInfo> {
+        self.running_info(group, client_id, false).await
+    }
+
+    async fn running_info(
+        &self,
+        group: &str,
+        client_id: &str,
+        with_stacks: bool,
+    ) -> Result<ConsumerRunningInfo> {
         let route = self.topic_route(&name::retry_topic(group)).await?;
         let Some(address) = serving_addresses(&route).into_iter().next() else {
             return Err(Error::NoRoute {
@@ -478,7 +487,7 @@ impl Admin {
         let header = GetConsumerRunningInfoRequestHeader {
             consumer_group: group.to_owned(),
             client_id: client_id.to_owned(),
-            jstack_enable: Some(false),
+            jstack_enable: Some(with_stacks),
         };
         let request =
             RemotingCommand::request(request::GET_CONSUMER_RUNNING_INFO).with_header(&header);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use raftmq_proto::body::MessageQueue;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::FORWARDED_FIELD;
@@ -26,6 +27,14 @@ pub(crate) struct Target<'a> {
     pub(crate) broker_name: &'a str,
     /// The member that should serve; 0 is the leader.
     pub(crate) broker_id: i64,
+}
+
+pub(crate) fn target_of(queue: &MessageQueue, broker_id: i64) -> Target<'_> {
+    Target {
+        topic: &queue.topic,
+        broker_name: &queue.broker_name,
+        broker_id,
+    }
 }
 
 /// How long and how often a call is tried.

@@ -9,7 +9,7 @@ use raftmq_proto::frame::SerializeType;
 use raftmq_proto::message::name;
 use tokio::time::Instant;
 
-use crate::call::{Answer, Failure, Plan, Target};
+use crate::call::{Answer, Failure, Plan, target_of};
 use crate::error::{Error, Result};
 use crate::instance::{Instance, InstanceOptions};
 use crate::local_time::now_ms;
@@ -201,7 +201,7 @@ impl Producer {
         request.mark_oneway();
         self.instance
             .inner
-            .oneway(target_of(queue), &request, timeout)
+            .oneway(target_of(queue, 0), &request, timeout)
             .await
     }
 
@@ -309,7 +309,7 @@ impl Producer {
         let request = || prepared.request(&self.options);
         self.instance
             .inner
-            .call_with(target_of(queue), plan, request)
+            .call_with(target_of(queue, 0), plan, request)
             .await
     }
 
@@ -319,13 +319,5 @@ impl Producer {
             unique_keys: &self.instance.inner.unique_keys,
             default_topic_queues: self.instance.inner.routes.default_queues(),
         }
-    }
-}
-
-fn target_of(queue: &MessageQueue) -> Target<'_> {
-    Target {
-        topic: &queue.topic,
-        broker_name: &queue.broker_name,
-        broker_id: 0,
     }
 }

@@ -13,7 +13,7 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::pull_sys_flag;
 
-use crate::call::{Plan, Target};
+use crate::call::{Plan, target_of};
 use crate::error::Result;
 use crate::instance::Inner;
 use crate::message::{MessageExt, decode_records};
@@ -72,14 +72,6 @@ pub(crate) struct Pull<'a> {
     pub(crate) broker_id: i64,
     /// Whole time, failovers included.
     pub(crate) allowed: Duration,
-}
-
-fn target_of(queue: &MessageQueue, broker_id: i64) -> Target<'_> {
-    Target {
-        topic: &queue.topic,
-        broker_name: &queue.broker_name,
-        broker_id,
-    }
 }
 
 /// The messages among `records` that pass the subscription's filter.

@@ -11,12 +11,11 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     CloneGroupOffsetRequestHeader, DeleteSubscriptionGroupRequestHeader,
-    GetConsumeStatsInBrokerHeader, GetConsumerRunningInfoRequestHeader,
-    GetSubscriptionGroupConfigRequestHeader, GetTopicConfigRequestHeader, ResetOffsetRequestHeader,
+    GetConsumeStatsInBrokerHeader, GetSubscriptionGroupConfigRequestHeader,
+    GetTopicConfigRequestHeader, ResetOffsetRequestHeader,
 };
-use raftmq_proto::message::name;
 
-use super::{Admin, TIMEOUT, serving_addresses};
+use super::{Admin, serving_addresses};
 use crate::error::{Error, Result};
 
 impl Admin {
@@ -191,18 +190,6 @@ impl Admin {
         group: &str,
         client_id: &str,
     ) -> Result<ConsumerRunningInfo> {
-        let route = self.topic_route(&name::retry_topic(group)).await?;
-        let addresses = serving_addresses(&route);
-        let address = addresses.first().ok_or_else(|| Error::NoRoute {
-            topic: name::retry_topic(group),
-        })?;
-        let header = GetConsumerRunningInfoRequestHeader {
-            consumer_group: group.to_owned(),
-            client_id: client_id.to_owned(),
-            jstack_enable: Some(true),
-        };
-        let request =
-            RemotingCommand::request(request::GET_CONSUMER_RUNNING_INFO).with_header(&header);
-        self.ask_within(address, request, TIMEOUT * 3).await
+        self.running_info(group, client_id, true).await
     }
 }
