@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
+use raftmq_proto::properties_file::in_bytes;
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::{ScanError, TScalarStyle};
 
@@ -40,7 +41,8 @@ pub(crate) struct Field {
 
 /// Parses a file. One without content is [`Value::Null`].
 pub(crate) fn parse(bytes: &[u8]) -> Result<Node, Problem> {
-    let text = decode(bytes).replace("\r\n", "\n");
+    // Invalid UTF-8 is tolerated in comments, which are often in GBK.
+    let text = String::from_utf8_lossy(&in_bytes(bytes)).replace("\r\n", "\n");
     let text = text.trim_start_matches('\u{feff}');
     // The parser takes a NUL for the end of the file, and would drop the rest.
     if let Some((before, _)) = text.split_once('\0') {
@@ -72,17 +74,6 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Node, Problem> {
             },
         }
     }
-}
-
-/// Invalid UTF-8 is tolerated in comments, which are often in GBK.
-fn decode(bytes: &[u8]) -> String {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(bytes).into_owned(),
-    };
-    let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-    String::from_utf16_lossy(&units)
 }
 
 struct Reader<'a> {

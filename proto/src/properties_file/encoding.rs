@@ -52,7 +52,7 @@ impl Encoding {
 }
 
 /// The bytes of a file without a byte order mark, and converted to UTF-8 if they are UTF-16.
-pub(super) fn in_bytes(bytes: &[u8]) -> Cow<'_, [u8]> {
+pub fn in_bytes(bytes: &[u8]) -> Cow<'_, [u8]> {
     let (mark, unit): (_, fn([u8; 2]) -> u16) = match Encoding::of(bytes) {
         Encoding::Bytes => return Cow::Borrowed(bytes),
         Encoding::MarkedUtf8 => return Cow::Borrowed(bytes.get(3..).unwrap_or_default()),

@@ -21,7 +21,7 @@ mod value;
 
 use std::borrow::Cow;
 
-use encoding::in_bytes;
+pub use encoding::in_bytes;
 pub use update::{Unwritable, update};
 pub use value::{boolean, clean_value, integer, trim_blanks};
 

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
 use raftmq_proto::json;
+use raftmq_proto::properties_file::in_bytes;
 use raftmq_remoting::mentions_secret;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
@@ -80,7 +81,7 @@ impl ProxyFile {
             warnings: Vec::new(),
         };
         let bytes = bytes.map_err(|error| file.error(&format!("cannot be read: {error}")))?;
-        let text = without_comments(&decode(&bytes));
+        let text = without_comments(&String::from_utf8_lossy(&in_bytes(&bytes)));
         let Members(members) = json::from_slice(text.as_bytes()).map_err(|error| {
             // The parser's message may quote a password.
             let before = text.bytes().take(error.position().unwrap_or_default());
@@ -187,17 +188,6 @@ impl<'de> Visitor<'de> for Members {
         }
         Ok(self)
     }
-}
-
-/// UTF-8, or UTF-16, which has a zero byte in each ASCII character.
-fn decode(bytes: &[u8]) -> String {
-    let unit = match bytes {
-        [0xfe, 0xff, ..] | [0, ..] => u16::from_be_bytes,
-        [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
-        _ => return String::from_utf8_lossy(bytes).into_owned(),
-    };
-    let (pairs, _) = bytes.as_chunks::<2>();
-    String::from_utf16_lossy(&pairs.iter().copied().map(unit).collect::<Vec<_>>())
 }
 
 /// Outside of strings, removes the comments that fastjson allows, byte order marks, and the

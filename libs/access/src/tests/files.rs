@@ -28,6 +28,7 @@ fn files_as_people_save_them_equal_the_clean_one() {
         + &CLEAN.replace("defaultTopicPerm: PUB", "<<: *base\n    admin: no");
     for bytes in [
         with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        CLEAN.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         with_bom.into_bytes(),
         CLEAN.replace('\n', "\r\n").into_bytes(),
         CLEAN.replace('\n', " \t\n\n").into_bytes(),

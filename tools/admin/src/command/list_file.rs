@@ -2,11 +2,11 @@
 
 use std::fs;
 
+use raftmq_proto::properties_file::in_bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Reads a list, or the table of this name in a file of `exportMetadata`. A byte-order mark, which
-/// some editors write, is ignored.
+/// Reads a list, or the table of this name in a file of `exportMetadata`.
 pub(super) fn read<T: DeserializeOwned>(path: &str, table: &str) -> anyhow::Result<Vec<T>> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
@@ -15,7 +15,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &str, table: &str) -> anyhow::Resu
         }
         Err(error) => anyhow::bail!("cannot read {path}: {error}"),
     };
-    let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
+    let text = &*in_bytes(&bytes);
     let list: serde_json::Result<Vec<T>> = match serde_json::from_slice(text) {
         Ok(Value::Object(mut export)) => match export.remove(table) {
             Some(Value::Object(table)) => table.into_values().map(serde_json::from_value).collect(),
@@ -27,5 +27,19 @@ pub(super) fn read<T: DeserializeOwned>(path: &str, table: &str) -> anyhow::Resu
         Ok(list) if list.is_empty() => anyhow::bail!("{path} is an empty list"),
         Ok(list) => Ok(list),
         Err(error) => anyhow::bail!("{path} is not a JSON list of settings: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_may_be_saved_as_utf16() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("list.json");
+        let units = "\u{feff}[1, 2]\r\n".encode_utf16();
+        fs::write(&path, Vec::from_iter(units.flat_map(u16::to_le_bytes))).unwrap();
+        assert_eq!(read::<u8>(path.to_str().unwrap(), "").unwrap(), [1, 2]);
     }
 }
