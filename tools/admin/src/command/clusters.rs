@@ -193,6 +193,14 @@ pub(crate) const MEMBER: Opt = Opt::value(
     "address of any member of the broker group",
 );
 
+/// Names all broker groups of a cluster.
+pub(crate) const CLUSTER: Opt = Opt::value(
+    "c",
+    "clusterName",
+    Need::OneOf,
+    "all broker groups of this cluster",
+);
+
 /// Names a broker group.
 pub(crate) const GROUP: Opt = Opt::value(
     "g",

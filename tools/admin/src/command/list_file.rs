@@ -1,10 +1,14 @@
-//! Files with a JSON list of settings.
+//! Reads a file with a JSON list of settings, and sends the list to broker groups.
 
 use std::fs;
 
+use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::properties_file::in_bytes;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use super::rollout::{Rollout, invoke, servers};
+use super::{Call, clusters};
 
 /// Reads a list, or the table of this name in a file of `exportMetadata`.
 pub(super) fn read<T: DeserializeOwned>(path: &str, table: &str) -> anyhow::Result<Vec<T>> {
@@ -28,6 +32,29 @@ pub(super) fn read<T: DeserializeOwned>(path: &str, table: &str) -> anyhow::Resu
         Ok(list) => Ok(list),
         Err(error) => anyhow::bail!("{path} is not a JSON list of settings: {error}"),
     }
+}
+
+/// Sends the request with a list to the chosen broker groups. `kind` is `topic` or `group`.
+pub(super) async fn submit(
+    mut call: Call<'_>,
+    kind: &str,
+    names: Vec<String>,
+    change: RemotingCommand,
+) -> anyhow::Result<()> {
+    let admin = call.admin;
+    let leaders = clusters::chosen(admin, call.given).await?;
+    let changes = std::slice::from_ref(&change);
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, changes, &[]).await?;
+    let update = |address| invoke(admin, address, change.clone());
+    let what = format!("update of the {kind}s");
+    let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);
+    if !call.json(|| json!({"brokers": addresses, format!("{kind}s"): names}))? {
+        for address in &addresses {
+            let done = format!("submit batch of {kind} config to {address} success");
+            writeln!(call.out, "{done}, please check the result later.")?;
+        }
+    }
+    rollout.finish_at(&leaders)
 }
 
 #[cfg(test)]

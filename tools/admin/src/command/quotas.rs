@@ -19,18 +19,6 @@ use crate::options::{Need, Opt};
 
 const RESPOND_WITHIN: Duration = Duration::from_secs(5);
 
-const BROKER: Opt = Opt::value(
-    "b",
-    "brokerAddr",
-    Need::OneOf,
-    "the broker group of this member",
-);
-const CLUSTER: Opt = Opt::value(
-    "c",
-    "clusterName",
-    Need::OneOf,
-    "all broker groups of this cluster",
-);
 const SUBJECT: Opt = Opt::value(
     "s",
     "subject",
@@ -48,8 +36,8 @@ pub(super) const COMMANDS: [Command; 3] = [
         class: "UpdateQuotaCommand",
         description: "Limit the rates of a user, topic or consumer group in each broker group.",
         own_options: &[
-            BROKER,
-            CLUSTER,
+            clusters::MEMBER,
+            clusters::CLUSTER,
             SUBJECT,
             rate(0, "messages per second, or none"),
             rate(1, "bytes per second, such as 10MiB, or none"),
@@ -62,7 +50,7 @@ pub(super) const COMMANDS: [Command; 3] = [
         name: "deleteQuota",
         class: "DeleteQuotaCommand",
         description: "Remove all rates of a quota.",
-        own_options: &[BROKER, CLUSTER, SUBJECT],
+        own_options: &[clusters::MEMBER, clusters::CLUSTER, SUBJECT],
         run: |call| -> Running<'_> { Box::pin(change(call, true)) },
     },
     Command {

@@ -9,9 +9,7 @@ use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
-use super::{
-    BROKER, CLUSTER, Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, list, request_of,
-};
+use super::{Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, list, request_of};
 use crate::command::rollout::{Rollout, servers};
 use crate::options::Need::{Optional, Required};
 use crate::options::{Given, Opt};
@@ -26,7 +24,7 @@ macro_rules! changes {
             name: $name,
             class: $class,
             description: $description,
-            own_options: &[BROKER, CLUSTER, $($option),*],
+            own_options: &[clusters::MEMBER, clusters::CLUSTER, $($option),*],
             run: |call| -> Running<'_> { Box::pin(run(call, $done, request::$code, $build)) },
         };)*
     };

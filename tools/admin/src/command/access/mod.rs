@@ -20,18 +20,6 @@ pub(super) use changes::password;
 /// A change is confirmed once all reachable members enforce it.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-const BROKER: Opt = Opt::value(
-    "b",
-    "brokerAddr",
-    Need::OneOf,
-    "address of any member of one broker group",
-);
-const CLUSTER: Opt = Opt::value(
-    "c",
-    "clusterName",
-    Need::OneOf,
-    "all broker groups of this cluster",
-);
 const USERNAME: Opt = Opt::value("u", "username", Need::Required, "the user's name");
 const SUBJECT: Opt = Opt::value("s", "subject", Need::Required, "the user, eg: User:alice");
 

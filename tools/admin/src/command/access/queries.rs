@@ -10,10 +10,7 @@ use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
-use super::{
-    BROKER, CLUSTER, Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, objects,
-    request_of,
-};
+use super::{Call, Command, Running, SUBJECT, TIMEOUT, USERNAME, clusters, objects, request_of};
 use crate::command::clusters::{Done, Leaders};
 use crate::command::message_text::visible;
 use crate::options::Need::Optional;
@@ -27,7 +24,7 @@ macro_rules! queries {
             name: $name,
             class: $class,
             description: $description,
-            own_options: &[BROKER, CLUSTER, $($option),*],
+            own_options: &[clusters::MEMBER, clusters::CLUSTER, $($option),*],
             run: |call| -> Running<'_> {
                 let request = request_of(request::$code, call.given, &[$($field),*]);
                 Box::pin($show(call, request))

@@ -200,31 +200,15 @@ async fn fit_retry_topic(
     Ok(())
 }
 
-async fn several(mut call: Call<'_>) -> anyhow::Result<()> {
+async fn several(call: Call<'_>) -> anyhow::Result<()> {
     let configs: Vec<SubscriptionGroupConfig> =
         list_file::read(call.given.required("f"), "subscriptionGroupTable")?;
-    let leaders = clusters::chosen(call.admin, call.given).await?;
-    let (admin, group_config_list) = (call.admin, configs.clone());
+    let names = configs.iter().map(|it| it.group_name.clone()).collect();
+    let body = to_json(&SubscriptionGroupList {
+        group_config_list: configs,
+    });
     let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST);
-    let changes = [change.with_body(to_json(&SubscriptionGroupList { group_config_list }))];
-    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
-    let update = |address| admin.update_groups(address, &configs);
-    let addresses = servers(
-        rollout
-            .each("update of the groups", &leaders.addresses, update)
-            .await,
-    );
-    for address in &addresses {
-        if !call.given.has("json") {
-            writeln!(
-                call.out,
-                "submit batch of group config to {address} success, please check the result later."
-            )?;
-        }
-    }
-    let names: Vec<&String> = configs.iter().map(|config| &config.group_name).collect();
-    call.json(|| json!({"brokers": addresses, "groups": names}))?;
-    rollout.finish_at(&leaders)
+    list_file::submit(call, "group", names, change.with_body(body)).await
 }
 
 #[cfg(test)]

@@ -19,18 +19,8 @@ pub(super) const COMMAND: Command = Command {
     class: "PurgeTopicCommand",
     description: "Remove the messages of a topic, and keep its settings and offsets.",
     own_options: &[
-        Opt::value(
-            "b",
-            "brokerAddr",
-            Need::OneOf,
-            "the broker group of this member",
-        ),
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::OneOf,
-            "all broker groups of this cluster",
-        ),
+        clusters::MEMBER,
+        clusters::CLUSTER,
         Opt::value("t", "topic", Need::Required, "topic name"),
         Opt::value(
             "e",

@@ -3,11 +3,9 @@
 use raftmq_proto::body::{CreateTopicListRequestBody, TopicConfig, to_json};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
-use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
 use crate::command::list_file;
-use crate::command::rollout::{Rollout, servers};
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -27,28 +25,12 @@ pub(super) const COMMAND: Command = Command {
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
 
-async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
+async fn run(call: Call<'_>) -> anyhow::Result<()> {
     let configs: Vec<TopicConfig> = list_file::read(call.given.required("f"), "topicConfigTable")?;
-    let leaders = clusters::chosen(call.admin, call.given).await?;
-    let (admin, topic_config_list) = (call.admin, configs.clone());
+    let names = configs.iter().map(|it| it.topic_name.clone()).collect();
+    let body = to_json(&CreateTopicListRequestBody {
+        topic_config_list: configs,
+    });
     let change = RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC_LIST);
-    let changes = [change.with_body(to_json(&CreateTopicListRequestBody { topic_config_list }))];
-    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
-    let update = |address| admin.update_topics(address, &configs);
-    let addresses = servers(
-        rollout
-            .each("update of the topics", &leaders.addresses, update)
-            .await,
-    );
-    for address in &addresses {
-        if !call.given.has("json") {
-            writeln!(
-                call.out,
-                "submit batch of topic config to {address} success, please check the result later."
-            )?;
-        }
-    }
-    let names: Vec<&String> = configs.iter().map(|config| &config.topic_name).collect();
-    call.json(|| json!({"brokers": addresses, "topics": names}))?;
-    rollout.finish_at(&leaders)
+    list_file::submit(call, "topic", names, change.with_body(body)).await
 }
