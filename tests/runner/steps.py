@@ -62,7 +62,9 @@ def preparation(steps: set[str], quick: bool, full: bool, rest: bool) -> list[Jo
         jobs.append(Job("build", "release build", [SCRIPTS / "build.sh"]))
     if steps & NEED_BUILD:
         options = ["--bins", "--tests", "--message-format=json-render-diagnostics"]
-        jobs.append(Job("build", "build", _cargo("build", *options, quick=quick)))
+        # A wrapper of the caller, such as sccache, takes precedence.
+        env = {"RUSTC_WRAPPER": os.environ.get("RUSTC_WRAPPER", f"{PROJECT}/tests/runner/rustc.sh")}
+        jobs.append(Job("build", "build", _cargo("build", *options, quick=quick), env=env))
     return [replace(job, limit_seconds=LONG) for job in jobs]
 
 
