@@ -107,6 +107,11 @@ def retire(world: World, group: str, prepared: str, abandon: str, interrupt: str
     stored = ledger.select(home=group)
     # Only consumed messages may be lost with the stores.
     ledger.release(AUDIT, [it for it in stored if it.consumed or abandoned])
+    # A new group that starts at the end has declined the older messages. It is still owed the rest.
+    for consumer in world.consumers.values():
+        if consumer.kind in ("pop", "orderly", "latest"):
+            passed = [it for it in stored if ledger.is_subscribed(consumer.id, it.topic)]
+            ledger.release(AUDIT, passed)
     for consumer in abandoned:
         ledger.release(consumer.id, stored)
     for topic in world.topics.values():
