@@ -174,11 +174,14 @@ class Consumer(ABC):
 
 
 class PullConsumer(Consumer):
-    """A push consumer. `pull` commits offsets; `broadcast` and `external` keep their own."""
+    """A push consumer. `pull` commits offsets; `broadcast` and `external` keep their own.
+
+    `latest` is as `pull`, but starts at the end if its group has no offset.
+    """
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         super().__init__(cluster, name)
-        self._commits = self.kind == "pull"
+        self._commits = self.kind in ("pull", "latest")
         self._connections = Connections()
         self._offsets: dict[tuple[str, str, int], int] = {}
 
@@ -236,6 +239,8 @@ class PullConsumer(Consumer):
         self._apply_resets(queue.address)
         if key not in self._offsets and self._commits:
             stored = call(queue.address, remoting.QUERY_OFFSET, b"", **names)
+            if self.kind == "latest" and stored and stored.code == remoting.QUERY_NOT_FOUND:
+                stored = call(queue.address, remoting.MAX_OFFSET, topic=topic, queueId=queue.id)
             if not stored or stored.code not in (remoting.SUCCESS, remoting.QUERY_NOT_FOUND):
                 self.reached = False
                 return
@@ -310,7 +315,7 @@ class PopConsumer(Consumer):
 
 
 def consumer(cluster: Cluster, name: str) -> Consumer:
-    pulls = name.startswith(("pull", "broadcast", "external"))
+    pulls = name.startswith(("pull", "latest", "broadcast", "external"))
     return PullConsumer(cluster, name) if pulls else PopConsumer(cluster, name)
 
 

@@ -31,8 +31,8 @@ NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
 LONG = 7200
 # Each of these seeds of the operator test finds a fault of release 0.9.0.
 OPERATOR_SEEDS = ["0", "3", "6", "42", "100", "105", "136", "150", "169"]
-# A topic spreads to another broker group and is trimmed there, while its consumer group is offline.
 OPERATOR_REPLAYS = {
+    # A topic spreads to another broker group and is trimmed there, while its consumers are offline.
     "pull": "add-group group=one/b; create topic=one/Orders on=first; "
     "create topic=one/Events on=last; consume topic=one/Orders group=pull; "
     "consume topic=one/Events group=pull; offline group=one/pull; "
@@ -40,6 +40,10 @@ OPERATOR_REPLAYS = {
     "POP": "add-group group=one/b; create topic=one/Orders on=last producer=keyless; "
     "consume topic=one/Orders group=orderly; offline group=one/orderly; "
     "queues topic=one/Orders count=2; trim group=one/a",
+    # The backup is older than the consumer groups, so the restored group has no offsets for them.
+    "restore": "create topic=one/Orders queues=1; trim group=one/a; backup group=one/a; "
+    "consume topic=one/Orders group=pop; consume topic=one/Orders group=latest; "
+    "offline group=one/latest; restore group=one/a source=directory",
 }
 
 

@@ -61,7 +61,7 @@ GUARANTEES = {
         r"tests/cluster links::(a_mesh_of_three|a_trimmed_source)",
         r"tests/cluster regions::histories::(consumers_from_before_a_takeover|salvage)",
     ],
-    "procedures": [r"first command", r"operator (pull|POP)"],
+    "procedures": [r"first command", r"operator (pull|POP|restore)"],
     "stores of earlier releases": [r"tests/upgrade format_13::a_store_of_format_13"],
     "published clients": [r"compat, first tier"],
 }

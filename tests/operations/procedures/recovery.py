@@ -35,7 +35,8 @@ def repeat_changes(world: World, group: BrokerGroup, since: int) -> None:
     for consumer in world.consumers.values():
         if consumer.cluster is cluster and consumer.subscribed > since:
             # The broker group has forgotten this consumer group, until that polls again.
-            if not consumer.online:
+            # Replays with `latest` check that it then gets what was sent meanwhile.
+            if not consumer.online and consumer.kind != "latest":
                 world.ledger.unsubscribe(consumer.id)
             for topic in consumer.topics:
                 world.ledger.subscriptions[consumer.id, topic.id].ordered = False
