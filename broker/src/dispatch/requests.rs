@@ -537,7 +537,7 @@ const QUERY_OFFSET: Row = Row {
         Query,
         both,
         ConfirmedLeader(Reads),
-        For(|d, r, by| Box::pin(d.offsets.query_by(by.address, r))),
+        Later(|d, r| Box::pin(d.offsets.query(r))),
     )
 };
 

@@ -147,6 +147,12 @@ fn require_redirects(cluster: &mut Cluster, member: usize) -> Result<()> {
     let mut late = Consumer::join(cluster, member, "Broadcast", "from the end")?;
     ensure!(calls::max_offset(&mut late.0, TOPIC, 0)? == 20 && late.pull(20)? == (19, 20));
 
+    // A group without an offset may have had one in the other history.
+    for (group, response) in [("Forgotten", (20, 10)), ("Shared", (19, 20))] {
+        let mut late = Consumer::join(cluster, member, group, "from the end")?;
+        ensure!(calls::max_offset(&mut late.0, TOPIC, 0)? == 20 && late.pull(20)? == response);
+    }
+
     // Visits are saved every 100 ms. The next leader then redirects only those who have not come.
     raftmq_tests::wait::pause(5 * STEP);
     cluster.terminate(member, WITHIN)?;

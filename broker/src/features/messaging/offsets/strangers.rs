@@ -17,8 +17,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use raftmq_proto::code::request::GET_MAX_OFFSET;
-use raftmq_proto::code::response::QUERY_NOT_FOUND;
 use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
@@ -36,8 +34,6 @@ const NAMESPACE: &str = "raftmq.visits";
 const VISITS_MAX: usize = 262_144;
 /// Bounds the visits that wait for their entry, and the offsets that were looked up.
 const UNSAVED_MAX: usize = 65_536;
-/// In `looked_up`: the connection has learned that its group has no offset, and has not pulled yet.
-const NO_OFFSET: i64 = i64::MIN;
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
 const SWEEP_PERIOD: Duration = Duration::from_secs(600);
 
@@ -77,7 +73,7 @@ pub(crate) enum Admission {
     Served,
     /// The consumer has to return to its group's offset.
     ToCommitted(i64),
-    /// The consumer keeps its own offsets, and has to return to the fork.
+    /// The broker has no offset for the consumer, which has to return to the fork.
     ToFork(i64),
 }
 
@@ -233,22 +229,28 @@ impl Offsets {
         fork: u64,
     ) -> Result<Admission, Refusal> {
         let (group, topic, queue_id) = (consumer.group, consumer.topic, consumer.queue_id);
-        let key = consumer.lookup_key();
-        let looked_up = self.strangers.looked_up.lock().get(&key).copied();
-        if looked_up == Some(NO_OFFSET) {
-            self.strangers.looked_up.lock().remove(&key);
-        } else if looked_up == Some(offset) {
-            return Ok(Admission::Served);
+        let committed = self.known(group, topic, queue_id);
+        let at_fork =
+            || queues::offset_at(&self.group.store().state, topic, queue_id, fork).map(wire);
+        // A group whose offsets are only in the other history looks up its start as a new one does.
+        // So a lookup takes a group beyond the fork only once it has consumed in this history.
+        let looked_up = self
+            .strangers
+            .looked_up
+            .lock()
+            .get(&consumer.lookup_key())
+            .copied();
+        if looked_up == Some(offset) {
+            let at_fork = at_fork()?;
+            if is_broadcasting || offset <= at_fork || committed > Some(at_fork) {
+                return Ok(Admission::Served);
+            }
         }
         // Not the fork, even if that is later: the retries of what the consumer has sent back since
         // the group's offset may be in the other history only.
-        let committed = self.known(group, topic, queue_id);
         let (safe, redirect): (_, fn(i64) -> Admission) = match committed {
             Some(committed) if !is_broadcasting => (committed, Admission::ToCommitted),
-            _ => {
-                let at_fork = queues::offset_at(&self.group.store().state, topic, queue_id, fork)?;
-                (wire(at_fork), Admission::ToFork)
-            }
+            _ => (at_fork()?, Admission::ToFork),
         };
         if offset <= safe {
             return Ok(Admission::Served);
@@ -283,66 +285,35 @@ impl Offsets {
         offset > (safe.max(self.known(group, topic, queue_id))).unwrap_or(0)
     }
 
-    /// The queue of a lookup, while a fork counts.
-    fn looking<'a>(
-        &self,
-        address: SocketAddr,
-        request: &'a RemotingCommand,
-    ) -> Option<Consumer<'a>> {
-        self.fork_after(0)?;
-        Some(Consumer {
-            group: request.ext_fields.get("consumerGroup").unwrap_or_default(),
-            topic: request.ext_fields.get("topic")?,
-            queue_id: request.ext_fields.get("queueId")?.parse().ok()?,
-            address,
-            id: None,
-        })
-    }
-
-    fn remember(&self, consumer: Consumer<'_>, offset: i64) {
-        let mut looked_up = self.strangers.looked_up.lock();
-        if looked_up.len() >= UNSAVED_MAX {
-            looked_up.clear();
-        }
-        looked_up.insert(consumer.lookup_key(), offset);
-    }
-
-    /// As [`query`](Self::query), and notes a consumer that is about to choose its start.
-    pub(crate) async fn query_by(&self, address: SocketAddr, request: &RemotingCommand) -> Outcome {
-        let outcome = self.query(request).await;
-        if outcome.as_ref().is_err_and(|it| it.code == QUERY_NOT_FOUND)
-            && request.ext_fields.get("setZeroIfNotFound") != Some("false")
-            && let Some(consumer) = self.looking(address, request)
-            && !name::is_system_group(consumer.group)
-        {
-            self.remember(consumer, NO_OFFSET);
-        }
-        outcome
-    }
-
-    /// Passes on the response to a lookup of an offset, at which its connection may then pull.
-    ///
-    /// A consumer that asks for the queue's end because its group has no offset gets the
-    /// [safe start](Self::safe_start). No earlier request shows that it would start at the end.
+    /// Passes on the response to a lookup of an offset, at which its connection may then pull. So a
+    /// new consumer starts where it has chosen to.
     pub(crate) fn note_lookup(
         &self,
         address: SocketAddr,
         request: &RemotingCommand,
         outcome: Outcome,
     ) -> Outcome {
-        let mut response = outcome?;
-        if let Some(consumer) = self.looking(address, request)
-            && let Some(Ok(mut offset)) = response.ext_fields.get("offset").map(str::parse::<u64>)
+        let found = || {
+            let consumer = Consumer {
+                group: "",
+                topic: request.ext_fields.get("topic")?,
+                queue_id: request.ext_fields.get("queueId")?.parse().ok()?,
+                address,
+                id: None,
+            };
+            let offset = outcome.as_ref().ok()?.ext_fields.get("offset")?;
+            Some((consumer.lookup_key(), offset.parse().ok()?))
+        };
+        if self.has_forks()
+            && let Some((key, offset)) = found()
         {
-            let key = consumer.lookup_key();
-            let is_new = self.strangers.looked_up.lock().get(&key) == Some(&NO_OFFSET);
-            if is_new && request.code == GET_MAX_OFFSET {
-                offset = self.safe_start(consumer.topic, consumer.queue_id, offset)?;
-                response.ext_fields.insert_display("offset", offset);
+            let mut looked_up = self.strangers.looked_up.lock();
+            if looked_up.len() >= UNSAVED_MAX {
+                looked_up.clear();
             }
-            self.remember(consumer, wire(offset));
+            looked_up.insert(key, offset);
         }
-        Ok(response)
+        outcome
     }
 
     /// Replicates forks and visits during one leadership, until no fork counts.
