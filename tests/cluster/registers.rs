@@ -44,6 +44,7 @@ fn registers_are_linearizable_while_the_leader_is_killed() -> Result<()> {
     pause(Duration::from_millis(1_500));
     say(&registers);
     let history = registers.stop()?;
+    routes.read_elections(&cluster);
     let report = routes.stop(leadership.reigns(), LATE);
     say(&report);
     ensure!(report.complaints.is_empty(), "{report}");

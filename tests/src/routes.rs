@@ -12,7 +12,7 @@ use anyhow::Result;
 
 use crate::calls;
 use crate::clock::Nanos;
-use crate::cluster::{GROUP, leader_of};
+use crate::cluster::{Cluster, GROUP, leader_of};
 use crate::figures::ms;
 use crate::leadership::{Addresses, TermLeader};
 use crate::wait::pause;
@@ -61,6 +61,8 @@ pub struct Timeline {
     pub facts: Vec<Fact>,
     /// Which member led when.
     pub reigns: Vec<TermLeader>,
+    /// The terms in which members have logged that they were elected, with their addresses.
+    pub elections: Vec<(u64, String)>,
     /// The address that follows leadership, where there is one.
     pub endpoint: Option<String>,
     /// Nameservers that were unreachable, from when to when.
@@ -166,27 +168,28 @@ impl Timeline {
         report
     }
 
-    /// A leadership can be too short to be sampled. If a route changes to a member at most `late`
-    /// around the end of a term without a known leader, that member counts as its leader.
+    /// A leadership can be too short to be sampled. It begins when a route changes to the elected
+    /// member, if that is between the sampled leaderships before and after it, give or take `late`.
     fn unseen_reigns(&self, late: Duration) -> Vec<TermLeader> {
-        let is_known = |term| self.reigns.iter().any(|reign| reign.term == term);
         let mut named = BTreeMap::new();
         let changes = self.told.iter().filter(|told| {
             let before = named.insert(&told.nameserver, &told.leader);
             before.is_some_and(|before| *before != told.leader)
         });
         let reign = |told: &RouteAnswer| {
-            let next = self.reigns.iter().find(|next| {
-                let distance = told
-                    .called
-                    .since(next.from)
-                    .max(next.from.since(told.called));
-                distance <= late && next.term > 1 && !is_known(next.term - 1)
-            })?;
-            let leader = told.leader.clone();
+            let fits = |term: u64| {
+                self.reigns.iter().all(|seen| {
+                    (seen.term < term && seen.from.since(told.called) <= late)
+                        || (seen.term > term && told.called.since(seen.from) <= late)
+                })
+            };
+            let elections = self.elections.iter();
+            let (term, leader) = elections
+                .filter(|(term, leader)| told.leader.as_ref() == Some(leader) && fits(*term))
+                .max()?;
             Some(TermLeader {
-                term: next.term - 1,
-                leader: leader.filter(|it| Some(it) != self.endpoint.as_ref())?,
+                term: *term,
+                leader: leader.clone(),
                 from: told.called,
             })
         };
@@ -304,6 +307,21 @@ impl RouteWatch {
             .push((nameserver.to_owned(), from, Nanos::now()));
     }
 
+    /// Reads the elections from the members' logs.
+    pub fn read_elections(&self, cluster: &Cluster) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        for member in &cluster.members {
+            let log = std::fs::read(&member.log).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            let terms = log
+                .lines()
+                .filter(|line| line.contains("role changed") && line.ends_with("state=Leader"))
+                .filter_map(|line| line.split_once(" term=")?.1.split(' ').next()?.parse().ok());
+            seen.elections
+                .extend(terms.map(|term| (term, member.address())));
+        }
+    }
+
     fn fact(&self, address: &str, at: Nanos, alive: bool) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let address = address.to_owned();
@@ -410,6 +428,7 @@ mod tests {
                     from: at(*from),
                 })
                 .collect(),
+            elections: Vec::new(),
             endpoint: Some("all".to_owned()),
             silences: Vec::new(),
         }
@@ -498,14 +517,19 @@ mod tests {
     #[test]
     fn a_leadership_may_be_too_short_to_be_seen() {
         let reigns = [REIGNS[0], REIGNS[1], (4, "b", 9_000)];
-        let until = |end| {
-            let answers = [(0, 5_000, "a"), (5_000, 8_700, "b"), (8_700, end, "a")];
-            judge(&timeline(&answers, &[], &reigns))
+        let until = |end, (term, elected): (u64, &str)| {
+            let answers = [(0, 5_000, "a"), (5_000, 7_000, "b"), (7_000, end, "a")];
+            let mut seen = timeline(&answers, &[], &reigns);
+            seen.elections = vec![(term, elected.to_owned())];
+            judge(&seen)
         };
-        assert_eq!(until(9_200), [""; 0]);
+        assert_eq!(until(9_200, (3, "a")), [""; 0]);
+        for other in [(3, "c"), (1, "a"), (5, "a")] {
+            assert_eq!(until(9_200, other).len(), 1, "{other:?}");
+        }
         let found =
             "nameserver ns names a as the leader 1900 ms after b served in the higher term 4";
-        assert_eq!(until(11_000), [found]);
+        assert_eq!(until(11_000, (3, "a")), [found]);
     }
 
     #[test]

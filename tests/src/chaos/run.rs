@@ -632,6 +632,9 @@ impl Run {
             (self.ordered.stop(), self.topics.stop(), self.group.stop());
         say(format!("  {}", self.registers));
         let history = self.registers.stop()?;
+        if let Ok(cluster) = self.ground.subject.cluster() {
+            self.ground.routes.read_elections(cluster);
+        }
         let routes = self.ground.routes.stop(self.leadership.reigns(), LATE);
         say(format!("  {routes}"));
         for complaint in routes.complaints {
