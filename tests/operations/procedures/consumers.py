@@ -22,7 +22,7 @@ def _kinds(steps: Sequence[Step], arguments: Mapping[str, str]) -> list[str]:
         return ["lite", "lite", "wildcard", "wildcard", "pull"]
     # A consumer group often reads several topics.
     known = [it for it in named("consume", "group")(steps, {}) if it not in ("lite", "wildcard")]
-    return ["pull", "pull", "pull2", "broadcast", "external", "pop", "pop", "orderly", *known * 2]
+    return ["pull", "pull", "latest", "broadcast", "external", "pop", "pop", "orderly", *known * 2]
 
 
 @procedure(Role.ACTION, topic=topics, group=_kinds)
