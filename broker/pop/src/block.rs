@@ -73,6 +73,21 @@ impl State {
         }
     }
 
+    /// Without its ack and its consumer. Its handles, and any before `since_ms`, are outdated.
+    pub(crate) fn voided(self, since_ms: i64) -> State {
+        let time = self.issued_ms.saturating_add(1).max(since_ms);
+        State {
+            delivered_ms: time,
+            issued_ms: time,
+            deadline: i64::MIN,
+            invisible_ms: 0,
+            attempt_id: 0,
+            is_renewable: false,
+            is_acked: false,
+            ..self
+        }
+    }
+
     fn flags(&self) -> u8 {
         u8::from(self.is_renewable)
             | u8::from(self.is_suspended) << 1

@@ -169,13 +169,28 @@ impl Queue {
                 ..old
             };
             if is_retried && old.attempts > 0 {
-                new.issued_ms = old.issued_ms.saturating_add(1);
-                new.delivered_ms = new.issued_ms;
-                (new.is_acked, new.is_renewable) = (false, false);
-                (new.deadline, new.invisible_ms, new.attempt_id) = (i64::MIN, 0, 0);
+                new = new.voided(i64::MIN);
             }
             if new != old {
                 self.set(offset, Some(new));
+            }
+        }
+    }
+
+    /// Voids the deliveries that are older than that of the first message of their key. They are
+    /// left over if a leader dies after it has written only the first blocks of a retry.
+    pub(crate) fn complete_retries(&mut self) {
+        let blocks = self.blocks.iter();
+        let orderly = blocks.flat_map(|(number, block)| block.offsets(*number, |it| it.is_orderly));
+        let mut firsts = BTreeMap::new();
+        for offset in orderly.collect::<Vec<_>>() {
+            let Some(mut state) = self.get(offset) else {
+                continue;
+            };
+            let first_ms = *firsts.entry(self.key(offset)).or_insert(state.delivered_ms);
+            if state.delivered_ms < first_ms {
+                state.excused = state.attempts;
+                self.set(offset, Some(state.voided(first_ms)));
             }
         }
     }

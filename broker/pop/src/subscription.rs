@@ -92,6 +92,7 @@ impl Subscription {
             }
         }
         for queue in queues.values_mut() {
+            queue.complete_retries();
             queue.keep_order(queue.has_acked());
         }
         Ok(Subscription {
@@ -298,8 +299,8 @@ impl Subscription {
     /// The rows that have changed. A cursor that has only passed filtered messages is written with
     /// the next change, or if `is_eager`.
     ///
-    /// They may be split over steps, as any prefix of them leaves a valid state: blocks come in
-    /// ascending order, and cursors last.
+    /// They may be split over steps, as any prefix of them restores to a valid state: blocks come
+    /// in ascending order, and cursors last.
     pub fn take_writes(&mut self, is_eager: bool, now: Now) -> Vec<Write> {
         let mut changed = std::mem::take(&mut self.void);
         let mut is_needed = is_eager;

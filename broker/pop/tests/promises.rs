@@ -431,6 +431,39 @@ fn waiting_acks_count_if_the_leader_dies_between_two_blocks() {
 }
 
 #[test]
+fn a_retry_voids_later_messages_if_the_leader_dies_between_two_blocks() {
+    let (mut world, mut dead) = (one_key(34), Vec::new());
+    for (receipt, _) in next_round(&mut world, 31, &mut dead) {
+        world.ack(receipt);
+    }
+    let got = next_round(&mut world, 3, &mut dead);
+    world.ack(got[1].0);
+    world.wait(5000);
+    let pop = Pop {
+        count: 1,
+        invisible_ms: 1000,
+        attempt_id: 7,
+        is_orderly: true,
+        attempts_max: 3,
+        ..Pop::default()
+    };
+    world.core.pop(&[0], &pop, &mut world.log, world.now);
+    world.write(1);
+    world.restore();
+    assert!(world.core.change(got[2].0, 9000, false, world.now).is_err());
+    let repeated = world.core.pop(&[0], &pop, &mut world.log, world.now);
+    assert!(repeated.is_repeated);
+    world.ack(Receipt {
+        pop_time: repeated.pop_time,
+        ..got[0].0
+    });
+    world.restore();
+    let again = next_round(&mut world, 3, &mut dead);
+    let offsets: Vec<_> = again.iter().map(|(it, _)| it.offset).collect();
+    assert_eq!(offsets, [32, 33]);
+}
+
+#[test]
 fn ranked_retries_come_first_or_last() {
     for (retries, retries_by_queue, expected) in [
         (Retries::Last, false, [(0, 1), (1, 1), (1, 0), (0, 0)]),
