@@ -123,7 +123,9 @@ pub fn resize(path: &Path, bytes: u64) -> Result<()> {
     for _ in 0..20 {
         let room = numbers(path)?;
         let used = (room.f_blocks - room.f_bfree) * room.f_frsize;
-        let options = CString::new(format!("size={}", bytes.max(used))).context("mount options")?;
+        // To the kernel, a size of 0 means unlimited, and cannot be changed again.
+        let size = bytes.max(used).max(room.f_frsize);
+        let options = CString::new(format!("size={size}")).context("mount options")?;
         let (flags, null) = (libc::MS_REMOUNT, std::ptr::null());
         // SAFETY: a plain system call; the strings live until it returns.
         let done =
