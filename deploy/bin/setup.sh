@@ -79,11 +79,11 @@ if $TESTS; then
     need javac default-jdk-headless
     need mvn maven
     need go golang-go
+fi
+if $ALL_TESTS; then
     need shellcheck shellcheck
     need checkstyle checkstyle
     need npm npm
-fi
-if $ALL_TESTS; then
     # A test has keepalived move a virtual IP to the leader.
     need keepalived keepalived
     need curl curl

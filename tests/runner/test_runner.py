@@ -73,7 +73,7 @@ class Runner(unittest.TestCase):
 
     def test_a_pattern_without_a_test_is_reported(self):
         unmatched = tiers.unmatched([Job("tools", "runner", [])])
-        self.assertIn("workflow", unmatched)
+        self.assertIn("first command", unmatched)
         self.assertNotIn("runner", unmatched)
 
     def test_the_shards_of_the_workflow_have_each_step_once(self):

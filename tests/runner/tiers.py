@@ -16,12 +16,12 @@ class Tier(Enum):
     REST = "rest"
 
 
-# The jobs of these steps are in the first tier, except for `SLOW`.
-FIRST_STEPS = {"format", "clippy", "lint", "tools", "unit", "sim"}
+# The jobs of these steps are in the first tier, except for `SLOW`. The linters are not: they
+# check no guarantee, and would be a fifth of a first run.
+FIRST_STEPS = {"format", "tools", "unit", "sim"}
 # Here and below, a pattern matches the beginning of a job's name.
 SLOW = [
     r"runner",
-    r"workflow",
     r"tests/sim/determinism ",
     r"tests/sim/teeth (archives_that|members_that_take_a_corrupt_tail)",
 ]
