@@ -145,9 +145,15 @@ fn a_learner_that_is_behind_gets_no_vote() -> Result<()> {
     let place = cluster.raft_address(learner);
     let add = ["addMember", "-g", GROUP, "-i", "n3", "-a", &place];
     wait_for("n3 to be added", WITHIN, STEP, || cluster.admin(&add).ok())?;
-    wait_without_lag(&cluster, 3)?;
 
-    cluster.signal(learner, libc::SIGSTOP)?;
+    // The learner reports its lag itself, and may not have acknowledged its entries yet. Once
+    // it is frozen, the status shows what the leader knows.
+    wait_for("n3 to acknowledge its entries", WITHIN, STEP, || {
+        cluster.signal(learner, libc::SIGCONT).ok()?;
+        wait_without_lag(&cluster, 3).ok()?;
+        cluster.signal(learner, libc::SIGSTOP).ok()?;
+        number(&members(&cluster).ok()?, learner, "lastIndex").ok()
+    })?;
     let promote = ["promoteMember", "-g", GROUP, "-i", "n3"];
     refused(
         &cluster,
