@@ -230,15 +230,27 @@ fn consumers_from_before_a_disk_snapshot_was_put_back_skip_nothing() -> Result<(
     cluster.kill_all();
     fs::remove_dir_all(&store)?;
     fs::rename(&snapshot, &store)?;
-    // Producers with cached routes reach the leader before it reaches the nameserver.
+    // Clients with cached routes reach the leader before it reaches the nameserver.
     cluster.nameservers[0].process = None;
     cluster.start_all()?;
     cluster.wait_leader()?;
     send(&cluster, EAST, 10)?;
+    let mut early = Consumer::join(&cluster, EAST, "Early", "early")?;
+    ensure!(early.pull(15)? == (0, 20) && early.commit(20)? == Some(20));
     cluster.start_nameserver(0)?;
     cluster.wait_said(EAST, "stores were replaced or rolled back")?;
     cluster.wait_serving()?;
+    wait_ok("the skipped messages", WITHIN, STEP, || {
+        ensure!(early.pull(20)? == (21, 10));
+        Ok(())
+    })?;
+    wait_ok("a commit of this history", WITHIN, STEP, || {
+        ensure!(early.pull(10)? == (0, 20) && early.commit(20)? == Some(20));
+        Ok(())
+    })?;
     require_redirects(&mut cluster, EAST)?;
+    // The leader after that restart does not move the group back again.
+    ensure!(Consumer::join(&cluster, EAST, "Early", "early")?.pull(20)? == (19, 20));
     cluster.passed()
 }
 

@@ -14,6 +14,9 @@ use raftmq_store::{LogId, State};
 /// Key: the last term before a fork, or that of [`found_late`]. Value: the fork's position as a
 /// big-endian `u64`, then the time in ms at which it was recorded.
 const NAMESPACE: &str = "raftmq.forks";
+/// The rollbacks whose consumer groups are still to be moved back. Key: the position of the fork.
+/// Value: the term in which it was found, as a big-endian `u64`.
+const ROLLBACKS: &str = "raftmq.rollbacks";
 /// A fork counts for at least this long, and for as long as it is in the log.
 const KEPT_MS: i64 = 3 * 24 * 3600 * 1000;
 
@@ -61,6 +64,27 @@ fn record(key: &str, position: u64, now_ms: i64) -> Op {
 /// The operation that records a fork which the terms do not show. It counts from the next term on.
 pub(crate) fn found_late(term: u64, position: u64, now_ms: i64) -> Op {
     record(&format!("{term}@{position}"), position, now_ms)
+}
+
+/// The operation that makes the next term's leader reset all consumer offsets beyond `position`.
+pub(crate) fn begin_rollback(term: u64, position: u64) -> Op {
+    let value = term.to_be_bytes().to_vec();
+    Op::set_kv(ROLLBACKS, &position.to_string(), Some(value))
+}
+
+/// The operation that records that those offsets are reset.
+pub(crate) fn end_rollback(position: u64) -> Op {
+    Op::set_kv(ROLLBACKS, &position.to_string(), None)
+}
+
+/// The earliest position of the rollbacks that were begun before `term`, and have not ended.
+pub(crate) fn open_rollback(state: &State, term: u64) -> Option<u64> {
+    let position = |(key, value): (Arc<str>, Arc<[u8]>)| {
+        let found_in = u64::from_be_bytes(*value.first_chunk()?);
+        key.parse().ok().filter(|_| found_in < term)
+    };
+    let rollbacks = state.kv_of(ROLLBACKS).into_iter();
+    rollbacks.filter_map(position).min()
 }
 
 /// The operations that record new forks, and forget those that no longer count.

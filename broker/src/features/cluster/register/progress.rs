@@ -105,14 +105,15 @@ pub(super) async fn compare(
             return Ok(());
         };
         // Sends do not wait for a nameserver, so the histories have diverged before the new era.
-        let position = if latest.log_id == log_id {
-            start_position
+        let fork_at = |position| forks::found_late(entry.term, position, group.clock().now_ms());
+        let ops = if latest.log_id == log_id {
+            let rollback = forks::begin_rollback(entry.term, start_position);
+            vec![fork_at(start_position), rollback]
         } else {
-            0
+            vec![fork_at(0)]
         };
-        let fork = forks::found_late(entry.term, position, group.clock().now_ms());
         // This fails on a deposed leader, which is merely behind.
-        if propose_in_term(group, entry.term, vec![fork]).await.is_ok() {
+        if propose_in_term(group, entry.term, ops).await.is_ok() {
             tracing::warn!(nameserver, witnessed = %latest, %own,
                 "this broker group's stores were replaced or rolled back; moving consumers back");
             group.raise_term(next).await;

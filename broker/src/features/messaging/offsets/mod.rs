@@ -13,6 +13,7 @@ pub(crate) mod pending_offsets;
 mod pulled;
 mod reset;
 mod reset_state;
+mod rollback;
 mod starts;
 mod strangers;
 mod usage;

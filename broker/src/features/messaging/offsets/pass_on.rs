@@ -17,7 +17,7 @@ use crate::base::request::NOT_LEADER_FIELD;
 /// Older offsets are not passed on: an operator may have reset the group's offset since they were saved.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(1);
 /// How long a deposed leader waits for the next one.
-const PASSED_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const PASSED_WITHIN: Duration = Duration::from_secs(2);
 /// How long the next leader may take to save one offset.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
 /// Pause before another attempt to reach the next leader.

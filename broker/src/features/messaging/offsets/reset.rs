@@ -515,7 +515,9 @@ impl LeaderService for Offsets {
                     tokio::time::sleep(SWEEP_PERIOD).await;
                 }
             };
-            tokio::join!(sweep, self.record_visits(leadership.term()));
+            let term = leadership.term();
+            let rollbacks = self.complete_rollbacks(term);
+            tokio::join!(sweep, self.record_visits(term), rollbacks);
         })
     }
 }
