@@ -31,7 +31,11 @@ esac
 
 WORK="$(mktemp -d)"
 trap 'rm -rf "$WORK"' EXIT
-grep -v '^util/build_version.cc$' "$CRATE/rocksdb_lib_sources.txt" | sed -n 's/^ *\(.*\.cc\) *$/#include "\1"/p' \
+# RaftMQ does not use these utilities, so the linker would discard them. Using one fails the link.
+UNUSED='agg_merge|backup|blob_db|cache_dump|cassandra|fault_injection|persistent_cache|secondary_index'
+UNUSED+='|simulator_cache|transactions/(lock|optimistic|pessimistic|transaction|write)'
+grep -Ev "^util/build_version.cc$|^utilities/($UNUSED)" "$CRATE/rocksdb_lib_sources.txt" \
+    | sed -n 's/^ *\(.*\.cc\) *$/#include "\1"/p' \
     | split -l "$FILES_PER_UNIT" --additional-suffix=.cc - "$WORK/unit-"
 cp "$CRATE/build_version.cc" "$WORK"
 

@@ -22,8 +22,8 @@ FIRST_STEPS = {"format", "tools", "unit", "sim"}
 # Here and below, a pattern matches the beginning of a job's name.
 SLOW = [
     r"runner",
-    r"tests/sim/determinism ",
-    r"tests/sim/teeth (archives_that|members_that_take_a_corrupt_tail)",
+    # These test the simulator and its checkers, and not the product.
+    r"tests/sim/(determinism|teeth) ",
 ]
 # By guarantee, the jobs of other steps that are in the first tier.
 GUARANTEES = {
