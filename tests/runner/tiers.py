@@ -24,6 +24,8 @@ SLOW = [
     r"runner",
     # These test the simulator and its checkers, and not the product.
     r"tests/sim/(determinism|teeth) ",
+    # The two longest searches. The shorter ones check the same invariants.
+    r"tests/sim/seeds invariants_hold(_through_switchovers)?$",
 ]
 # By guarantee, the jobs of other steps that are in the first tier.
 GUARANTEES = {
