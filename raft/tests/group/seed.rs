@@ -15,7 +15,7 @@ use raftmq_store::{EntryKind, LogId, NewEntry, Store};
 
 use crate::support::bad_disk::BadDisk;
 use crate::support::logs::said;
-use crate::support::{Cluster, Echo, SEGMENT, open_store, store_options, until};
+use crate::support::{Cluster, Echo, PATIENCE, SEGMENT, open_store, store_options, until};
 
 /// A running group whose log is long enough to be trimmed.
 async fn trimmed(name: &str) -> Cluster {
@@ -539,8 +539,9 @@ async fn a_damaged_vote_costs_the_vote_until_caught_up() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let own = tokio::time::timeout(Duration::from_secs(10), own).await;
-    assert!(own.is_ok_and(|own| own.answers && own.recovering));
+    let own = tokio::time::timeout(PATIENCE, own).await;
+    let own = own.expect("the member knows its membership");
+    assert!(own.answers && own.recovering);
     for other in (0..3).filter(|other| *other != member) {
         cluster.start(other).await;
     }

@@ -95,10 +95,16 @@ impl Cluster {
         }
     }
 
-    /// A running group whose members all vote.
+    /// A running group whose members all vote, and have its membership in their logs.
     pub async fn started(name: &str, members: u64) -> Cluster {
         let mut cluster = Cluster::new(name, members);
         cluster.start_all().await;
+        // A quorum can commit entries before the slowest member has received any.
+        until("all members apply the first entry", || {
+            let has_applied = |group: &Group| group.watermarks().applied.is_some();
+            cluster.groups.values().all(has_applied).then_some(())
+        })
+        .await;
         cluster
     }
 
