@@ -286,18 +286,19 @@ impl Offsets {
         let is_tool = request.language == LanguageCode::JAVA
             && request.ext_fields.get(IS_PROGRESS_FIELD).is_none();
         let known = self.known(group, topic, header.queue_id);
+        // A reset may end right after it has made `update` ignore the offset, which is then never
+        // applied. So this is read before the update, as well as after it.
+        let was_overruled = self.is_overruled(&key, header.commit_offset);
         // An offset below the known one moves the group back, which takes a reset. While an older reset is open, a tool's newer
         // offset replaces it, also if it lies ahead.
-        if is_tool
-            && (known > Some(header.commit_offset) || self.is_overruled(&key, header.commit_offset))
-        {
+        if is_tool && (known > Some(header.commit_offset) || was_overruled) {
             self.check(&header)?;
             self.send_to(vec![(key, header.commit_offset)]).await?;
             return Ok(RemotingCommand::success());
         }
         let answer = self.update(request)?;
         let is_foreign = request.ext_fields.get(FOREIGN_FIELD).is_some();
-        if is_foreign || self.is_overruled(&key, header.commit_offset) {
+        if is_foreign || was_overruled || self.is_overruled(&key, header.commit_offset) {
             return Ok(answer);
         }
         let applied = self
