@@ -12,7 +12,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from . import jobs, rust, steps, tiers
+from . import disk, jobs, rust, steps, tiers
 from .paths import BINARIES, LOGS
 from .report import Report
 from .tiers import Tier
@@ -91,6 +91,11 @@ def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
     elif quick and "system" in chosen:
         (kill,) = (job for job in todo if job.name == rust.LEADER_KILL)
         todo = [kill, *(job for job in todo if job.step != "system")]
+
+    _, used, free = shutil.disk_usage(scratch)
+    obstacle = disk.obstacle(str(scratch.parent), used, free)
+    if obstacle and any(job.step in steps.WITH_BROKERS for job in todo):
+        sys.exit(f"test.sh: {obstacle}")
 
     print(f"==== {len(todo)} jobs; slow, skipped and failed ones are listed", flush=True)
     for outcome in jobs.run(todo, SLOTS, LOGS):

@@ -26,6 +26,7 @@ STEPS = {
     "bench": "one second of each benchmark and overload scene",
 }
 QUICK = {"format", "clippy", "unit", "system"}
+WITH_BROKERS = {"unit", "system", "compat", "bench"}
 NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200

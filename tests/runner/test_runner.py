@@ -9,7 +9,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from . import jobs, steps, tiers, verdicts
+from . import disk, jobs, steps, tiers, verdicts
 from .jobs import Job
 from .paths import PROJECT
 
@@ -21,6 +21,12 @@ def run(script, parser, **options):
     with tempfile.TemporaryDirectory() as logs:
         (outcome,) = jobs.run([job], 1, Path(logs))
     return [(verdict.status.name, verdict.reason) for verdict in outcome.verdicts]
+
+
+class Disk(unittest.TestCase):
+    def test_a_disk_that_the_tests_would_overfill_is_named(self):
+        self.assertIsNone(disk.obstacle("/data", 82 << 30, 18 << 30))
+        self.assertRegex(disk.obstacle("/data", 84 << 30, 16 << 30), "/data .* free 1.0 GiB")
 
 
 class Runner(unittest.TestCase):
