@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use crate::error::{Error, Result};
 
@@ -72,6 +72,9 @@ pub(super) struct Holes {
     /// Counts truncations. What a search finds is discarded if the log was truncated since it
     /// began.
     pub(super) generation: AtomicU64,
+    /// Invariant: no search for damage overlaps the writes of a repair. From a mix of old and new
+    /// bytes it would note a hole that is gone, or that covers intact entries.
+    pub(super) rewriting: RwLock<()>,
 }
 
 /// Adds a hole to a list, merged with those that it overlaps or touches. Returns false when one of
@@ -220,6 +223,7 @@ impl Shared {
     /// the first entry of the segment or, if that is damaged, of an earlier segment. Returns what
     /// it found.
     pub(super) fn examine(&self, segment: &Arc<Segment>) -> Result<Vec<Hole>> {
+        let _no_repair = self.holes.rewriting.read();
         let generation = self.holes.generation.load(Ordering::Acquire);
         let (end, next) = {
             let index = self.index.read();

@@ -65,6 +65,7 @@ impl CommitLog {
             return Err(malformed(what));
         }
         let until = last.filter(|_| !is_all).map_or(hole.end, |last| last.end);
+        let _no_search = shared.holes.rewriting.write();
         self.write_anew(hole, until, &headers, entries)
             .map_err(|error| shared.poison.poison(error))?;
         let mut list = shared.holes.list.lock();

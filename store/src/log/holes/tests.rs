@@ -137,6 +137,44 @@ fn scrub_finds_every_byte() {
     assert_eq!(heard.load(Ordering::Relaxed), count);
 }
 
+/// A repair begins at each read of a search in turn.
+#[test]
+#[allow(clippy::disallowed_methods, reason = "a slow read, outside a runtime")]
+fn a_search_does_not_bring_a_repaired_hole_back() {
+    for nth in 0.. {
+        let disk = MemoryDisk::new();
+        let (log, model) = filled(&disk);
+        flip(&disk, verify(&model[5]).unwrap().end() - 1);
+        let segment = log.shared().segment(SEGMENT).unwrap();
+        let hole = log.shared().examine(&segment).unwrap().remove(0);
+        let (begin, begun) = std::sync::mpsc::channel();
+        let mut reads = 0..;
+        disk.set_rule(move |operation, _| {
+            let begin = begin.clone();
+            (operation == Operation::Read && reads.next() == Some(nth)).then(|| {
+                Fault::After(Box::new(move || {
+                    begin.send(()).unwrap();
+                    std::thread::sleep(std::time::Duration::from_millis(50));
+                }))
+            })
+        });
+        let other = log.clone();
+        let repair = move || {
+            begun
+                .recv()
+                .map(|()| other.repair(&hole, &model[5..6]).unwrap())
+        };
+        let repair = std::thread::spawn(repair);
+        log.shared().examine(&segment).unwrap();
+        disk.clear_rule();
+        if repair.join().unwrap().is_err() {
+            assert!(nth > 1, "the search has only {nth} reads");
+            return;
+        }
+        assert_eq!(log.holes(), [], "read {nth}");
+    }
+}
+
 /// Reading old segments leaves none of their files open.
 #[test]
 fn readers_close_their_files() {
