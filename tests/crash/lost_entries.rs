@@ -87,15 +87,26 @@ fn restore(cluster: &mut Cluster, member: usize, copy: &Path) -> Result<()> {
     Ok(std::fs::rename(copy, &cluster.members[member].store)?)
 }
 
-fn corrupt_tail(power_loss: bool) -> Result<()> {
+#[derive(Clone, Copy, PartialEq)]
+enum Stop {
+    Kill,
+    PowerLoss,
+    /// The checkpoint then names the last entry, so the next start waits for its repair.
+    Orderly,
+}
+
+fn corrupt_tail(stop: Stop) -> Result<()> {
     let (mut cluster, leader, [corrupt, behind]) = start()?;
     cluster.kill(behind)?;
     let offset = store(&cluster, leader, b"on two members")?;
-    cluster.kill(corrupt)?;
+    match stop {
+        Stop::Orderly => cluster.terminate(corrupt, WITHIN)?,
+        Stop::Kill | Stop::PowerLoss => cluster.kill(corrupt).map(drop)?,
+    }
     cluster.kill(leader)?;
     let log = cluster.members[corrupt].commit_log();
     flip(&log, last_entry(&log)?.1 - 1)?;
-    if power_loss {
+    if stop == Stop::PowerLoss {
         lose_power(&cluster, corrupt)?;
     }
     cluster.start_member(corrupt)?;
@@ -110,12 +121,17 @@ fn corrupt_tail(power_loss: bool) -> Result<()> {
 
 #[test]
 fn a_corrupt_last_entry_is_not_voted_away() -> Result<()> {
-    corrupt_tail(false)
+    corrupt_tail(Stop::Kill)
 }
 
 #[test]
 fn a_corrupt_last_entry_is_not_voted_away_after_a_power_loss() -> Result<()> {
-    corrupt_tail(true)
+    corrupt_tail(Stop::PowerLoss)
+}
+
+#[test]
+fn a_member_that_waits_for_a_repair_counts_for_no_quorum() -> Result<()> {
+    corrupt_tail(Stop::Orderly)
 }
 
 #[test]

@@ -105,7 +105,8 @@ impl RepairSource {
         let mut reply = pb::SurveyReply {
             last: log.last().or_else(|| log.purged()).map(id),
             recovering: voter_state != VoterState::Full,
-            abstains: voter_state.abstains(),
+            // The Raft core does not start until the log is repaired.
+            abstains: voter_state.abstains() || (raft.is_none() && !log.holes().is_empty()),
             applied: self.store.state.applied().map(id),
             first_index: log.first_index(),
             disk_trouble: self.in_trouble(),
