@@ -185,6 +185,8 @@ impl Holes {
                     write.map_err(|error| shared.poison.poison(error))?;
                 }
             }
+            // A purge may have removed the segment since, and has forgotten its holes already.
+            news.retain(|hole| shared.segment(hole.position).is_some());
             news.retain(|hole| !hole.is_blank() && join(&mut list, hole.clone()));
         }
         let listeners = self.listeners.lock().clone();

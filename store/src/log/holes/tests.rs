@@ -175,6 +175,20 @@ fn a_search_does_not_bring_a_repaired_hole_back() {
     }
 }
 
+#[test]
+fn a_search_does_not_bring_a_purged_hole_back() {
+    let disk = MemoryDisk::new();
+    let (log, model) = filled(&disk);
+    flip(&disk, verify(&model[1]).unwrap().end() - 1);
+    let shared = log.shared();
+    let generation = shared.holes.generation.load(Ordering::Acquire);
+    let found = shared.examine(&shared.segment(0).unwrap()).unwrap();
+    assert_eq!(found.len(), 1);
+    assert!(log.purge(10).unwrap() > 0);
+    shared.holes.note(shared, generation, &found).unwrap();
+    assert_eq!(log.holes(), []);
+}
+
 /// Reading old segments leaves none of their files open.
 #[test]
 fn readers_close_their_files() {
