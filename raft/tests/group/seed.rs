@@ -22,6 +22,14 @@ async fn trimmed(name: &str) -> Cluster {
     let cluster = Cluster::started(name, 3).await;
     cluster.fill(3 * SEGMENT).await;
     cluster.settled().await;
+    // A follower applies entries before it has flushed and acknowledged them. If it stopped then, a
+    // trim would make the leader ask it to be seeded.
+    let leader = cluster.group(cluster.leader().await);
+    until("all members have acknowledged the log", || {
+        let (last, members) = (leader.watermarks().last, leader.progress());
+        members.iter().all(|it| it.matched == last).then_some(())
+    })
+    .await;
     cluster
 }
 
@@ -263,6 +271,7 @@ async fn a_member_starts_without_what_the_others_have_trimmed() {
     lose_a_segment(&cluster, member);
     cluster.start(member).await;
     until("the hole is trimmed here too", || {
+        assert_eq!(*cluster.group(member).restart_wanted().borrow(), None);
         let holes = cluster.group(member).store().log.holes();
         holes.is_empty().then_some(())
     })
