@@ -92,7 +92,6 @@ pub trait DiskFile: Send + Sync {
     /// Reads exactly `buffer.len()` bytes at `offset`.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// As [`read_at`](Self::read_at), but fails with `WouldBlock` instead of waiting for the device.
-    /// A file system that cannot tell does wait.
     fn read_cached(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_at(buffer, offset)
     }

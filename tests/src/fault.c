@@ -4,11 +4,13 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
 #include <time.h>
@@ -110,8 +112,22 @@ static void hold_read(int fd) {
 }
 
 HELD(ssize_t, pread64, (int fd, void *data, size_t n, off64_t at), (fd, data, n, at), hold_read(fd))
-HELD(ssize_t, preadv2, (int fd, const struct iovec *data, int n, off_t at, int flags),
-     (fd, data, n, at, flags), if (*reads_held && is_log(fd)) return (errno = EAGAIN, -1))
+
+/* The store calls preadv2 by its number. No system call has more than six arguments. */
+long syscall(long number, ...) {
+    static long (*next)(long, ...);
+    if (!next)
+        next = (long (*)(long, ...))dlsym(RTLD_NEXT, "syscall");
+    long words[6];
+    va_list arguments;
+    va_start(arguments, number);
+    for (int i = 0; i < 6; i++)
+        words[i] = va_arg(arguments, long);
+    va_end(arguments);
+    if (number == SYS_preadv2 && *reads_held && is_log((int)words[0]))
+        return errno = EAGAIN, -1;
+    return next(number, words[0], words[1], words[2], words[3], words[4], words[5]);
+}
 
 /* Whether the flush is to fail, after the time that it is to take. */
 static int hampered(int fd) {

@@ -3,13 +3,15 @@
 //! A copy may be older than what its member has acknowledged and voted for, and its content cannot
 //! show that. So each start writes the file `birth`, which holds its own creation time. A copy of
 //! that file was created later than it says. A disk snapshot keeps the time, so the file also names
-//! its volume. A volume that is rolled back in place is not noticed here.
+//! its volume. A volume that is rolled back in place is not noticed here. Linux reports no creation
+//! times before version 4.11, and the file then holds the number and generation of its inode.
 //!
 //! Invariant: a voter's copy loses its vote before its `birth` file is renewed. It then recovers as
 //! after any loss, and a group that consists of copies begins a new history.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -63,6 +65,17 @@ fn created(path: &Path) -> io::Result<u128> {
     Ok(since_epoch.map_err(io::Error::other)?.as_nanos())
 }
 
+/// A file's inode number, which a later file may get too, and its generation, which then differs.
+fn inode(path: &Path) -> io::Result<u128> {
+    let file = File::open(path)?;
+    let mut generation = 0_u64;
+    // SAFETY: the descriptor is open, and the kernel writes at most a `long`.
+    if unsafe { libc::ioctl(file.as_raw_fd(), libc::FS_IOC_GETVERSION, &mut generation) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(u128::from(file.metadata()?.ino()) << 64 | u128::from(generation))
+}
+
 /// The ID of the volume that holds a file, and the attribute that it is from.
 fn volume_of(path: &Path) -> Option<(&'static str, String)> {
     let device = fs::metadata(path).ok()?.dev();
@@ -86,11 +99,13 @@ fn is_copy(path: &Path) -> bool {
         return false;
     };
     let mut lines = content.lines();
-    let time = lines.next().and_then(|it| it.trim().parse().ok());
+    let mark = lines.next().and_then(|it| it.trim().parse().ok());
+    // Either one counts, so that a kernel upgrade does not turn a store into a copy.
+    let is_same_file = mark.is_some() && [created(path).ok(), inode(path).ok()].contains(&mark);
     // Another driver, or a container without sysfs, says nothing about the volume.
     let volumes = (lines.next().and_then(|it| it.split_once('='))).zip(volume_of(path));
     let is_moved = volumes.is_some_and(|(was, is)| was.0 == is.0 && was.1 != is.1);
-    time.is_none() || time != created(path).ok() || is_moved
+    !is_same_file || is_moved
 }
 
 /// Always makes a new file, so that a copy is also noticed after it has overwritten this one.
@@ -98,7 +113,7 @@ fn renew(path: &Path) -> io::Result<()> {
     let next = path.with_extension("next");
     let write = || {
         let mut file = File::create(&next)?;
-        writeln!(file, "{}", created(&next)?)?;
+        writeln!(file, "{}", created(&next).or_else(|_| inode(&next))?)?;
         if let Some((attribute, id)) = volume_of(&next) {
             writeln!(file, "{attribute}={id}")?;
         }

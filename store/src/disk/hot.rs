@@ -76,6 +76,16 @@ impl HotMap {
         true
     }
 
+    /// Whether the page cache has these bytes now.
+    pub(super) fn is_cached(&self, offset: u64, size: usize) -> bool {
+        // SAFETY: `sysconf` has no preconditions.
+        let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let start = offset as usize;
+        let end = start.saturating_add(size);
+        let mut parts = (start - start % page..end).step_by(WINDOW);
+        end <= self.map.len() && parts.all(|at| self.is_resident(at..end.min(at + WINDOW)))
+    }
+
     fn window(&self, nth: usize) -> Range<usize> {
         nth * WINDOW..self.map.len().min((nth + 1) * WINDOW)
     }

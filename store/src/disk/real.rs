@@ -17,6 +17,10 @@ use super::{Disk, DiskFile, DiskSpace, Open, append_cached};
 /// Most buffers one `pwritev` takes on Linux (`IOV_MAX`).
 const BUFFERS_PER_CALL: usize = 1024;
 
+/// How `RWF_NOWAIT` is rejected: by kernels before 4.6, by those before 4.14 and by some file
+/// systems, and by the seccomp filters of old container engines.
+const NO_NOWAIT: [i32; 3] = [libc::ENOSYS, libc::EOPNOTSUPP, libc::EPERM];
+
 /// The machine's file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
@@ -115,6 +119,16 @@ struct RealFile {
 }
 
 impl RealFile {
+    /// Takes the place of `RWF_NOWAIT`. It waits for the device only if a page is evicted between
+    /// its two system calls.
+    fn read_if_resident(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let map = || HotMap::new(&self.file, self.size().ok()?);
+        match self.hot.get_or_init(map) {
+            Some(map) if map.is_cached(offset, buffer.len()) => self.read_at(buffer, offset),
+            _ => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
     fn advise(&self, offset: u64, size: u64, advice: libc::c_int) {
         let (Ok(offset), Ok(size)) = (offset.try_into(), size.try_into()) else {
             return;
@@ -184,14 +198,30 @@ impl DiskFile for RealFile {
             iov_base: buffer.as_mut_ptr().cast(),
             iov_len: buffer.len(),
         };
-        // SAFETY: the one iovec describes `buffer`, and the descriptor is open.
-        let read =
-            unsafe { libc::preadv2(self.file.as_raw_fd(), &vector, 1, at, libc::RWF_NOWAIT) };
+        // SAFETY: the one iovec describes `buffer`, and the descriptor is open. glibc has no wrapper
+        // before 2.26. A 64-bit kernel ignores the argument for the high half of the offset.
+        let read = unsafe {
+            let descriptor = libc::c_long::from(self.file.as_raw_fd());
+            let flags = libc::c_long::from(libc::RWF_NOWAIT);
+            libc::syscall(
+                libc::SYS_preadv2,
+                descriptor,
+                &vector,
+                1_usize,
+                at,
+                0_usize,
+                flags,
+            )
+        };
         match usize::try_from(read).map_err(|_negative| io::Error::last_os_error()) {
             Ok(read) if read == buffer.len() => Ok(()),
             Ok(_) => Err(io::ErrorKind::WouldBlock.into()),
-            Err(error) if matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS)) => {
-                self.read_at(buffer, offset)
+            Err(error)
+                if error
+                    .raw_os_error()
+                    .is_some_and(|it| NO_NOWAIT.contains(&it)) =>
+            {
+                self.read_if_resident(buffer, offset)
             }
             Err(error) => Err(error),
         }
@@ -267,5 +297,79 @@ impl DiskFile for RealFile {
         // and readers are handed only ranges whose bytes are final; see `DiskFile::map`.
         let map = unsafe { memmap2::MmapOptions::new().len(size).map(&self.file)? };
         Ok(Bytes::from_owner(map))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
+
+    use super::*;
+
+    const MIB: u64 = 1024 * 1024;
+
+    /// Makes `preadv2` fail on this thread.
+    fn deny_preadv2(error: i32) {
+        let instruction = |code: u32, k, jf| libc::sock_filter {
+            code: code as u16,
+            jt: 0,
+            jf,
+            k,
+        };
+        let mut filter = [
+            instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0),
+            instruction(BPF_JMP | BPF_JEQ, libc::SYS_preadv2 as u32, 1),
+            instruction(BPF_RET, libc::SECCOMP_RET_ERRNO | error as u32, 0),
+            instruction(BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+        ];
+        let program = libc::sock_fprog {
+            len: filter.len() as u16,
+            filter: filter.as_mut_ptr(),
+        };
+        let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
+        // SAFETY: the kernel copies the program, which outlives the call.
+        unsafe {
+            assert_eq!(
+                libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64),
+                0
+            );
+            assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, mode, &program), 0);
+        }
+    }
+
+    /// Only the first 2 MiB were written, so the page cache does not have the end.
+    fn partly_cached() -> RealFile {
+        let file = tempfile::tempfile().unwrap();
+        let bytes = Vec::from_iter((0..2 * MIB).map(|at| at as u8));
+        file.write_all_at(&bytes, 0).unwrap();
+        file.set_len(64 * MIB).unwrap();
+        let file = RealFile {
+            file,
+            hot: OnceLock::new(),
+        };
+        file.disable_readahead();
+        file
+    }
+
+    fn read(file: &RealFile, offset: u64) -> Result<[u8; 3], io::ErrorKind> {
+        let mut bytes = [0; 3];
+        let read = file.read_cached(&mut bytes, offset);
+        read.map(|()| bytes).map_err(|error| error.kind())
+    }
+
+    #[test]
+    fn an_old_kernel_reads_only_cached_pages_too() {
+        assert_eq!(read(&partly_cached(), MIB - 1), Ok([255, 0, 1]));
+        for error in NO_NOWAIT {
+            let without_the_call = std::thread::spawn(move || {
+                deny_preadv2(error);
+                let file = partly_cached();
+                assert_eq!(read(&file, MIB - 1), Ok([255, 0, 1]));
+                for offset in [2 * MIB - 1, 32 * MIB, 64 * MIB - 1, 65 * MIB] {
+                    assert_eq!(read(&file, offset), Err(io::ErrorKind::WouldBlock));
+                }
+            });
+            without_the_call.join().unwrap();
+        }
     }
 }
