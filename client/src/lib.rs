@@ -64,3 +64,7 @@ pub use security::{Security, Tls};
 pub use send_result::{SendResult, SendStatus};
 pub use simple_consumer::{SimpleConsumer, SimpleConsumerOptions};
 pub use subscription::Subscription;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -22,6 +22,7 @@ mod audit;
 mod budget;
 mod client;
 mod connection;
+#[cfg(unix)]
 mod descriptors;
 mod error;
 mod frames;
@@ -45,6 +46,7 @@ pub use audit::{audit, mentions_secret};
 pub use budget::Budget;
 pub use client::{Client, ClientOptions};
 pub use connection::Connection;
+#[cfg(unix)]
 pub use descriptors::raise_limit;
 pub use error::ClientError;
 pub use greeting::{Greeted, Protocol, Remote, greet};

@@ -15,6 +15,7 @@ use tracing::{Instrument as _, debug};
 
 use crate::budget::{Budget, CONNECTIONS_MAX};
 use crate::connection::{Connection, Limits, QUIET};
+#[cfg(unix)]
 use crate::descriptors::DescriptorLimit;
 use crate::greeting::{Protocol, canonical, greet};
 use crate::pool::Lease;
@@ -307,6 +308,7 @@ pub fn listen(options: &ServerOptions) -> io::Result<std::net::TcpListener> {
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     let limit = shared.options.connections_max;
+    #[cfg(unix)]
     let room = DescriptorLimit::now();
     loop {
         let accepted = tokio::select! {
@@ -327,10 +329,9 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                 continue;
             }
         };
-        let place = room
-            .has(&stream)
-            .then(|| ConnectionSlot::take(&shared))
-            .flatten();
+        let place = ConnectionSlot::take(&shared);
+        #[cfg(unix)]
+        let place = place.filter(|_| room.has(&stream));
         let Some(place) = place else {
             log_limited!(warn, %peer, limit,
                 "rejecting connections: too many are open, or too few file descriptors are left");

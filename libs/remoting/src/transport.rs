@@ -3,7 +3,6 @@
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
-use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
@@ -119,7 +118,7 @@ impl Registration {
     pub(crate) fn move_to(&self, runtime: &Handle) -> io::Result<()> {
         let duplicate = |socket: &TcpStream| {
             let _inside = runtime.enter();
-            TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())
+            TcpStream::from_std(socket2::SockRef::from(socket).try_clone()?.into())
         };
         match self {
             Self::Plain(read, write) => {
