@@ -68,7 +68,7 @@ impl Environment {
 }
 
 /// The source address of packets to other machines. Connecting a datagram socket sends nothing.
-fn routed_address() -> Option<IpAddr> {
+pub(crate) fn routed_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((Ipv4Addr::new(198, 51, 100, 1), 9)).ok()?;
     socket

@@ -29,6 +29,9 @@ pub mod tls;
 pub mod together;
 pub mod values;
 
+pub(crate) use environment::routed_address;
+pub use proxy::separate::SeparateProxy;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -234,6 +234,11 @@ impl Broker {
         }
     }
 
+    /// Returns once a nameserver lists this member.
+    pub(super) async fn registered(&self) {
+        self.registrar.known.wait_until_listed().await;
+    }
+
     /// Returns why this member cannot go on, once it cannot: the process must end then.
     pub async fn failed(&self) -> Arc<str> {
         let failure = reason(self.group.fatal()).await;

@@ -4,12 +4,14 @@
 //! their own: threads and port of their Raft group, store, client ports; each can be taken down and
 //! started again while the others go on.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::net::ToSocketAddrs as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{LocalBoxFuture, OptionFuture};
 use raftmq_grpc::Front;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -29,20 +31,46 @@ const LET_GO_WITHIN: Duration = Duration::from_secs(10);
 /// A start that waits longer for `brokerIP1` to resolve says so on standard error.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
 
+/// The line of RocketMQ's proxy for which scripts and tests wait.
+pub const PROXY_STARTED: &str = "rocketmq-proxy startup successfully";
+
 /// Runs the members that the arguments of a command line name (without the program's name), and ends the process.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ! {
     let options = match cli::parse(arguments) {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
-    let outcome = run(&options);
-    if let Err(error) = &outcome {
+    exit("mqbroker", &run(&options, None))
+}
+
+/// Other work of the process, on the members' runtime. It is first polled before they start, and
+/// dropped after they have stopped. They stop if it fails.
+pub type Companion<'a> = LocalBoxFuture<'a, anyhow::Result<Infallible>>;
+
+/// Runs members until the process is told to stop, and leaves standard output to `companion`.
+/// The caller must end the process with [`exit`].
+///
+/// # Errors
+/// Why a member or `companion` could not start or continue.
+pub fn run_beside(options: &Options, companion: Companion<'_>) -> anyhow::Result<()> {
+    run(options, Some(companion))
+}
+
+/// Ends a process that has run members, and reports an error in the name of `program`.
+pub fn exit(program: &str, outcome: &anyhow::Result<()>) -> ! {
+    exit_after(program, outcome, || {})
+}
+
+/// As [`exit`], with a step that follows the report.
+pub fn exit_after(program: &str, outcome: &anyhow::Result<()>, last_step: impl FnOnce()) -> ! {
+    if let Err(error) = outcome {
         let reason = format!("{error:#}");
         tracing::error!("{}", reason.replace('\n', "; "));
         // The log may go to a file, but an operator who starts the process looks at its output.
-        eprintln!("mqbroker: {reason}");
+        eprintln!("{program}: {reason}");
     }
     drop(std::io::stdout().flush());
+    last_step();
     // SAFETY: `_exit` runs no exit handlers, and none is needed: the store is closed, or must not be touched. RocksDB's handlers
     // would destroy what a late thread may still be using.
     unsafe { libc::_exit(i32::from(outcome.is_err())) }
@@ -63,7 +91,7 @@ fn about(file: Option<&str>, count: usize, error: anyhow::Error) -> anyhow::Erro
     }
 }
 
-fn run(options: &Options) -> anyhow::Result<()> {
+fn run(options: &Options, companion: Option<Companion<'_>>) -> anyhow::Result<()> {
     let members = read_members(options)?;
     // All members of the process write to one log, which the first member's config defines.
     let logging = members.first().map(|member| &member.config.node.logging);
@@ -120,7 +148,8 @@ fn run(options: &Options) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     // All members start and stop on this thread, concurrently; what they do in between runs on the runtime's threads.
-    let outcome = runtime.block_on(LocalSet::new().run_until(serve(members)));
+    let outcome =
+        runtime.block_on(LocalSet::new().run_until(serve(members, options.has_proxy, companion)));
     // The members have saved what they had to. A thread that still waits, for a DNS server perhaps, must not hold up the exit.
     runtime.shutdown_background();
     outcome
@@ -192,6 +221,16 @@ fn print_line(text: &str) {
     drop(writeln!(out, "{text}").and_then(|()| out.flush()));
 }
 
+/// How a member shares its process.
+#[derive(Clone, Copy)]
+struct Place {
+    /// The process has no other members.
+    is_alone: bool,
+    prints_boot_line: bool,
+    /// The command line asks for RocketMQ's proxy, and the process listens for gRPC.
+    is_proxy: bool,
+}
+
 /// Why a member is not running any more.
 enum Ended {
     /// The member was told to stop.
@@ -202,7 +241,11 @@ enum Ended {
 
 /// Runs the members until the process is told to stop, or one of them cannot go on: then the others hand their
 /// leadership over and stop too, and systemd or its like starts the process again.
-async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
+async fn serve(
+    members: Vec<Member>,
+    has_proxy: bool,
+    mut companion: Option<Companion<'_>>,
+) -> anyhow::Result<()> {
     // Before anything else, so that a signal during the start is not lost.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -210,10 +253,15 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
     let figures = Arc::new(ProcessFigures::of(configs.clone()));
     let _told_until_the_end = export(configs, Arc::clone(&figures))?;
     let configs: Vec<_> = members.iter().map(|it| &it.config.node).collect();
-    let (front, _accepts_until_the_end) = grpc::start(&configs)?;
+    let (front, acceptor) = grpc::start(&configs)?;
     // How often the process was told to stop.
     let (stop, stopped) = watch::channel(0);
     let count = members.len();
+    let place = Place {
+        is_alone: count == 1,
+        prints_boot_line: companion.is_none(),
+        is_proxy: has_proxy && acceptor.is_some(),
+    };
     let mut running = JoinSet::new();
     for member in members {
         let (stopped, figures, front) = (stopped.clone(), Arc::clone(&figures), front.clone());
@@ -224,7 +272,7 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
             _ => tracing::error_span!("member", group = member.config.group.name),
         };
         let run = async move {
-            let outcome = keep_running(&member.config, count == 1, stopped, &figures, &front).await;
+            let outcome = keep_running(&member.config, place, stopped, &figures, &front).await;
             outcome.map_err(|error| about(member.file.as_deref(), count, error))
         };
         running.spawn_local(run.instrument(span));
@@ -234,6 +282,14 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
         tokio::select! {
             _ = terminate.recv() => stop.send_modify(|asked| *asked += 1),
             _ = interrupt.recv() => stop.send_modify(|asked| *asked += 1),
+            Some(Err(error)) = OptionFuture::from(companion.as_mut()) => {
+                companion = None;
+                // Once the members are stopping, the failure is a result of that.
+                if *stopped.borrow() == 0 {
+                    outcome = Err(error);
+                    stop.send_modify(|asked| *asked += 1);
+                }
+            }
             ended = running.join_next() => match ended {
                 Some(ended) => {
                     let ended = ended.map_err(anyhow::Error::from).and_then(|ended| ended);
@@ -250,10 +306,10 @@ async fn serve(members: Vec<Member>) -> anyhow::Result<()> {
 }
 
 /// Runs a member until the process is to stop, and starts it again whenever it has to go on with another
-/// store. `alone`: the process has no other members.
+/// store.
 async fn keep_running(
     config: &Config,
-    alone: bool,
+    place: Place,
     mut stopped: watch::Receiver<u32>,
     figures: &ProcessFigures,
     front: &Front,
@@ -267,7 +323,7 @@ async fn keep_running(
     };
     let mut patience = Duration::ZERO;
     while let Ended::Restart =
-        run_member(config.clone(), alone, &mut stop, patience, figures, front).await?
+        run_member(config.clone(), place, &mut stop, patience, figures, front).await?
     {
         tracing::info!("starting the member again");
         patience = LET_GO_WITHIN;
@@ -290,7 +346,7 @@ async fn start(config: Config, patience: Duration, front: &Front) -> anyhow::Res
 
 async fn run_member(
     config: Config,
-    alone: bool,
+    place: Place,
     stop: &mut impl AsyncFnMut(),
     patience: Duration,
     figures: &ProcessFigures,
@@ -331,7 +387,20 @@ async fn run_member(
             text.push_str(&format!(" and name server is {namesrv}"));
         }
         tracing::info!("{text}");
-        print_line(&text);
+        if place.prints_boot_line {
+            print_line(&text);
+        }
+        if place.is_proxy {
+            tracing::warn!(
+                "a broker does not open the proxy's remotingListenPort (8080); remoting \
+                 clients connect to a nameserver"
+            );
+            // Tests create their topics right after this line, which needs the broker's route.
+            if !namesrv.is_empty() {
+                broker.registered().await;
+            }
+            print_line(PROXY_STARTED);
+        }
         std::future::pending::<()>().await;
     };
     let ended = tokio::select! {
@@ -356,7 +425,7 @@ async fn run_member(
         }
         Ok(Ended::Restart) => broker.shutdown(Box::pin(std::future::ready(()))).await,
         // The process ends now, which closes all connections sooner than taking the member apart would.
-        Err(_failed) if alone => {}
+        Err(_failed) if place.is_alone => {}
         Err(_failed) => broker.abandon().await,
     }
     ended

@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use raftmq_admin::options::Opt;
 use raftmq_admin::program::{benchmark, quickstart};
 
-use crate::local;
+use crate::{local, standalone};
 
 pub(crate) const HOW_TO_LOAD: &str = "To load it, add a line to the shell's startup file:
   bash  source <(raftmq completion bash)
@@ -49,6 +49,9 @@ fn with_options(raftmq: Command) -> Command {
     raftmq
         .disable_help_subcommand(true)
         .mut_subcommand("try", local::describe)
+        .mut_subcommand("standalone", |it| {
+            it.args(standalone::command().get_arguments())
+        })
         .mut_subcommand("admin", |it| it.subcommands(admin))
         .mut_subcommand("quickstart", |it| it.subcommands(roles))
         .mut_subcommand("benchmark", |it| it.subcommand(producer))

@@ -3,6 +3,8 @@
 
 mod completion;
 mod local;
+mod proxy;
+mod standalone;
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -36,6 +38,8 @@ fn main() -> ExitCode {
     // Each of these programs parses its own arguments.
     match word.as_deref() {
         Some("try") => local::main(arguments),
+        Some("standalone") => standalone::main(arguments),
+        Some("proxy") => proxy::main(arguments),
         Some("broker" | "mqbroker") => raftmq_broker::process::main(arguments),
         Some("nameserver" | "mqnamesrv") => raftmq_namesrv::process::main(arguments),
         Some("admin" | "mqadmin") => mqadmin::main(arguments),
@@ -60,12 +64,14 @@ fn main() -> ExitCode {
 fn command() -> Command {
     let programs = [
         ("try", "Run a cluster on this machine"),
+        ("standalone", "Run a nameserver and a broker for tests"),
         ("quickstart", "Send or consume sample messages"),
         ("benchmark", "Measure send throughput and latency"),
         ("console", "Serve the web console"),
         ("admin", "Administer a cluster (mqadmin)"),
         ("broker", "Run a broker (mqbroker)"),
         ("nameserver", "Run a nameserver (mqnamesrv)"),
+        ("proxy", "Pass gRPC connections on to brokers (mqproxy)"),
         ("storetool", "Inspect, back up, restore and import stores"),
     ];
     let shell = Arg::new("shell")

@@ -20,6 +20,7 @@ const BELOW_HOME: &str = "conf/rmq-proxy.json";
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// What the file says. Has no `Debug`, as it holds passwords.
+#[derive(Default)]
 pub(super) struct ProxyFile {
     pub(super) path: String,
     /// The known keys that have a value, by RocketMQ's spelling.

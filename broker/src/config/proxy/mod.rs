@@ -6,6 +6,7 @@
 mod file;
 mod keys;
 mod security;
+pub(super) mod separate;
 #[cfg(test)]
 mod tests;
 

@@ -215,6 +215,7 @@ impl Admin {
             ("raftMemberId", self.group.self_id().to_string()),
             ("raftTerm", self.group.role().borrow().term.to_string()),
         ]);
+        table.extend(crate::config::routed_address().map(|it| ("raftHostAddress", it.to_string())));
     }
 
     /// Trims, free space, damage and its repair, and trouble with the disk.

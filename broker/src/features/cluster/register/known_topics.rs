@@ -39,6 +39,11 @@ impl KnownTopics {
         self.name_confirmed.store(true, Relaxed);
     }
 
+    /// Returns once any nameserver lists this member.
+    pub(crate) async fn wait_until_listed(&self) {
+        drop(self.topics.subscribe().wait_for(|it| !it.is_empty()).await);
+    }
+
     /// Notes what a nameserver knows.
     pub(super) fn note(&self, nameserver: &str, topics: i64) {
         self.topics.send_modify(|known| {

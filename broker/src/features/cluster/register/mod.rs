@@ -41,6 +41,7 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The running tasks: one that prepares registrations, and one that runs the sessions.
 pub(crate) struct Registrar {
+    pub(crate) known: Arc<KnownTopics>,
     info: BrokerInfo,
     client: Arc<Client>,
     current: watch::Receiver<Option<Arc<Registration>>>,
@@ -68,11 +69,12 @@ impl Registrar {
             config,
             client: Arc::clone(&client),
             group,
-            known: registered,
+            known: Arc::clone(&registered),
             current: current.clone(),
         };
         let (stop, stopped) = oneshot::channel();
         Registrar {
+            known: registered,
             info,
             client,
             current,
