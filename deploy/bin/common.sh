@@ -18,6 +18,8 @@ if [ -x "$HERE/../lib/mqbroker" ]; then
     BIN_DIR="$(cd "$HERE/../lib" && pwd)"
 fi
 BINARIES=(mqbroker mqnamesrv mqadmin quickstart storetool benchmark)
+# The compilers of portable.sh, and the libraries of glibc 2.17.
+PORTABLE_TOOLS="$CACHE/portable-toolchain"
 
 die() {
     echo "$(basename "$0"): $*" >&2

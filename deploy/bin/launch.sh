@@ -8,4 +8,10 @@ PROGRAM="$HERE/../lib/$NAME"
 [ -x "$PROGRAM" ] || PROGRAM=$(bash "$HERE/program.sh" "$NAME") || exit 1
 # As in RocketMQ: conf/plain_acl.yml, conf/acl and conf/tools.yml are looked up below it.
 export ROCKETMQ_HOME="${ROCKETMQ_HOME:-$(dirname "$HERE")}"
+case "$NAME $*" in
+    mqbroker* | mqnamesrv* | "raftmq proxy"*)
+        # Only the image has both directories.
+        [ ! -d "$HERE/../lib" ] || [ ! -d "$HERE/../container" ] || . "$HERE/../container/environment.sh"
+        ;;
+esac
 exec "$PROGRAM" "$@"

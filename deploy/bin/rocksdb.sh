@@ -24,9 +24,9 @@ FLAGS=("$LEVEL" -std=c++20 -fPIC -ffunction-sections -fdata-sections -w
     -I "$CRATE/rocksdb/include" -I "$CRATE/rocksdb" -I "$CRATE" -I "$LZ4"
     -DLZ4=1 -DNDEBUG=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX
     -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT)
-case "$(uname -m)" in
-    x86_64) FLAGS+=(-march=x86-64 -msse2) ;;
-    aarch64) FLAGS+=(-march=armv8-a+crc+aes+crypto) ;;
+case "$("${CXX:-c++}" -dumpmachine)" in
+    x86_64-*) FLAGS+=(-march=x86-64 -msse2) ;;
+    aarch64-*) FLAGS+=(-march=armv8-a+crc+aes+crypto) ;;
 esac
 
 WORK="$(mktemp -d)"
@@ -53,5 +53,5 @@ export -f compile
 find "$WORK" -name '*.cc' -print0 | xargs -0 -P "$(nproc)" -I '{}' bash -c 'compile "$@"' compile '{}' "${FLAGS[@]}"
 
 mkdir -p "$FOLDER"
-ar crs "$WORK/librocksdb.a" "$WORK"/*.o
+"${AR:-ar}" crs "$WORK/librocksdb.a" "$WORK"/*.o
 mv "$WORK/librocksdb.a" "$FOLDER/librocksdb.a.part" && mv "$FOLDER/librocksdb.a.part" "$FOLDER/librocksdb.a"

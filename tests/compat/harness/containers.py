@@ -78,7 +78,7 @@ class Image:
 
     def unpack(self, root: Path) -> None:
         """Makes the root folder of a container; the system's files and the programs are mounted later."""
-        for folder in ("usr", "dev", "proc", "etc", "opt/raftmq/lib", self.said["WORKDIR"].strip("/")):
+        for folder in ("usr", "dev", "proc", "etc", "opt/raftmq/lib", self.said["VOLUME"].strip("/")):
             (root / folder).mkdir(parents=True)
         for name in ("bin", "lib", "lib64", "sbin"):
             (root / name).symlink_to(f"usr/{name}")

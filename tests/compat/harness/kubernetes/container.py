@@ -48,7 +48,6 @@ class Container:
         self._user = security["runAsUser"], security["runAsGroup"]
         image = Image()
         image.unpack(root)
-        (root / image.said["WORKDIR"].strip("/")).mkdir(parents=True, exist_ok=True)
         for name, text in etc_files(NAMESPACE).items():
             (root / "etc" / name).write_text(text)
         (root / "etc/alternatives").mkdir()
