@@ -31,6 +31,7 @@ def _localized(text: str, cluster: OurCluster) -> str:
 def follow(archive: Path, cluster: OurCluster, work: Path, env: dict[str, str]) -> None:
     """Follows the page in `work`, with nothing but the archive."""
     page = _localized((PROJECT / "docs/tutorial.md").read_text(encoding="utf-8"), cluster)
+    page = re.sub(r"raftmq-[\d.]+-x86_64", archive.name.removesuffix(".tar.gz"), page)
     steps = STEP.findall(page)
     check(steps and len(steps) == page.count("```sh"), "a command block shows no output")
     (work / archive.name).symlink_to(archive)

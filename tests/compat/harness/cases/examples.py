@@ -25,11 +25,11 @@ TOOLS = {
 SECONDS = 900
 
 
-def _documented(name: str) -> tuple[Path, list[list[str]]]:
+def _documented(name: str, page: Path = EXAMPLES / "README.md") -> tuple[Path, list[list[str]]]:
     """The example's directory and its commands."""
-    text = (EXAMPLES / "README.md").read_text(encoding="utf-8")
+    text = page.read_text(encoding="utf-8")
     ((link, line),) = re.findall(rf"^\| \[{name}\]\((.+?)\) .* `(.+)` \|$", text, re.M)
-    return (EXAMPLES / link).resolve(), [shlex.split(part) for part in line.split("&&")]
+    return (page.parent / link).resolve(), [shlex.split(part) for part in line.split("&&")]
 
 
 def _received_own(example: Child) -> bool:
@@ -90,6 +90,19 @@ def _run_inbox(options: tuple[str, ...], status: int, verdict: str, _ctx: Contex
     check(is_right, f"run.sh exited with {done.returncode}:\n{done.stdout[-3000:]}")
 
 
+def _run_test(name: str, verdict: str, ctx: Context) -> None:
+    """An example of `docs/testing.md`. The Rust one is among the unit tests."""
+    directory, (command,) = _documented(name, PROJECT / "docs/testing.md")
+    logs = f"-Drocketmq.log.root={ctx.work}/logs"
+    env = {"PATH": f"{binaries()}:{os.environ['PATH']}", "JAVA_TOOL_OPTIONS": logs}
+    done = run(command, SECONDS, env, Path(shutil.copytree(directory, ctx.work / name)))
+    is_right = done.returncode == 0 and verdict in done.stdout
+    check(is_right, f"{command} exited with {done.returncode}:\n{done.stdout[-3000:]}")
+
+
+_test = partial(plain_case, shared=False, only="ours")
+_test("examples/test-junit", JAVA)(partial(_run_test, "junit", "Tests run: 1, Failures: 0"))
+_test("examples/test-go", ("go",))(partial(_run_test, "go", "hello from Go"))
 _inbox = partial(plain_case, tools=JAVA, shared=False, only="ours", waits=60, is_long=True)
 _inbox("examples/inbox")(partial(_run_inbox, (), 0, "exact"))
 _inbox("examples/inbox-without")(partial(_run_inbox, ("--no-inbox",), 1, "wrong"))

@@ -5,8 +5,8 @@ import json
 import re
 from pathlib import Path
 
-from .. import proxy
-from ..clusters import CLUSTER, OurCluster
+from .. import proxy, remoting
+from ..clusters import CLUSTER, GROUP, OurCluster
 from ..paths import PROJECT, binaries
 from ..process import Child, check, run, wait_until
 from ..registry import JAVA, Context, plain_case
@@ -14,6 +14,7 @@ from ..remoting import Login
 from ..security.clients import JAVA_CLIENT, require_rejected
 from ..v5.clients import JAVA_SDK
 from ..v5.driver import PATIENCE, SdkError
+from ..v5.probe import probe
 from ..v5.session import Session
 
 CLASSES = (
@@ -171,3 +172,35 @@ def guides(ctx: Context) -> None:
     for text in (str(proxy_file), "grpcTlsClientAuth is none", "gRPC clients need no certificate"):
         check(text in log, f"the log lacks '{text}'")
     check(ROOT.password not in log and KEY_PASSWORD not in log, "the log has a password")
+
+
+@plain_case("proxy-config/separate", ("pip3",), shared=False, only="ours")
+def separate(ctx: Context) -> None:
+    """A separate proxy passes gRPC on through a leader kill, but not to brokers that check less."""
+    own, file = OurCluster(ctx.work / "ports").ports, ctx.work / "proxy.json"
+    grpc, routes = f"127.0.0.1:{own.grpc}", f"127.0.0.1:{own.namesrv}"
+
+    def start_proxy(name: str, **settings: object) -> Child:
+        ports = {"grpcServerPort": own.grpc, "remotingListenPort": own.namesrv}
+        file.write_text(json.dumps(ports | settings))
+        command = [binaries() / "raftmq", "proxy", "-n", cluster.namesrv, "-pc", file]
+        return Child(name, command, ctx.work / f"{name}.log")
+
+    def wait_said(child: Child, text: str) -> None:
+        wait_until(lambda: child.log.exists() and text in child.log.read_text(), PATIENCE, text)
+
+    with OurCluster(ctx.work / "cluster") as cluster:
+        with start_proxy("strict", authenticationEnabled=True, tlsTestModeEnable=False) as strict:
+            wait_said(strict, "lacks authenticationEnabled=true, grpcTlsCertPath")
+            check(not remoting.routed(routes, "TBW102"), "it serves without a suitable broker")
+        with start_proxy("open", maxMessageSize=1024) as passing:
+            wait_said(passing, "rocketmq-proxy startup successfully")
+            wait_said(passing, "ignoring maxMessageSize")
+            probe(ctx.work, grpc)
+            check(remoting.routed(routes, "Probe"), "its remoting port has no route")
+            check(not remoting.members(routes, GROUP), "its remoting port lists the cluster")
+            leader = cluster.leader()
+            cluster.kill_leader()
+            wait_until(lambda: cluster.leader() not in (None, leader), PATIENCE, "a leader")
+            probe(ctx.work, grpc)
+            check(passing.terminate() == 0, "it did not stop cleanly")
