@@ -25,6 +25,8 @@ pub struct Settings {
     pub bind_address: String,
     /// Port to listen on (`listenPort`); 0 takes a free one.
     pub listen_port: u64,
+    /// Port whose responses have the brokers' alternate addresses (`alternateListenPort`); 0: none.
+    pub alternate_port: u64,
     /// Seconds of silence after which a connection is closed.
     pub idle_seconds: u64,
     /// Most connections that the system queues until they are accepted.
@@ -79,6 +81,7 @@ impl Default for Settings {
         Self {
             bind_address: "0.0.0.0".to_owned(),
             listen_port: 9876,
+            alternate_port: 0,
             idle_seconds: 120,
             backlog: 1024,
             rocketmq_home: std::env::var("ROCKETMQ_HOME").unwrap_or_default(),

@@ -113,6 +113,11 @@ impl Source for RequestMetrics {
                 addresses.map(BTreeMap::len).sum(),
             ),
             (
+                "raftmq_namesrv_brokers_with_alternate",
+                "Registered brokers that have an alternate address.",
+                self.processor.read_routes(|table| table.alternate_count()),
+            ),
+            (
                 "raftmq_namesrv_topics",
                 "Topics that have a route.",
                 topics.topic_list.len(),

@@ -41,6 +41,7 @@ pub(crate) struct Processor {
     connections: Mutex<HashMap<u64, Connection>>,
     writes: Arc<Semaphore>,
     started: Instant,
+    alternate_port: u64,
 }
 
 /// An answer other than success.
@@ -83,6 +84,7 @@ impl Processor {
         let kv = Arc::new(kv);
         Self {
             security,
+            alternate_port: config.settings().alternate_port,
             known_groups: Arc::new(KnownGroups::new(Arc::clone(&kv))),
             table: Arc::new(RwLock::new(RouteTable::new(Limits::default()))),
             admin: Arc::new(Admin::new(config, kv)),
@@ -126,21 +128,22 @@ impl Processor {
     }
 
     fn answer(&self, request: &RemotingCommand, connection: &Connection) -> Answer {
+        let is_alternate = u64::from(connection.local().port()) == self.alternate_port;
         match request.code {
-            code::GET_ROUTEINFO_BY_TOPIC => self.route(request),
+            code::GET_ROUTEINFO_BY_TOPIC => self.route(request, is_alternate),
             code::REGISTER_BROKER => self.register_broker(request, connection),
             code::UNREGISTER_BROKER => self.unregister_broker(request, connection),
             code::BROKER_HEARTBEAT => self.heartbeat(request, connection),
             code::QUERY_DATA_VERSION => self.query_data_version(request, connection),
-            code::GET_BROKER_CLUSTER_INFO => Ok(self.cluster_info()),
-            code::GET_BROKER_MEMBER_GROUP => self.member_group(request),
+            code::GET_BROKER_CLUSTER_INFO => Ok(self.cluster_info(is_alternate)),
+            code::GET_BROKER_MEMBER_GROUP => self.member_group(request, is_alternate),
             code::WIPE_WRITE_PERM_OF_BROKER => self.wipe_write_perm(request),
             code::ADD_WRITE_PERM_OF_BROKER => self.add_write_perm(request),
             code::REGISTER_TOPIC_IN_NAMESRV => self.register_topic(request),
             code::DELETE_TOPIC_IN_NAMESRV => self.delete_topic(request),
             code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => self.all_topics(),
             code::GET_TOPICS_BY_CLUSTER => self.topics_by_cluster(request),
-            code::GET_SYSTEM_TOPIC_LIST_FROM_NS => Ok(self.system_topics()),
+            code::GET_SYSTEM_TOPIC_LIST_FROM_NS => Ok(self.system_topics(is_alternate)),
             code::GET_UNIT_TOPIC_LIST => self.unit_topics(RouteTable::unit_topics),
             code::GET_HAS_UNIT_SUB_TOPIC_LIST => self.unit_topics(RouteTable::unit_sub_topics),
             code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => {

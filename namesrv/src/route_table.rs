@@ -18,6 +18,7 @@
 //!   registration under a higher term is newer whatever the numbers are: the members of a group may share the address
 //!   that they advertise while they lead.
 
+mod alternate;
 mod departed;
 mod fence;
 mod limits;
@@ -61,6 +62,8 @@ pub struct Registration {
     pub broker_name: String,
     /// Address advertised to clients.
     pub address: String,
+    /// Address advertised to clients in a second network.
+    pub alternate: Option<String>,
     /// 0 for the leader.
     pub broker_id: i64,
     /// Address for RocketMQ's replication; only passed on to the followers.
@@ -220,6 +223,7 @@ struct Live {
     /// The newest connection the broker was heard over.
     connection: u64,
     ha_server_addr: String,
+    alternate: Option<String>,
     version: Option<i64>,
 }
 
@@ -337,6 +341,7 @@ impl RouteTable {
             data_version: version,
             connection,
             ha_server_addr: registration.ha_server_addr.clone(),
+            alternate: registration.alternate.clone(),
             version: registration.version,
         };
         self.live.insert(key.clone(), entry);

@@ -41,7 +41,7 @@ pub enum StartError {
     /// The key-value configuration cannot be read.
     #[error(transparent)]
     Kv(#[from] KvError),
-    /// A setting of access control, or the file that it names, cannot be used.
+    /// A setting, or the file that it names, cannot be used.
     #[error("configuration key {key}: {why}")]
     Setting {
         /// The key.
@@ -58,6 +58,7 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct NameServer {
     server: Server,
+    alternate: Option<Server>,
     stop: CancellationToken,
     /// Serves the metrics until it is dropped.
     _exporter: Option<Exporter>,
@@ -70,15 +71,23 @@ impl NameServer {
     /// When the port is in use or a file cannot be read.
     pub fn start(config: Config) -> Result<Self, StartError> {
         let settings = config.settings().clone();
+        if settings.alternate_port != 0 && settings.alternate_port == settings.listen_port {
+            return Err(StartError::Setting {
+                key: "alternateListenPort",
+                why: format!(
+                    "{} is listenPort; use another port, or 0",
+                    settings.listen_port
+                ),
+            });
+        }
         let security = Arc::new(Security::new(&config)?);
         let kv = KvConfig::open(&settings.kv_config_path)?;
         let processor = Arc::new(Processor::new(config, kv, Arc::clone(&security)));
         let figures = Arc::new(RequestMetrics::new(Arc::clone(&processor)));
-        let server = bind(
-            &settings,
-            &security,
-            Arc::clone(&figures) as Arc<dyn Handler>,
-        )?;
+        let listen = |port| bind(&settings, port, &security, Arc::clone(&figures) as _);
+        let server = listen(settings.listen_port)?;
+        let alternate = Some(settings.alternate_port).filter(|port| *port != 0);
+        let alternate = alternate.map(listen).transpose()?;
         let exporter = metrics::export(&settings, &figures).map_err(|source| {
             let (host, port) = (&settings.metrics_host, settings.metrics_port);
             StartError::Metrics {
@@ -93,6 +102,7 @@ impl NameServer {
         tokio::spawn(stop.clone().run_until_cancelled_owned(security.follow()));
         Ok(Self {
             server,
+            alternate,
             stop,
             _exporter: exporter,
         })
@@ -107,6 +117,9 @@ impl NameServer {
     pub async fn shutdown(self) {
         self.stop.cancel();
         self.server.shutdown().await;
+        if let Some(alternate) = &self.alternate {
+            alternate.shutdown().await;
+        }
     }
 }
 
@@ -118,16 +131,13 @@ impl Drop for NameServer {
 
 fn bind(
     settings: &Settings,
+    listen_port: u64,
     security: &Security,
     handler: Arc<dyn Handler>,
 ) -> Result<Server, StartError> {
-    let Settings {
-        bind_address,
-        listen_port,
-        ..
-    } = settings;
+    let bind_address = &settings.bind_address;
     let listen = || {
-        let port = u16::try_from(*listen_port).map_err(io::Error::other)?;
+        let port = u16::try_from(listen_port).map_err(io::Error::other)?;
         let address = preferred((bind_address.as_str(), port).to_socket_addrs()?);
         let address = address.ok_or_else(|| io::Error::other("the name has no address"))?;
         let options = ServerOptions {

@@ -1,6 +1,8 @@
 //! A nameserver over real sockets, asked by the remoting client as brokers, clients and tools ask it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "namesrv/alternate.rs"]
+mod alternate;
 #[path = "namesrv/known_groups.rs"]
 mod known_groups;
 #[path = "namesrv/security.rs"]

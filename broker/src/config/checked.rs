@@ -161,6 +161,7 @@ fn check(
         shutdown_forward,
         listen,
         advertised: Live::new(&running, |settings| &settings.advertised),
+        alternate: super::alternate::read(values)?,
         resolved_host: Arc::default(),
         fenced: Arc::default(),
         endpoint,

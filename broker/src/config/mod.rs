@@ -6,6 +6,7 @@
 pub mod access;
 pub mod advertised;
 pub mod agreement;
+pub mod alternate;
 pub mod archive;
 pub mod checked;
 pub mod cli;
@@ -99,6 +100,8 @@ pub struct NodeConfig {
     pub fenced: Arc<std::sync::atomic::AtomicBool>,
     /// `leaderEndpoint`: the address that follows leadership, if there is one.
     pub endpoint: Option<EndpointConfig>,
+    /// The addresses for clients in a second network.
+    pub alternate: alternate::Alternate,
     /// Where gRPC clients connect.
     pub grpc: GrpcConfig,
     /// Who may do what.

@@ -133,6 +133,7 @@ impl Broker {
                 address: node.advertised.get().address(),
                 ha_address: node.advertised.get().ha_address(),
                 endpoint: node.endpoint.as_ref().map(EndpointConfig::address),
+                alternate: node.alternate.clone(),
                 self_id: node.self_id,
                 permission: node.permission,
             };

@@ -74,6 +74,7 @@ pub(super) const KEYS: &[Key<Kind>] = &[
     key("useEpollNativeSelector", Unused, "false", Silent),
     key("metricsPromExporterHost", Text(|s| &mut s.metrics_host), "", Applied),
     key("metricsPromExporterPort", Number(|s| &mut s.metrics_port, 0, 65_535), "", Applied),
+    key("alternateListenPort", Number(|s| &mut s.alternate_port, 0, 65_535), "", Applied),
     key("namesrvAclFile", Text(|s| &mut s.acl_file), "", Applied),
     key("accessAuditOnly", Text(|s| &mut s.access_audit_only), "", Applied),
     key("trustedProxies", Text(|s| &mut s.trusted_proxies), "", Applied),

@@ -32,6 +32,9 @@ const REGISTRATION_VERSION: &str = "registrationVersion";
 /// Field of 103, sent by RaftMQ's brokers only: the ID of the commit log, in hexadecimal.
 const LOG_ID: &str = "logId";
 
+/// Field of 103, sent by RaftMQ's brokers only: the address for a second network.
+const ALTERNATE_ADDRESS: &str = "alternateAddr";
+
 /// Field of 104, sent by RaftMQ's brokers only: the term of the registration.
 const STATE_VERSION: &str = "stateVersion";
 
@@ -55,6 +58,7 @@ impl Processor {
                 .ext_fields
                 .get(LOG_ID)
                 .and_then(|id| u64::from_str_radix(id, 16).ok()),
+            alternate: request.ext_fields.get(ALTERNATE_ADDRESS).map(str::to_owned),
             zone: request.ext_fields.get(ZONE_NAME).map(str::to_owned),
             version: optional_i64(&request.ext_fields, REGISTRATION_VERSION)?,
             heartbeat_timeout_ms: header
@@ -214,17 +218,27 @@ impl Processor {
         })
     }
 
-    pub(super) fn cluster_info(&self) -> RemotingCommand {
-        let info = self.table.read().cluster_info();
+    pub(super) fn cluster_info(&self, is_alternate: bool) -> RemotingCommand {
+        let info = self.read_routes(|table| {
+            let mut info = table.cluster_info();
+            if is_alternate {
+                let groups = info.broker_addr_table.values_mut();
+                table.use_alternates(groups.flat_map(|it| it.broker_addrs.values_mut()));
+            }
+            info
+        });
         RemotingCommand::success().with_body(info.to_json())
     }
 
-    pub(super) fn member_group(&self, request: &RemotingCommand) -> Answer {
+    pub(super) fn member_group(&self, request: &RemotingCommand, is_alternate: bool) -> Answer {
         let header = GetBrokerMemberGroupRequestHeader::decode(&request.ext_fields)?;
-        let broker_member_group = self
-            .table
-            .read()
-            .member_group(&header.cluster_name, &header.broker_name);
+        let broker_member_group = self.read_routes(|table| {
+            let mut group = table.member_group(&header.cluster_name, &header.broker_name);
+            if is_alternate {
+                table.use_alternates(group.broker_addrs.values_mut());
+            }
+            group
+        });
         let body = GetBrokerMemberGroupResponseBody {
             broker_member_group,
         };

@@ -18,7 +18,7 @@ const NO_ROUTE_HELP: &str =
     "\nSee https://rocketmq.apache.org/docs/bestPractice/06FAQ for further details.";
 
 impl Processor {
-    pub(super) fn route(&self, request: &RemotingCommand) -> Answer {
+    pub(super) fn route(&self, request: &RemotingCommand, is_alternate: bool) -> Answer {
         let header = GetRouteInfoRequestHeader::decode(&request.ext_fields)?;
         let (wait_s, order, acting_master) = self.admin.setting(|settings| {
             let wait_s = settings.wait_for_service.then_some(settings.wait_seconds);
@@ -49,7 +49,12 @@ impl Processor {
         // Under one lock, so that a group that leaves or returns is in one of the two.
         let (route, absent) = self.read_routes(|table| {
             let absent = table.absent(known, &header.topic, self.now_ms());
-            (table.route(query), absent)
+            let mut route = table.route(query);
+            if is_alternate {
+                let groups = route.iter_mut().flat_map(|it| &mut it.broker_datas);
+                table.use_alternates(groups.flat_map(|it| it.broker_addrs.values_mut()));
+            }
+            (route, absent)
         });
         let Some(mut route) = route.or_else(|| (!absent.is_empty()).then(TopicRouteData::default))
         else {
@@ -94,8 +99,14 @@ impl Processor {
         self.list(self.admin.setting(|settings| settings.topic_list), of)
     }
 
-    pub(super) fn system_topics(&self) -> RemotingCommand {
-        let list = self.table.read().system_topics();
+    pub(super) fn system_topics(&self, is_alternate: bool) -> RemotingCommand {
+        let list = self.read_routes(|table| {
+            let mut list = table.system_topics();
+            if is_alternate {
+                table.use_alternates(&mut list.broker_addr);
+            }
+            list
+        });
         RemotingCommand::success().with_body(list.to_json())
     }
 

@@ -71,6 +71,10 @@ impl RouteTable {
             ("the length of clusterName", &*new.cluster),
             ("the length of brokerName", &new.broker_name),
             ("the length of brokerAddr", &new.address),
+            (
+                "the length of alternateAddr",
+                new.alternate.as_deref().unwrap_or_default(),
+            ),
             ("the length of haServerAddr", &new.ha_server_addr),
             (
                 "the length of the zone name",

@@ -84,6 +84,10 @@ const FINDINGS = {
     "{group} 各成员的版本不一致：{versions}",
     "请完成升级：所有成员升级后新功能才会启用",
   ],
+  alternate_missing: [
+    "部分服务器配置了第二组地址，但 {addresses} 未设置 {key}",
+    "在这些服务器上设置该项并重启；在此之前，第二个网络中的客户端无法获得它们的可用路由",
+  ],
   checks_incomplete: [
     "以下检查没有结果：{checks}；第一个原因：{cause}",
     "消除该原因后重新运行 doctor",

@@ -347,3 +347,24 @@ def nameservers(servers: Servers) -> None:
     for name in MEMBERS:
         servers.start(name)
     wait_routed(fifth, routes)
+
+
+@case("alternate", waits=10)
+def alternate(servers: Servers) -> None:
+    """A client of the nameserver's second port needs none of the main addresses."""
+    ports, kv = servers.ports, servers.ctx.work / "kv.json"
+    first, second = ports.namesrv, ports.namesrv + 1
+    listeners = {"bindAddress": LOCAL, "listenPort": first, "alternateListenPort": second}
+    servers.start("namesrv", "mqnamesrv", kvConfigPath=kv, **listeners)
+    servers.wait_logged("namesrv", "boot success")
+    main, other = ({it: f"{ip}:{ports.broker[it]}" for it in MEMBERS} for ip in (OUTSIDE, LOCAL))
+    namesrv = f"{LOCAL}:{second}"
+    for name in MEMBERS:
+        servers.member(name, namesrvAddr=namesrv, brokerIP1=OUTSIDE, alternateAddress=other[name])
+    killed = wait_routed(namesrv, other)
+    servers.round_trip(namesrv)
+    servers.running[killed].kill()
+    wait_routed(f"{LOCAL}:{first}", without(main, killed))
+    wait_routed(namesrv, without(other, killed))
+    hosts = servers.round_trip(namesrv)
+    check(hosts <= set(main.values()), f"the message IDs have {hosts}")

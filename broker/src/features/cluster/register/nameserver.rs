@@ -188,11 +188,14 @@ pub(super) async fn register(
                 compressed: Some(page.compressed),
                 body_crc32: i32::try_from(body_crc(&page.body)).unwrap_or(0),
             };
-            let command = RemotingCommand::request(request::REGISTER_BROKER)
+            let mut command = RemotingCommand::request(request::REGISTER_BROKER)
                 .with_header(&header)
                 .with_field(REGISTRATION_VERSION, registration_version().to_string())
                 .with_field("logId", registration.log_id.as_deref().unwrap_or_default())
                 .with_body(page.body.clone());
+            if let Some(alternate) = info.alternate_of(own) {
+                command = command.with_field("alternateAddr", alternate);
+            }
             match call(client, address, command).await {
                 // A full nameserver still updates the routes that it has, on later pages too.
                 Err(rejected @ Failure::Rejected(..)) => outcome = outcome.and(Err(rejected)),
@@ -215,7 +218,9 @@ pub(super) async fn until_replaced(address: &str, info: &BrokerInfo, client: &Cl
             let group = cluster.broker_addr_table.get(&info.names.broker)?;
             group.broker_addrs.get(&0)
         });
-        if leader.is_some_and(|leader| *leader != info.address) {
+        if leader.is_some_and(|leader| *leader != info.address)
+            && leader != info.alternate.own.as_ref()
+        {
             return;
         }
         sleep(LOOK_AGAIN).await;

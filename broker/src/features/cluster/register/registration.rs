@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::base::names::Names;
 use crate::base::names::follower_id;
 use crate::config::advertised::Advertised;
+use crate::config::alternate::Alternate;
 use crate::features::cluster::addresses::Access;
 use crate::features::cluster::leader::broker_name;
 use crate::features::cluster::lifecycle::Lifecycle;
@@ -31,6 +32,7 @@ pub(crate) struct BrokerInfo {
     pub(crate) ha_address: String,
     /// The leader endpoint's address, where there is one.
     pub(crate) endpoint: Option<String>,
+    pub(crate) alternate: Alternate,
     pub(crate) self_id: u64,
     /// `brokerPermission` as configured.
     pub(crate) permission: i32,
@@ -60,6 +62,14 @@ pub(crate) struct Changes {
 impl BrokerInfo {
     pub(super) fn follower_id(&self) -> i64 {
         follower_id(self.self_id)
+    }
+
+    /// The alternate of one of the [`places`](Self::places).
+    pub(super) fn alternate_of(&self, place: &str) -> Option<&str> {
+        match place == self.address {
+            true => self.alternate.own.as_deref(),
+            false => self.alternate.endpoint.as_deref(),
+        }
     }
 
     /// Addresses to register, and the broker id of each.
@@ -240,6 +250,7 @@ mod tests {
             address: "own:1".to_owned(),
             ha_address: "own:2".to_owned(),
             endpoint: endpoint.map(str::to_owned),
+            alternate: Alternate::default(),
             self_id: 2,
             permission: 6,
         }

@@ -82,6 +82,10 @@ findings! {
     versions_differ(group, versions):
         "the members of {group} run different versions: {versions}",
         "finish the upgrade: features of the new version wait for the last member";
+    alternate_missing(key, addresses):
+        "some servers have a second set of addresses, but {key} is not set on {addresses}",
+        "set it there and restart them; until then, clients of the second network get no usable \
+         routes for them";
     checks_incomplete(checks, cause):
         "these checks have no result: {checks}; the first cause: {cause}",
         "remove that cause, and run doctor again";

@@ -17,7 +17,7 @@ use super::lag::Sample;
 use super::production::{Facts, Report};
 use super::trouble::Troubles;
 use super::unchecked::Unchecked;
-use super::{Call, Command, Running, absent_groups};
+use super::{Call, Command, Running, absent_groups, alternates};
 use crate::command::dedup::Windows;
 use crate::command::findings::{Finding, catalog};
 use crate::command::regions::Absent;
@@ -90,7 +90,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     // All at once, so that silent servers cost one timeout together.
     let (
         access,
-        silent,
+        (nameserver_settings, silent),
         survey,
         groups,
         unconsumed,
@@ -164,6 +164,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             without_endpoint.push(name.as_str());
         }
     }
+    let members = groups.iter().flatten();
+    findings.extend(alternates::findings(
+        &Vec::from_iter(nameserver_settings.iter().map(|(at, its)| (*at, its))),
+        &Vec::from_iter(members.filter_map(|it| Some((it.address, it.settings.as_ref()?)))),
+    ));
     findings.extend(unconsumed);
     findings.extend(not_checked(&locked_out));
     let mut exposure = exposure::assess(&servers, now_ms());
@@ -317,20 +322,30 @@ fn not_checked(locked_out: &LockedOut) -> Vec<Finding> {
     merged.collect()
 }
 
-/// The nameservers that do not respond.
-async fn nameservers(admin: &Admin) -> Vec<(&String, Finding)> {
+/// The settings of the nameservers that respond, and a finding for each of the others.
+async fn nameservers(
+    admin: &Admin,
+) -> (
+    Vec<(&str, BTreeMap<String, String>)>,
+    Vec<(&String, Finding)>,
+) {
     let (addresses, mut requests) = (admin.instance().name_servers().addresses(), Vec::new());
     for address in addresses {
         requests.push(admin.name_server_settings(address));
     }
     let (outcomes, mut findings) = (join_all(requests).await, Vec::new());
+    let mut settings = Vec::new();
     for (address, outcome) in addresses.iter().zip(outcomes) {
-        if let Some(error) = outcome.err().filter(|it| !it.is_access_denied()) {
-            let cause = one_line(&error.into());
-            findings.push((address, catalog::nameserver_silent(address, &cause)));
+        match outcome {
+            Ok(its) => settings.push((address.as_str(), its)),
+            Err(error) if error.is_access_denied() => {}
+            Err(error) => {
+                let cause = one_line(&error.into());
+                findings.push((address, catalog::nameserver_silent(address, &cause)));
+            }
         }
     }
-    findings
+    (settings, findings)
 }
 
 /// What one member has responded.

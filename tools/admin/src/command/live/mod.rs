@@ -1,6 +1,7 @@
 //! Commands that watch a cluster: its statistics, live views of them, and what is wrong.
 
 mod absent_groups;
+mod alternates;
 mod doctor;
 mod exposure;
 mod lag;

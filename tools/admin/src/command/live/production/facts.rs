@@ -202,13 +202,13 @@ async fn group(admin: &Admin, data: &BrokerData) -> Group {
     }
     let (mut members, statuses): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
     // The leader endpoint is a second address of one of the members.
-    let endpoint = members
-        .iter()
-        .find_map(|it| it.setting("leaderEndpoint").ok());
-    if let Some(endpoint) = endpoint.map(ToOwned::to_owned)
-        && members.len() > 1
-    {
-        members.retain(|it| it.name != endpoint);
+    for key in ["leaderEndpoint", "alternateLeaderEndpoint"] {
+        let endpoint = members.iter().find_map(|it| it.setting(key).ok());
+        if let Some(endpoint) = endpoint.map(ToOwned::to_owned)
+            && members.len() > 1
+        {
+            members.retain(|it| it.name != endpoint);
+        }
     }
     let status = statuses.into_iter().reduce(Result::or);
     Group {
