@@ -24,6 +24,8 @@ mod listeners;
 mod member;
 mod queues;
 
+#[doc(hidden)]
+pub use features::cluster::withdrawal::pods;
 pub use features::messaging::{filter, timers, transactions};
 pub use listeners::start_error::StartError;
 pub use member::broker::Broker;

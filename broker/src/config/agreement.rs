@@ -8,8 +8,9 @@ use raftmq_remoting::mentions_secret;
 use super::keys::{self, Kind};
 
 /// Keys that are compared only within the first member's region.
-const PER_REGION: [&str; 5] = [
+const PER_REGION: [&str; 6] = [
     "regionId",
+    "kubernetesPods",
     "alternateLeaderEndpoint",
     "leaderEndpoint",
     "leaderEndpointGrpcPort",

@@ -162,6 +162,7 @@ fn check(
         listen,
         advertised: Live::new(&running, |settings| &settings.advertised),
         alternate: super::alternate::read(values)?,
+        pods: super::kubernetes::pods(values, self_id)?,
         resolved_host: Arc::default(),
         fenced: Arc::default(),
         endpoint,

@@ -578,6 +578,7 @@ pub const KEYS: &[Key] = &[
     key("leaderEndpointBindAddress", Text, "", Applied),
     key("alternateAddress", Text, "", Applied),
     key("alternateLeaderEndpoint", Text, "", Applied),
+    key("kubernetesPods", Text, "", Applied),
     key("grpcServerPort", Int, "8081", Applied),
     key("leaderEndpointGrpcPort", Int, "0", Applied),
     key("minInvisibleTimeMillsForRecv", Int, "10000", Applied),

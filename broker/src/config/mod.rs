@@ -16,6 +16,7 @@ mod environment;
 pub(crate) mod group_retention;
 pub mod grpc;
 pub mod keys;
+mod kubernetes;
 pub mod later;
 pub mod lite;
 mod membership;
@@ -102,6 +103,8 @@ pub struct NodeConfig {
     pub endpoint: Option<EndpointConfig>,
     /// The addresses for clients in a second network.
     pub alternate: alternate::Alternate,
+    /// `kubernetesPods`: the names of the members' pods by ID; empty: none is ever withdrawn.
+    pub pods: std::collections::BTreeMap<u64, String>,
     /// Where gRPC clients connect.
     pub grpc: GrpcConfig,
     /// Who may do what.
@@ -172,7 +175,7 @@ impl EndpointConfig {
     }
 }
 
-fn host_port(host: &str, port: u16) -> String {
+pub(crate) fn host_port(host: &str, port: u16) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
     } else {

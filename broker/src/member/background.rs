@@ -101,7 +101,7 @@ impl Processors {
         ]
     }
 
-    /// The leader's services that the simulation does not run.
+    /// The leader's services that the simulation does not run, or sets up itself.
     fn leader_services(
         &self,
         group: &Group,
@@ -140,6 +140,7 @@ impl Processors {
         ];
         let preferred = Preferred::new(group.clone(), node.preferred_leaders.clone());
         services.extend(preferred.map(|preferred| Arc::new(preferred) as _));
+        services.extend(self.dispatch.admin.withdrawal.clone().map(|it| it as _));
         services
     }
 

@@ -28,6 +28,8 @@ use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
+use crate::features::cluster::withdrawal::Withdrawal;
+use crate::features::cluster::withdrawal::api_server::ApiServer;
 use crate::features::messaging::archive::Archive;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
@@ -239,6 +241,7 @@ impl Processors {
             purged: 0.into(),
         });
         let admin = Arc::new(Admin {
+            withdrawal: Withdrawal::new(group, node, |pods| Box::new(ApiServer::new(pods))),
             expiry,
             holders,
             group: group.clone(),

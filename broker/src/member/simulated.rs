@@ -15,6 +15,8 @@ use crate::base::request::{PendingRequest, Reply};
 use crate::config::Config;
 use crate::dispatch::Dispatch;
 use crate::features::cluster::addresses::{Access, Addresses};
+use crate::features::cluster::withdrawal::Withdrawal;
+use crate::features::cluster::withdrawal::pods::Pods;
 use crate::member::observer::Observer;
 use crate::member::processors::Processors;
 
@@ -22,15 +24,21 @@ use crate::member::processors::Processors;
 pub struct SimulatedBroker(Arc<Dispatch>);
 
 impl SimulatedBroker {
-    /// Starts the services that deliver messages, on the current runtime.
-    pub fn start(group: Group, config: Config) -> BoxFuture<'static, SimulatedBroker> {
+    /// Starts the services that deliver messages or withdraw pods, on the current runtime.
+    pub fn start(
+        group: Group,
+        config: Config,
+        pods: Box<dyn Pods>,
+    ) -> BoxFuture<'static, SimulatedBroker> {
         Box::pin(async move {
             let no_endpoint = watch::Sender::new(Access::None).subscribe();
             let addresses = Arc::new(Addresses::resolve(&config.node, no_endpoint).await);
             let observer = Observer::attach(&group.store().state);
             let parts = Processors::new(&group, &config, Arc::clone(&observer.stats), addresses);
             observer.connect(&parts.dispatch);
-            parts.spawn_delivery(&group, &config.node, Vec::new());
+            let withdrawal = Withdrawal::new(&group, &config.node, |_| pods);
+            let others = Vec::from_iter(withdrawal.map(|it| it as _));
+            parts.spawn_delivery(&group, &config.node, others);
             SimulatedBroker(parts.dispatch)
         })
     }

@@ -120,6 +120,8 @@ pub struct Plan {
     pub dedup: bool,
     /// Whether the leader runs a topic link.
     pub link: bool,
+    /// Whether the leader withdraws the pods of silent members.
+    pub pods: bool,
     /// Whether the group has an archive.
     pub archive: bool,
     /// The only fault is the loss of the leader.
@@ -199,6 +201,7 @@ impl Plan {
             lite: variant.lite || flaw.is_some_and(Flaw::is_in_lite),
             dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
             link: variant.link || flaw.is_some_and(Flaw::is_in_link),
+            pods: variant.pods || flaw == Some(Flaw::PodsUnfenced),
             archive,
             trim_every: (may_trim && (archive || random.percent(60)))
                 .then(|| random.range(200, 1500) * MS),

@@ -19,6 +19,7 @@
 //! A seed decides everything, so it can be seen again. Each has a process of its own, as hash maps
 //! and the like would remember the seed before.
 
+mod api_server;
 mod archive;
 mod broker;
 mod corruption;

@@ -12,14 +12,14 @@ use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
     --outages, --messages-only, --failover, --pop, --lite, --dedup, --link, --regions, --takeover, \
-    --archive, --flaw \
+    --archive, --pods, --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
     lite-skipping|lite-unordered|lite-acking|lite-eager|lite-early|lite-shared|\
     dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|no-generations|\
-    archive-trimming|archive-eager|archive-skipping|archive-shifted|archive-leaking";
+    archive-trimming|archive-eager|archive-skipping|archive-shifted|archive-leaking|pods-unfenced";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
@@ -27,6 +27,7 @@ const FAILOVER: &str = "--failover";
 const POP: &str = "--pop";
 const LITE: &str = "--lite";
 const LINK: &str = "--link";
+const PODS: &str = "--pods";
 const ARCHIVE: &str = "--archive";
 const DEDUP: &str = "--dedup";
 const REGIONS: &str = "--regions";
@@ -119,6 +120,8 @@ pub enum Flaw {
     ArchiveShifted,
     /// Listings of the bucket are empty.
     ArchiveLeaking,
+    /// Leaders withdraw a pod without changing the versions of the others.
+    PodsUnfenced,
 }
 
 /// As on the command line.
@@ -145,6 +148,9 @@ impl fmt::Display for Variant {
         if self.dedup {
             write!(f, " {DEDUP}")?;
         }
+        if self.pods {
+            write!(f, " {PODS}")?;
+        }
         if self.link {
             write!(f, " {LINK}")?;
         }
@@ -165,7 +171,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 39] = [
+    const ALL: [Flaw; 40] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -205,6 +211,7 @@ impl Flaw {
         Flaw::ArchiveSkipping,
         Flaw::ArchiveShifted,
         Flaw::ArchiveLeaking,
+        Flaw::PodsUnfenced,
     ];
 
     fn word(self) -> &'static str {
@@ -248,6 +255,7 @@ impl Flaw {
             Flaw::ArchiveSkipping => "archive-skipping",
             Flaw::ArchiveShifted => "archive-shifted",
             Flaw::ArchiveLeaking => "archive-leaking",
+            Flaw::PodsUnfenced => "pods-unfenced",
         }
     }
 
@@ -332,6 +340,8 @@ pub struct Variant {
     pub dedup: bool,
     /// The leader runs a topic link.
     pub link: bool,
+    /// The leader withdraws the pods of silent members.
+    pub pods: bool,
     /// Two topics move to a bucket.
     pub archive: bool,
     /// The group has a standby region, and switches between the two.
@@ -386,6 +396,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.lite = true;
             continue;
         }
+        if *option == PODS {
+            command.variant.pods = true;
+            continue;
+        }
         if *option == LINK {
             command.variant.link = true;
             continue;
@@ -421,6 +435,9 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         && (variant.outages || variant.messages_only || variant.archive || variant.takeover)
     {
         return Err("--lite excludes --outages, --messages-only, --archive and --takeover");
+    }
+    if variant.pods && (variant.members_change || variant.regions || variant.takeover) {
+        return Err("--pods excludes --members-change, --regions and --takeover");
     }
     let has_steps = variant.pop || variant.dedup || variant.link || variant.archive;
     if has_steps && (variant.outages || variant.messages_only) {

@@ -63,6 +63,11 @@ fn a_link_copies_each_message_once() {
 }
 
 #[test]
+fn leaders_withdraw_a_minority_and_restore_it() {
+    run(6, &["--pods"]);
+}
+
+#[test]
 fn history_survives_a_faulty_bucket() {
     run(6, &["--archive"]);
     run(1, &["--archive", "--regions"]);

@@ -3,12 +3,13 @@
 use std::process::Command;
 
 /// Runs seeds until one names a broken invariant, not just a member that does not come up. Most
-/// seeds show a flaw. Two flaws show in only a few seeds of 100, so their search begins at a
+/// seeds show a flaw. Three flaws show in only a few seeds of 100, so their search begins at a
 /// known one; any change of the members' messages can move it.
 fn breaks(flaw: &str, invariants: &[&str]) {
     let mut seeds = match flaw {
         "no-generations" => 65..500,
         "archive-skipping" => 60..500,
+        "pods-unfenced" => 16..500,
         _ => 0..40,
     };
     let noticed = seeds.any(|seed| {
@@ -109,6 +110,11 @@ fn archives_that_lose_or_leak() {
     ] {
         breaks(flaw, &[invariant]);
     }
+}
+
+#[test]
+fn late_withdrawals_that_nothing_fences() {
+    breaks("pods-unfenced", &["minority_withdrawn"]);
 }
 
 #[test]

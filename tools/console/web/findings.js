@@ -88,6 +88,10 @@ const FINDINGS = {
     "部分服务器配置了第二组地址，但 {addresses} 未设置 {key}",
     "在这些服务器上设置该项并重启；在此之前，第二个网络中的客户端无法获得它们的可用路由",
   ],
+  pod_withdrawal_fails: [
+    "{group}（{address}）无法将失联节点上的 Pod 移出 Service（{report}）",
+    "确保 Pod 能访问 API server，并授予其服务账号对本组 pods/status 的 get 和 patch 权限",
+  ],
   checks_incomplete: [
     "以下检查没有结果：{checks}；第一个原因：{cause}",
     "消除该原因后重新运行 doctor",

@@ -36,6 +36,7 @@ use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::stats::Stats;
+use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::holders::Holders;
@@ -64,4 +65,5 @@ pub(crate) struct Admin {
     pub(crate) holders: Arc<Holders>,
     pub(crate) lites: Arc<Lites>,
     pub(crate) settings: Arc<Settings>,
+    pub(crate) withdrawal: Option<Arc<Withdrawal>>,
 }

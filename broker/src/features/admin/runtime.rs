@@ -56,6 +56,8 @@ impl Admin {
         self.add_queues(&mut table);
         table.extend(self.dedup.warnings());
         table.extend(self.settings.retention_warning());
+        let failure = self.withdrawal.as_ref().and_then(|it| it.status().failure);
+        table.extend(failure.map(|cause| ("podWithdrawalFails", cause)));
         table.extend(self.group.member_with_other_log().map(|id| {
             let text = format!("member n{id} has another log; one site was installed again");
             ("otherLog", text)

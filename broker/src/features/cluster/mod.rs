@@ -12,3 +12,4 @@ pub(crate) mod register;
 pub(crate) mod spread;
 pub(crate) mod stats;
 pub(crate) mod system;
+pub(crate) mod withdrawal;

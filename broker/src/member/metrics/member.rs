@@ -23,6 +23,7 @@ use super::scaling::write_scaling;
 use super::security::write_security;
 use super::tenants::{write_expiry, write_quotas, write_traces};
 use super::top::{NAMES_TOLD, OTHERS, Top};
+use super::withdrawal::write_withdrawal;
 use crate::base::counters::Timed;
 use crate::dispatch::Dispatch;
 use crate::features::cluster::stats::GroupTopic;
@@ -118,6 +119,9 @@ impl MemberFigures {
             &dispatch.group.store().state,
         );
         write_regions(page, &dispatch.group);
+        if let Some(withdrawal) = &dispatch.admin.withdrawal {
+            write_withdrawal(page, &withdrawal.status());
+        }
         write_archive(page, &dispatch.archive, dispatch.group.serves());
         write_security(page, &dispatch);
         if dispatch.group.serves() {

@@ -16,6 +16,7 @@ mod scaling;
 mod security;
 mod tenants;
 mod top;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

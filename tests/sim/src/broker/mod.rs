@@ -14,6 +14,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::Group;
 use tokio::sync::oneshot;
 
+use crate::api_server::ApiServer;
 use crate::faults::Plan;
 use crate::run::Flaw;
 
@@ -27,18 +28,21 @@ pub struct Features {
     lite: bool,
     dedup: bool,
     link: bool,
+    pods: bool,
     flaw: Option<Flaw>,
 }
 
 impl Features {
     /// `None` for a run that needs no broker.
     pub fn of(plan: &Plan) -> Option<Features> {
-        let is_needed = plan.timers || plan.pop || plan.lite || plan.dedup || plan.link;
+        let is_needed =
+            plan.timers || plan.pop || plan.lite || plan.dedup || plan.link || plan.pods;
         is_needed.then_some(Features {
             pop: plan.pop,
             lite: plan.lite,
             dedup: plan.dedup,
             link: plan.link,
+            pods: plan.pods,
             flaw: plan.flaw,
         })
     }
@@ -54,15 +58,21 @@ impl Broker {
     pub async fn start(group: &Group, features: Features) -> Broker {
         // Every other member cannot keep all lite topics in memory.
         let active_max = lite::GROUPS.len() * (lite::NAMES.len() - group.self_id() as usize % 2);
-        let file = format!(
+        let mut file = format!(
             "brokerClusterName=west\nbrokerName=sim\nbrokerIP1=127.0.0.1\nstorePathRootDir=unused\n\
              enableDLegerCommitLog=true\ndLegerGroup=sim\ndLegerSelfId=n0\n\
              dLegerPeers=n0-127.0.0.1:40911\nliteActiveMax={active_max}\n"
         );
+        if features.pods {
+            // These timeouts only decide when a member counts as silent. Most faults are short.
+            file += "kubernetesPods=n0-a;n1-b;n2-c\nraftHeartbeatIntervalMs=20\n\
+                     raftElectionTimeoutMinMs=60\nraftElectionTimeoutMaxMs=100\n";
+        }
         let config = checked::read(file.as_bytes(), &[], &Environment::default());
         let config = config.expect("a valid config file");
         *config.node.resolved_host.lock() = Some([127, 0, 0, 1].into());
-        let member = Arc::new(SimulatedBroker::start(group.clone(), config).await);
+        let member =
+            Arc::new(SimulatedBroker::start(group.clone(), config, Box::new(ApiServer)).await);
         let broker = Broker { member, features };
         tokio::spawn(setup::run(broker.clone(), group.clone()));
         broker

@@ -25,6 +25,7 @@
 //! | [`dense_offsets`] | at the end | RocketMQ's consume queues |
 //! | [`identical_segments`] | at the end | one log, byte for byte |
 //! | [`failover_time`] | with `--failover`, while there is no leader | the failover targets |
+//! | [`minority_withdrawn`] | with `--pods`, whenever a member ran | a Service keeps a majority of its pods |
 //! | [`needless_recovery`] | whenever a member ran | only a loss of state costs a member its vote |
 //! | [`liveness`] | after all is healed | there is a leader, everything gets through |
 
@@ -43,6 +44,7 @@ pub mod lite_promises;
 pub mod liveness;
 pub mod log_matching;
 pub mod marked_loss;
+pub mod minority_withdrawn;
 pub mod needed_records;
 pub mod needless_recovery;
 pub mod no_acknowledged_loss;

@@ -33,6 +33,7 @@ use process::Time;
 pub use process::run;
 use subscribers::Subscribers;
 
+use crate::api_server;
 use crate::archive::World;
 use crate::broker::dedup::Named;
 use crate::broker::{Features, lite, pop};
@@ -43,7 +44,7 @@ use crate::invariants::failover_time::Outage;
 use crate::invariants::one_log::Forks;
 use crate::invariants::{
     delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments, linked_once,
-    liveness, log_matching, no_acknowledged_loss, single_delivery, whole_steps,
+    liveness, log_matching, minority_withdrawn, no_acknowledged_loss, single_delivery, whole_steps,
 };
 use crate::link_source;
 use crate::member::{Member, Settings};
@@ -184,6 +185,9 @@ impl Simulation {
             limits_lag: plan.limits_lag,
             features: Features::of(&plan),
         };
+        if plan.pods {
+            api_server::start(&plan, random.fork());
+        }
         let archive = plan.archive.then(|| Arc::new(World::new(random, &plan)));
         let clients = (0..CLIENTS).map(|id| Client::new(id, &plan, random.fork()));
         Simulation {
@@ -293,7 +297,8 @@ impl Simulation {
         loop {
             self.run_members()?;
             self.check_outage()?;
-            if self.is_done()? {
+            let has_all_pods = self.check_pods()?;
+            if self.is_done()? && has_all_pods {
                 return self.check_end();
             }
             let wakes = self.members.iter().filter(|member| !member.paused);
@@ -311,6 +316,16 @@ impl Simulation {
                 }
             }
         }
+    }
+
+    /// Returns whether no pod is withdrawn.
+    fn check_pods(&mut self) -> Result<bool, Violation> {
+        if !self.plan.pods {
+            return Ok(true);
+        }
+        let (withdrawn, withdrawals) = api_server::advance();
+        self.counts.insert("withdrawals", withdrawals);
+        minority_withdrawn::check(withdrawn).map(|()| withdrawn == 0)
     }
 
     /// Runs all members that have something to do, until none has.

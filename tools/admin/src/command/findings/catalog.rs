@@ -86,6 +86,10 @@ findings! {
         "some servers have a second set of addresses, but {key} is not set on {addresses}",
         "set it there and restart them; until then, clients of the second network get no usable \
          routes for them";
+    pod_withdrawal_fails(group, address, report):
+        "{group} at {address} cannot take the pod of a lost node out of its Services: {report}",
+        "let the pods reach the API server, and grant their service account get and patch on \
+         pods/status of this group";
     checks_incomplete(checks, cause):
         "these checks have no result: {checks}; the first cause: {cause}",
         "remove that cause, and run doctor again";
