@@ -64,10 +64,39 @@ spread:
   nodes: required
   zones: preferred
 
+# Each leader takes the pod of a lost node out of its Services: see "Lost nodes" in
+# docs/kubernetes.md.
+withdrawal:
+  enabled: false
+  # Creating the Role needs the right that it grants: get and patch on pods/status.
+  createRole: true
+
+# HAProxy on every node, which also closes the open connections to a lost node.
+nodeProxy:
+  # An image with HAProxy 2.6 or later. Empty: no proxy.
+  image: ""
+  # false: the proxies run, but get no connections. Use it for one upgrade when you add them to a
+  # running release, or remove them.
+  inService: true
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+  priorityClassName: ""
+
+# Who may connect to the pods. The lists have the form of a NetworkPolicy's `from`.
+networkPolicy:
+  enabled: false
+  # Besides the release's own pods. Empty: everyone.
+  clients: []
+  metrics: []
+  # Besides the group's own members: backups and another region. Empty: nobody.
+  raft: []
+
 # Access from outside the cluster. Without `security`, restrict who reaches these ports.
 external:
   # None, NodePort or LoadBalancer.
   type: None
+  # Gives clients in the cluster the Services' addresses instead of the external ones.
+  internalRoutes: false
   # Cluster: brokers see a node's address instead of the client's, so rules by address do not work.
   # Local: they see the client's, but a node passes connections only to its own pods.
   trafficPolicy: Cluster
@@ -133,7 +162,8 @@ archive:
   # Empty: AWS, which needs the region.
   endpoint: ""
   region: ""
-  # Keys: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY. Running members pick up a change.
+  # Keys: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and perhaps AWS_SESSION_TOKEN. Running members
+  # pick up a change.
   secret: ""
   # Instead of `secret`: webIdentity (IRSA), container (EKS Pod Identity) or instance.
   auth: ""

@@ -12,8 +12,9 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/* The argument is the root, or has its Values and `token`. */}}
 {{- define "raftmq.podSettings" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ not (empty .token) }}
 enableServiceLinks: false
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 securityContext: {{ toJson .Values.podSecurityContext }}
@@ -49,12 +50,22 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 
 {{/*
 A Service. Arguments: root; name; selector; ports (by name); internal (true for the
-ClusterIP Service); unready (whether it includes pods that are not ready).
+ClusterIP Service); unready (whether it includes pods that are not ready); targetPort (by default
+the name of each port); balanced (whether it selects several servers).
 */}}
 {{- define "raftmq.service" }}
 {{- $external := .root.Values.external }}
 {{- $type := .internal | ternary "ClusterIP" $external.type }}
 {{- $annotations := .internal | ternary dict (deepCopy $external.annotations) }}
+{{- $selector := .selector }}
+{{- $target := .targetPort }}
+{{- /* The node proxy takes over the internal Services that choose among several servers. */}}
+{{- $proxy := default dict .root.Values.nodeProxy }}
+{{- $isProxied := and .internal .balanced $proxy.image (dig "inService" true $proxy) }}
+{{- if $isProxied }}
+{{- $selector = dict "raftmq/daemonset" (print .root.Release.Name "-node-proxy") }}
+{{- $target = include "raftmq.nodeProxy.port" .name }}
+{{- end }}
 {{- if eq $type "LoadBalancer" }}
 {{- $host := printf "%s.%s" .name $external.domain }}
 {{- /* ExternalDNS reads the first prefix from v0.22 on, and the second before. */}}
@@ -72,7 +83,10 @@ metadata:
   {{- end }}
 spec:
   type: {{ $type }}
-  selector: {{ toJson .selector }}
+  selector: {{ toJson $selector }}
+  {{- if $isProxied }}
+  internalTrafficPolicy: Local
+  {{- end }}
   {{- if .unready }}
   publishNotReadyAddresses: true
   {{- end }}
@@ -85,7 +99,7 @@ spec:
   ports:
     {{- range $name, $port := .ports }}
     - name: {{ $name }}
-      targetPort: {{ $name }}
+      targetPort: {{ default $name $target }}
       port: {{ int $port }}
       {{- if eq $type "NodePort" }}
       nodePort: {{ int $port }}

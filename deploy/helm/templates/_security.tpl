@@ -96,6 +96,13 @@ files:
         - {key: {{ $key }}, path: {{ $path }}}
         {{- end }}
   {{- end }}
+  {{- with $archive.secret }}
+  - secret:
+      name: {{ toJson . }}
+      # Only temporary keys have a token.
+      optional: true
+      items: [{key: AWS_SESSION_TOKEN, path: archive/AWS_SESSION_TOKEN}]
+  {{- end }}
 {{- end }}
 
 {{- define "raftmq.raftTlsMode" -}}

@@ -1,7 +1,7 @@
 {{/*
 Three pods with their config files, volumes and disruption budget. Arguments: root; name; component
 (broker or namesrv); files (of the ConfigMap); container (YAML: args, ports and probes);
-metricsPort; security (see raftmq.security).
+metricsPort; security (see raftmq.security); token (whether the pods use the API server).
 */}}
 {{- define "raftmq.statefulSet" }}
 {{- $root := .root }}
@@ -61,8 +61,8 @@ spec:
         raftmq/statefulset: {{ .name }}
       annotations: {{ merge $annotations (default dict $values.podAnnotations) | toJson }}
     spec:
-      {{- include "raftmq.podSettings" $root | nindent 6 }}
-      {{- with .security.account }}
+      {{- include "raftmq.podSettings" (dict "Values" $root.Values "token" .token) | nindent 6 }}
+      {{- with or .security.account (and .token .name) }}
       serviceAccountName: {{ toJson . }}
       {{- end }}
       # The preStop hook, shutdownForwardMs (31 s) and a margin.

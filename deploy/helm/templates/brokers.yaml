@@ -35,6 +35,7 @@ readinessProbe:
 {{- $security := include "raftmq.security" (dict "root" $ "component" "broker") | fromYaml }}
 {{- $external := .Values.external }}
 {{- $byNode := eq $external.type "NodePort" }}
+{{- $withdraws := (default dict .Values.withdrawal).enabled }}
 {{- $region := include "raftmq.region" $ | fromYaml }}
 {{- $domain := default (printf "%s.svc" .Release.Namespace) $region.domain }}
 {{- if eq $external.type "LoadBalancer" }}
@@ -45,6 +46,7 @@ readinessProbe:
 {{- $brokers := include "raftmq.labels" $ | fromYaml }}
 {{- $_ := set $brokers "app.kubernetes.io/component" "broker" }}
 {{- $grpc := dict "root" $ "name" (print .Release.Name "-grpc") "selector" $brokers }}
+{{- $_ := set $grpc "balanced" true }}
 {{- $_ := set $grpc "ports" (dict "grpc" 8081) }}
 {{- include "raftmq.service" (set $grpc "internal" true) }}
 {{- if $byNode }}
@@ -59,6 +61,7 @@ readinessProbe:
 
 {{- /* The leader endpoint: a Service over all ready members, which forward to their leader. */}}
 {{- $all := dict "root" $ "name" $name "selector" (dict "raftmq/statefulset" $name) }}
+{{- $_ := set $all "balanced" true }}
 {{- $_ := set $all "ports" (dict "remoting" 10900 "fast" 10898) }}
 {{- include "raftmq.service" (set $all "internal" true) }}
 {{- $endpoint := printf "%s.%s:10900" $name $domain }}
@@ -71,8 +74,10 @@ readinessProbe:
 {{- end }}
 
 {{- $peers := list }}
+{{- $pods := list }}
 {{- range $i := until 3 }}
 {{- $id := add $region.first $i }}
+{{- $pods = append $pods (printf "n%d-%s-%d" $id $name $i) }}
 {{- $peers = append $peers (printf "n%d-%s-%d.%s.svc:40911" $id $name $i $.Release.Namespace) }}
 {{- end }}
 {{- $regional := dict }}
@@ -112,11 +117,22 @@ readinessProbe:
   "dLegerGroup" $group.name
   "dLegerPeers" (join ";" $peers)
   "dLegerSelfId" $id }}
+{{- if $withdraws }}
+{{- $_ := set $own "kubernetesPods" (join ";" $pods) }}
+{{- end }}
+{{- /* The external addresses stay the main ones: both sides reach those in message IDs. */}}
+{{- if $external.internalRoutes }}
+{{- $_ := set $own "alternateAddress" (printf "%s.%s.svc:10911" $pod $.Release.Namespace) }}
+{{- $_ := set $own "alternateLeaderEndpoint" (printf "%s.%s.svc:10900" $name $.Release.Namespace) }}
+{{- end }}
 
 {{- /* A member's own address outlives its pod: peers and message IDs never hold a stale one. */}}
 {{- $one := dict "root" $ "name" $pod "unready" true }}
 {{- $_ := set $one "selector" (dict "statefulset.kubernetes.io/pod-name" $pod) }}
 {{- $_ := set $one "ports" (dict "remoting" 10911 "fast" 10909 "raft" 40911) }}
+{{- if (default dict $.Values.nodeProxy).image }}
+{{- $_ := merge $one.ports (dict "grpc" 8081 "metrics" 5557) }}
+{{- end }}
 {{- include "raftmq.service" (set $one "internal" true) }}
 {{- $port := 10911 }}
 {{- if $byNode }}
@@ -149,6 +165,7 @@ readinessProbe:
 
 {{- $set := dict "root" $ "name" $name "component" "broker" "files" $files "metricsPort" 5557 }}
 {{- $_ := set $set "security" $security }}
+{{- $_ := set $set "token" $withdraws }}
 {{- $container := dict "credentials" $security.credentials "peer" $region.peer }}
 {{- $_ := set $set "container" (include "raftmq.broker.container" $container) }}
 {{- include "raftmq.statefulSet" $set }}

@@ -4,7 +4,7 @@
 {{- define "raftmq.checkConfig" }}
 {{- $reserved := list "broker(Name|ClusterName|IP1?)" "raftJoin" "storePath.*" "kvConfigPath"
   "(enable)?dLed?ger(Group|Peers|SelfId|CommitLog)" "(listen|advertised|metricsPromExporter)Port"
-  "leaderEndpoint(GrpcPort)?" "grpcServerPort" "namesrvAddr" }}
+  "leaderEndpoint(GrpcPort)?" "grpcServerPort" "namesrvAddr" "kubernetesPods" "alternate.*" }}
 {{- $secret := "initAuthenticationUser|innerClientAuthenticationCredentials|.*tls.*KeyPassword" }}
 {{- $managed := include "raftmq.security" (dict "root" .root "component" .component) | fromYaml }}
 {{- range $key, $value := .config }}
@@ -76,7 +76,27 @@
 {{- end }}
 
 {{- $region := include "raftmq.region" $ | fromYaml }}
+{{- $proxy := default dict .Values.nodeProxy }}
+{{- $policy := default dict .Values.networkPolicy }}
+{{- if and $external.internalRoutes (eq $external.type "None") }}
+{{- fail "external.internalRoutes has no effect without external.type" }}
+{{- end }}
+{{- if and (not $policy.enabled) (compact (values $policy)) }}
+{{- fail "the networkPolicy values have no effect without networkPolicy.enabled" }}
+{{- end }}
+{{- if and $policy.clients (ne $external.type "None") (not (contains "ipBlock" (toJson $policy.clients))) }}
+{{- fail "networkPolicy.clients needs an ipBlock for external clients: the nodes' addresses, or with trafficPolicy=Local their own" }}
+{{- end }}
 {{- with $region.peer }}
+{{- if $external.internalRoutes }}
+{{- fail "external.internalRoutes is not allowed with region.peer: clients would get the internal addresses of the other region" }}
+{{- end }}
+{{- if $proxy.image }}
+{{- fail "nodeProxy is not allowed with region.peer: it passes no connection to a standby" }}
+{{- end }}
+{{- if and $policy.enabled (not $policy.raft) }}
+{{- fail "networkPolicy.raft must admit the members of region.peer" }}
+{{- end }}
 {{- if not $region.name }}
 {{- fail "region.peer needs region.name, which must differ from the peer's" }}
 {{- end }}
@@ -130,6 +150,9 @@
 {{- $services := list (print .Release.Name "-grpc") (print .Release.Name "-grpc-external") }}
 {{- if (default dict .Values.console).enabled }}
 {{- $services = append $services (print .Release.Name "-console") }}
+{{- end }}
+{{- if $proxy.image }}
+{{- $services = append $services (print .Release.Name "-node-proxy") }}
 {{- end }}
 {{- range $set := $sets }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $set) }}

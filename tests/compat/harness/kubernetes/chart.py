@@ -56,11 +56,24 @@ JOINING: Json = {
     "region": {"name": "123", "join": True, "peer": {"domain": "east.test"}},
     "groups": [{"name": "a", "memberConfig": {"n4": {"seedRateMax": 1e7}}}],
 }
+APPLICATIONS = {"namespaceSelector": {"matchLabels": {"team": "shop"}}}
+RESILIENT: Json = {
+    **NODE_PORT,
+    "external": {**NODE_PORT["external"], "internalRoutes": True},
+    "console": CONSOLE,
+    "withdrawal": {"enabled": True},
+    "nodeProxy": {"image": "haproxy:test"},
+    "networkPolicy": {
+        "enabled": True,
+        "clients": [APPLICATIONS, {"ipBlock": {"cidr": "192.0.2.0/24"}}],
+    },
+}
 # Together they use every template but the PodMonitor, whose CRD a plain API server lacks.
 VARIANTS = [
     {**NODE_PORT, "security": SECURITY, "console": CONSOLE},
     {**CONFIGURED, "external": LOAD_BALANCER, "console": {"enabled": True}},
     JOINING,
+    RESILIENT,
 ]
 
 REJECTED: list[tuple[str, Json]] = [
@@ -107,6 +120,12 @@ REJECTED: list[tuple[str, Json]] = [
     ("needs archive.endpoint", {"archive": {**ARCHIVE, "endpoint": ""}}),
     ("needs archive.serviceAccount", {"archive": {**ARCHIVE, "secret": "", "auth": "container"}}),
     ("archive/url", {"archive": {**ARCHIVE, "url": "s3://id:secret@b"}}),
+    ("without external.type", {"external": {"internalRoutes": True}}),
+    ("of the other region", {**JOINING, "external": {**LOAD_BALANCER, "internalRoutes": True}}),
+    ("nodeProxy is not allowed", {**FOUNDING, "nodeProxy": RESILIENT["nodeProxy"]}),
+    ("networkPolicy.raft must admit", {**FOUNDING, "networkPolicy": {"enabled": True}}),
+    ("without networkPolicy.enabled", {"networkPolicy": {"clients": [APPLICATIONS]}}),
+    ("an ipBlock", {**NODE_PORT, "networkPolicy": {"enabled": True, "clients": [APPLICATIONS]}}),
 ]
 
 
@@ -192,6 +211,27 @@ def check_archive(tools: Tools) -> None:
     check("archiveUrl=s3://b/mq" in shown and "hunter2" not in shown, shown)
 
 
+def check_policies(tools: Tools) -> None:
+    """Who reaches each port of each pod."""
+    absent = dict.fromkeys(("withdrawal", "nodeProxy", "networkPolicy"))
+    check(render(tools, absent) == render(tools, {}), f"one of {list(absent)} is required")
+    objects = render(tools, RESILIENT)
+    for (_, name), item in objects.items():
+        if not (pod := item.get("spec", {}).get("template")):
+            continue
+        policy, labels = objects["NetworkPolicy", name]["spec"], pod["metadata"]["labels"]
+        check(policy["podSelector"]["matchLabels"].items() <= labels.items(), f"{name}: {policy}")
+        release = {"app.kubernetes.io/name": "raftmq", "app.kubernetes.io/instance": "r"}
+        check(release.items() <= labels.items(), f"{name} cannot reach the others: {labels}")
+        own = {"podSelector": {"matchLabels": release}}
+        clients = [*RESILIENT["networkPolicy"]["clients"], own]
+        special = {"raft": [{"podSelector": policy["podSelector"]}], "metrics": []}
+        for port in pod["spec"]["containers"][0]["ports"]:
+            number = {"port": port["containerPort"]}
+            found = [it["from"] for it in policy["ingress"] if number in (it["ports"] or [number])]
+            check(found == [special.get(port["name"], clients)], f"{name}, {port}: {found}")
+
+
 def check_chart(work: Path) -> None:
     tools = Tools(work, "mq")
     must(*tools.helm, "lint", "--strict", *tools.chart({}))
@@ -202,6 +242,7 @@ def check_chart(work: Path) -> None:
     check_external(tools)
     check_regions(tools)
     check_archive(tools)
+    check_policies(tools)
     objects = render(tools, {**CONFIGURED, "metrics": {"podMonitor": True}})
     monitor = objects["PodMonitor", "r"]["spec"]
     for name in ("r-namesrv", "r-no"):
