@@ -164,7 +164,7 @@ func (c command) consume(ctx context.Context, got ...*primitive.MessageExt) (con
 	attempt := int(got[0].ReconsumeTimes) + 1
 	failures, _ := strconv.Atoi(got[0].GetProperty("failures"))
 	say("got", "client", c["client"], "body", string(got[0].Body), "attempt", attempt,
-		"p.failures", failures)
+		"p.failures", failures, "queue", got[0].Queue.QueueId)
 	if attempt <= failures {
 		if c["orderly"] != "" {
 			return consumer.SuspendCurrentQueueAMoment, nil

@@ -30,14 +30,18 @@ def service(command: str | list[str], *ports: int, **more: object) -> Json:
     return {"command": command, "environment": [FIND_NAMESRV], "ports": published(*ports), **more}
 
 
+def image_archive(ctx: Context) -> Path:
+    directory = Path(os.environ.get("RAFTMQ_PACKAGES") or packages(ctx)[0].parent)
+    if not any(directory.glob("*-image.tar")):
+        succeed(PROJECT / "deploy/container/image.py", directory)
+    return max(directory.glob("*-image.tar"))
+
+
 def image_case(action: Callable[[Engine], None]) -> None:
     def with_engine(ctx: Context) -> None:
         if os.geteuid() != 0:
             raise Skip("Podman's bridges need root")
-        directory = Path(os.environ.get("RAFTMQ_PACKAGES") or packages(ctx)[0].parent)
-        if not any(directory.glob("*-image.tar")):
-            succeed(PROJECT / "deploy/container/image.py", directory)
-        with running(ctx.work, max(directory.glob("*-image.tar"))) as engine:
+        with running(ctx.work, image_archive(ctx)) as engine:
             action(engine)
 
     name = f"image/{action.__name__.replace('_', '-')}"

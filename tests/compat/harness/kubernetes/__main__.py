@@ -9,19 +9,24 @@ from pathlib import Path
 
 from ..process import Failure
 from . import chart, regions, scenarios, secure
-from .release import Release
+from .nodes import bucket, networks, paused, power
+from .nodes.cluster import NodeRelease
+from .standin import StandInRelease
+
+ON_NODES = (scenarios, secure, bucket, networks, paused, power)
 
 
 def main(name: str, work: Path) -> int:
     try:
         if name == "chart":
             chart.check_chart(work)
-        elif name == "secure":
-            secure.secure(Release(work))
+        elif name == "install":
+            scenarios.install(StandInRelease(work))
         elif name == "regions":
-            regions.regions(Release(work))
+            regions.regions(StandInRelease(work))
         else:
-            getattr(scenarios, name)(Release(work))
+            module = next(it for it in ON_NODES if hasattr(it, name))
+            getattr(module, name)(NodeRelease(work))
     except Failure as failure:
         print(failure)
         return 1

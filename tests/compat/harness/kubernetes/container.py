@@ -13,7 +13,7 @@ from ..containers import Image
 from ..paths import binaries
 from ..process import Child, Failure, check, run
 from .control_plane import CORE, NAMESPACE, ControlPlane
-from .network import Host, etc_files
+from .network import Host, etc_files, get
 from .secret_volume import SecretVolume
 from .tools import Json
 
@@ -111,22 +111,14 @@ class Container:
         enter = ["nsenter", "-t", self._pid, "--all", "--root", "-S", user, "-G", group]
         return run([*enter, *self._env, *command], seconds)
 
-    def get(self, port: int, path: str, seconds: float) -> str:
-        """The body of a successful HTTP response from the pod's address."""
-        connection = http.client.HTTPConnection(self._host.address, port, timeout=seconds)
-        with contextlib.closing(connection):
-            connection.request("GET", path)
-            response = connection.getresponse()
-            check(response.status == 200, f"{path}: {response.status}")
-            return response.read().decode()
-
     def passes(self, probe: Json) -> bool:
         seconds = probe["timeoutSeconds"]
         with contextlib.suppress(OSError, Failure, http.client.HTTPException):
             if "exec" in probe:
                 return self.execute(*probe["exec"]["command"], seconds=seconds).returncode == 0
             ports = {port["name"]: port["containerPort"] for port in self.spec["ports"]}
-            self.get(ports[probe["httpGet"]["port"]], probe["httpGet"]["path"], seconds)
+            request = probe["httpGet"]
+            get(self._host.address, ports[request["port"]], request["path"], seconds)
             return True
         return False
 

@@ -7,13 +7,12 @@ import time
 import traceback
 from collections.abc import Callable
 from pathlib import Path
-from signal import SIGKILL
 
 from ..process import Failure
 from .container import Container
 from .control_plane import CORE, ApiError, ControlPlane
 from .network import PODS, Host
-from .tools import Json, must
+from .tools import Json
 
 
 class Probe:
@@ -49,17 +48,9 @@ class Pod:
         self.container: Container | None = None
         self.restarts = 0
         self.deleted = threading.Event()
-        self.lost = False
         self._api = api
         self._work = work
         self._reported: tuple[str, bool] | None = None
-
-    def vanish(self) -> None:
-        """The node loses power: no connection is closed, and no status is reported."""
-        assert self.container
-        self.lost = True
-        self.host.disconnect()
-        self.container.signal(SIGKILL)
 
     def run(self) -> None:
         spec = self.manifest["spec"]
@@ -67,8 +58,6 @@ class Pod:
             root = self._work / f"{self.name}-{self.host.address}-{self.restarts}"
             self.container = container = Container(self._api, self.manifest, self.host, root)
             self._watch(container)
-            if self.lost:
-                return
             status = container.stop(spec["terminationGracePeriodSeconds"])
             if self.deleted.is_set() or spec["restartPolicy"] == "Never":
                 self._report("Failed" if status else "Succeeded", ready=False)
@@ -93,7 +82,7 @@ class Pod:
             self._report("Running", ready=bool(started and ready.poll()))
 
     def _report(self, phase: str, ready: bool) -> None:
-        if self.lost or self._reported == (phase, ready):
+        if self._reported == (phase, ready):
             return
         self._reported = phase, ready
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
@@ -119,8 +108,6 @@ class Kubelet:
         self.pods: dict[str, Pod] = {}
         # Pods of these names are not started, as if their nodes were down.
         self.held: set[str] = set()
-        # Pods of these names start with a slow link, for example "8mbit".
-        self.rates: dict[str, str] = {}
         # Failures of background threads, such as a container that outlasts its grace period.
         self.errors: list[str] = []
         self._api = api
@@ -155,9 +142,6 @@ class Kubelet:
                     known[uid] = self.pods[name] = pod
                     if deleted:
                         pod.deleted.set()
-                    if rate := self.rates.get(name):
-                        limit = f"root tbf rate {rate} burst 128k latency 50ms"
-                        must("tc", "qdisc", "add", "dev", pod.host.link, *limit.split())
                     self._spawn(pod.run)
             for uid in known.keys() - wanted:
                 known[uid].deleted.set()

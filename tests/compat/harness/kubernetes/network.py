@@ -1,12 +1,14 @@
 """The cluster's network: routed namespaces for pods, a client outside, and DNS."""
 
 import contextlib
+import http.client
 import socket
 import struct
 import threading
 from collections.abc import Callable
 from pathlib import Path
 
+from ..process import check
 from .tools import must
 
 # These addresses exist only inside the test's network namespace.
@@ -15,6 +17,7 @@ OUTSIDE = "192.0.2.2"
 LOAD_BALANCERS = "198.51.100"
 PODS = "10.244.0"
 SERVICES = "10.96.0.0/16"
+API_SERVICE = "10.96.0.1"
 
 
 def etc_files(namespace: str) -> dict[str, str]:
@@ -71,6 +74,16 @@ class Host:
     def disconnect(self) -> None:
         must("ip", "link", "delete", self.link)
         must("umount", self._file)
+
+
+def get(address: str, port: int, path: str, seconds: float) -> str:
+    """The body of a successful HTTP response."""
+    connection = http.client.HTTPConnection(address, port, timeout=seconds)
+    with contextlib.closing(connection):
+        connection.request("GET", path)
+        response = connection.getresponse()
+        check(response.status == 200, f"{path}: {response.status}")
+        return response.read().decode()
 
 
 def serve_dns(resolve: Callable[[str, str], str | None]) -> None:

@@ -11,26 +11,27 @@ from .. import remoting
 from ..process import check
 from .control_plane import CORE
 from .network import LOAD_BALANCERS
-from .release import PATIENCE, Release, accepts, members
+from .release import PATIENCE, accepts, members
 from .scenarios import evict_member, lose_volumes, measured
 from .secure import apply_secrets, security
+from .standin import StandInRelease
 from .tools import must, rejected
 
 EAST, WEST = members("a"), members("a", "w")
 HOLD = "/var/lib/raftmq/hold"
 
 
-def execute(release: Release, pod: str, *command: str, status: int = 0) -> str:
+def execute(release: StandInRelease, pod: str, *command: str, status: int = 0) -> str:
     done = release.container(pod).execute(*command, seconds=PATIENCE)
     check(done.returncode == status, f"{pod}: {' '.join(command)}:\n{done.stdout}")
     return done.stdout
 
 
-def storetool(release: Release, pod: str, *words: str, status: int = 0) -> str:
+def storetool(release: StandInRelease, pod: str, *words: str, status: int = 0) -> str:
     return execute(release, pod, "storetool", *words, f"-c/etc/raftmq/{pod}.conf", status=status)
 
 
-def publish_names(release: Release) -> None:
+def publish_names(release: StandInRelease) -> None:
     for number, (name, service) in enumerate(release.api.items("services").items(), 1):
         if name.startswith("r-"):
             release.public_names[f"{name}.east.test"] = service["spec"]["clusterIP"]
@@ -41,7 +42,7 @@ def publish_names(release: Release) -> None:
             release.public_names[f"{name.removesuffix('-external')}.west.test"] = address
 
 
-def roll(release: Release, **changes: object) -> None:
+def roll(release: StandInRelease, **changes: object) -> None:
     """Requires that `helm upgrade --wait` replaces every member."""
     old = {name: release.kubelet.pods[name] for name in members("a", release.name)}
     release.values.update(changes)
@@ -51,13 +52,13 @@ def roll(release: Release, **changes: object) -> None:
     release.wait_ready()
 
 
-def require_standby(release: Release, *ids: int) -> None:
+def require_standby(release: StandInRelease, *ids: int) -> None:
     (group,) = json.loads(release.admin("regionStatus", "--json"))
     found = [member["id"] for member in group["members"] if member["isStandby"]]
     check(found == list(ids), f"the standby is not {ids}: {group}")
 
 
-def add_standby(east: Release, west: Release) -> None:
+def add_standby(east: StandInRelease, west: StandInRelease) -> None:
     region = {"name": "east", "domain": "east.test"}
     roll(east, region={**region, "peer": {"release": west.name, "domain": "west.test"}})
     west.apply(wait=False)
@@ -75,7 +76,7 @@ def add_standby(east: Release, west: Release) -> None:
     require_standby(west, 3, 4, 5)
 
 
-def take_over(east: Release, west: Release) -> None:
+def take_over(east: StandInRelease, west: StandInRelease) -> None:
     """The east takes over during a partition, in which the west acknowledges a message."""
     west.admin("updateTopic", "-c", "DefaultCluster", "-t", "Fork", "-r", "1", "-w", "1")
     must(*east.tools.helm, "test", east.name, seconds=330)
@@ -115,7 +116,7 @@ def take_over(east: Release, west: Release) -> None:
     check(stored.count("left-behind") == stored.count("after-takeover") == 1, stored)
 
 
-def regions(east: Release) -> None:
+def regions(east: StandInRelease) -> None:
     """A release gains a standby, switches over, takes over again, and salvages the other side."""
     apply_secrets(east, east.work / "security", "unused-secret")
     east.values["broker"]["config"]["shutdownForwardMs"] = 2000

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import socket
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -11,13 +12,12 @@ from typing import TypeVar
 from ..java import Jars, all_versions
 from ..process import Child, check, wait_until
 from . import network
-from .container import Container
 from .control_plane import NAMESPACE, ControlPlane
-from .kubelet import Kubelet
 from .tools import Json, Tools, must
 
 NAME = "r"
 NAMESRV = f"{NAME}-namesrv.{NAMESPACE}.svc:9876"
+GRPC = f"{NAME}-grpc.{NAMESPACE}.svc:8081"
 TOPIC = "Orders"
 # Generous, for a loaded machine.
 PATIENCE = 300
@@ -41,19 +41,15 @@ def accepts(host: str, port: int) -> bool:
     return False
 
 
-class Release:
+class Release(ABC):
     """Starts the cluster. `apply` installs or upgrades the release with `values`."""
 
-    def __init__(self, work: Path):
+    def __init__(self, work: Path, more_controllers: str = ""):
         self.name = NAME
         self.work = work
         self.tools = Tools(work, NAMESPACE)
         network.set_up_node(work)
-        self.api = ControlPlane(self.tools)
-        self.kubelet = Kubelet(self.api, work)
-        self.public_names: dict[str, str] = {}
-        self._cluster_names: dict[str, str] = {}
-        network.serve_dns(self._resolve)
+        self.api = ControlPlane(self.tools, more_controllers)
         self.values: Json = {
             "groups": [{"name": "a"}],
             "broker": {"config": {"mappedFileSizeCommitLog": 16 << 20}},
@@ -61,18 +57,29 @@ class Release:
         self.producers: list[Child] = []
         self._clients = 0
 
-    def _resolve(self, name: str, client: str) -> str | None:
-        service = name.removesuffix(f".{NAMESPACE}.svc.cluster.local")
-        if "." in service or service == name:
-            return self.public_names.get(name)
-        # Each release resolves only its own Services, as if it had a cluster to itself.
-        for pod in list(self.kubelet.pods.values()):
-            if pod.host.address == client and pod.name.split("-")[0] != service.split("-")[0]:
-                return None
-        if service not in self._cluster_names:
-            services = self.api.items("services").items()
-            self._cluster_names = {key: item["spec"]["clusterIP"] for key, item in services}
-        return self._cluster_names.get(service)
+    @abstractmethod
+    def check_cluster(self) -> None:
+        """Fails if a part of the cluster itself has failed."""
+
+    @abstractmethod
+    def execute(self, pod: str, *command: str) -> str:
+        """The output of a command that has to succeed in a pod."""
+
+    @abstractmethod
+    def restarts(self, pod: str) -> int:
+        """How often the pod's container was started again."""
+
+    @abstractmethod
+    def hold(self, pod: str, is_held: bool = True) -> None:
+        """Keeps the next pod of this name from starting, or lets it start."""
+
+    def reaches(self, host: str, port: int) -> bool:
+        return accepts(host, port)
+
+    def uids(self) -> dict[str, str]:
+        """By name, the pods that are not being deleted."""
+        pods = (pod["metadata"] for pod in self.api.items("pods").values())
+        return {it["name"]: it["uid"] for it in pods if "deletionTimestamp" not in it}
 
     def upgrade_command(self, **changes: object) -> list[object]:
         chart = self.tools.chart({**self.values, **changes})
@@ -86,14 +93,13 @@ class Release:
     def uninstall(self) -> None:
         must(*self.tools.helm, "uninstall", self.name)
         self.wait(lambda: not self.api.items("pods"), "all pods to be deleted")
-        self._cluster_names = {}
 
     def kubectl(self, *words: object) -> str:
         return must(*self.tools.kubectl, *words)
 
     def wait(self, condition: Callable[[], T | None], what: str) -> T:
         def checked() -> T | None:
-            check(not self.kubelet.errors, "\n".join(self.kubelet.errors))
+            self.check_cluster()
             return condition()
 
         result: T = wait_until(checked, PATIENCE, f"{what} (logs: {self.work})", every=0.3)
@@ -123,18 +129,11 @@ class Release:
         ports = {group["name"]: 10900 for group in self.values["groups"]} | {"namesrv": 9876}
         for name, port in ports.items():
             host = f"{self.name}-{name}.{NAMESPACE}.svc"
-            self.wait(partial(accepts, host, port), f"Service {name}")
-
-    def container(self, pod: str) -> Container:
-        container = self.kubelet.pods[pod].container
-        assert container
-        return container
+            self.wait(partial(self.reaches, host, port), f"Service {name}")
 
     def admin(self, *words: str) -> str:
         """Runs mqadmin in a nameserver's pod."""
-        done = self.container(members("namesrv", self.name)[0]).execute("mqadmin", *words)
-        check(done.returncode == 0, f"mqadmin {' '.join(words)}:\n{done.stdout}")
-        return done.stdout
+        return self.execute(members("namesrv", self.name)[0], "mqadmin", *words)
 
     def status(self) -> dict[str, Json]:
         """The members of group a, by pod."""

@@ -5,20 +5,24 @@ import json
 import sys
 import time
 from collections.abc import Iterator
-from signal import SIGKILL
 
 from .. import remoting
 from ..checks import all_of
 from ..java import all_versions
-from ..paths import binaries
+from ..paths import PROJECT, binaries
 from ..process import Child, check
+from ..v5.driver import now
 from . import network
 from .chart import VARIANTS
 from .control_plane import CORE, ZONES, ApiError
-from .release import NAME, NAMESRV, Release, members
-from .tools import must, rejected
+from .nodes import images
+from .nodes.cluster import NodeRelease
+from .nodes.traffic import Traffic
+from .release import GRPC, NAME, NAMESRV, Release, members
+from .tools import CHART, must, rejected
 
 GROUP = members("a")
+RELEASED_CHART = "f32c52e:deploy/helm"
 
 
 @contextlib.contextmanager
@@ -38,7 +42,9 @@ def measured(release: Release, event: str) -> Iterator[None]:
 
 def require_no_failure(producers: list[Child]) -> None:
     for producer in producers:
-        failed = producer.of("failed")
+        # On a busy machine, a JVM can spend its first send's timeout on loading classes.
+        started = int(producer.of("sent")[0]["at"])
+        failed = [it for it in producer.of("failed") if int(it["at"]) > started]
         check(not failed, f"{producer.name}: {len(failed)} sends failed: {failed[:3]}")
 
 
@@ -68,15 +74,32 @@ def install(release: Release) -> None:
         check(len(zones) == 3, f"{names} run in the zones {zones}")
     for name, pod in pods.items():
         port = int(pod["metadata"]["annotations"]["prometheus.io/port"])
-        page = release.container(name).get(port, "/metrics", 30)
+        page = network.get(pod["status"]["podIP"], port, "/metrics", 30)
         check("\nraftmq_" in page, f"{name} has no metrics:\n{page}")
-        check(not release.kubelet.pods[name].restarts, f"{name} was restarted")
+        check(not release.restarts(name), f"{name} was restarted")
     endpoint = NAMESRV.replace("namesrv", "a").replace("9876", "10900")
     release.wait(lambda: remoting.members(NAMESRV, "a").get(0) == endpoint, "the leader endpoint")
     must(*helm, "test", NAME, seconds=330)
-    probe_grpc(release, NAMESRV.replace("namesrv", "grpc").replace("9876", "8081"))
+    probe_grpc(release, GRPC)
     rejected("missing from groups", *release.upgrade_command(groups=[{"name": "b"}]))
     evict_member(release)
+
+
+def drain(release: NodeRelease) -> None:
+    """The checks of `install` on real nodes, and a drain of the leader's node under traffic."""
+    install(release)
+    release.hold(GROUP[0], False)
+    release.wait_ready()
+    traffic = Traffic(release, "Drained")
+    node, began = release.node_of(release.leader()).name, now()
+    release.kubectl("drain", node, "--ignore-daemonsets")
+    traffic.wait_for_all()
+    second = next(name for name in release.nodes if name != node)
+    rejected("disruption budget", *release.tools.kubectl, "drain", second, "--timeout=3s")
+    release.kubectl("uncordon", node, second)
+    release.wait_ready()
+    print(f"drain: longest pauses in seconds: {traffic.pauses(began)}")
+    traffic.read_back()
 
 
 def evict_member(release: Release) -> None:
@@ -91,7 +114,7 @@ def evict_member(release: Release) -> None:
             check("disruption budget" in str(error), str(error))
             return False
 
-    release.kubelet.held.add(pods[0])
+    release.hold(pods[0])
     release.wait(lambda: evicts(pods[0]), "the first eviction")
     check(not evicts(pods[1]), "two members of a group were evicted")
     release.wait(lambda: "2/3" in release.kubectl("get", "statefulset", group), "the status")
@@ -99,12 +122,17 @@ def evict_member(release: Release) -> None:
     must(*release.upgrade_command(allowDegradedUpgrade=True), "--dry-run=server")
 
 
-def upgrade(release: Release) -> None:
-    """Replaces every pod and adds a group without a failed send, then removes that group."""
+def upgrade(release: NodeRelease) -> None:
+    """Upgrades 0.9.0 and adds a group without a failed send, then removes that group."""
+    release.tools.source = release.work / "released.tgz"
+    archive = ("archive", "--prefix=raftmq/", "--output", release.tools.source, RELEASED_CHART)
+    must("git", "-C", PROJECT, *archive)
+    release.values["image"] = images.RELEASED
     release.apply()
+    traffic = Traffic(release, "Upgraded")
     producers = release.produce()
     consumer = release.java(all_versions()[-1], "Push", "--heartbeat 30000")
-    addresses = {pod.host.address for pod in release.kubelet.pods.values()}
+    old = release.uids()
 
     def is_done() -> bool:
         ready = release.ready()
@@ -113,11 +141,14 @@ def upgrade(release: Release) -> None:
         return release.is_rolled_out()
 
     with measured(release, "rolling upgrade"):
-        release.values["image"] = "raftmq:next"
+        release.tools.source = CHART
+        release.values["image"] = images.CURRENT
         release.apply(wait=False)
         release.wait(is_done, "the upgrade")
-    kept = addresses & {pod.host.address for pod in release.kubelet.pods.values()}
-    check(not kept, f"the pods at {kept} were not replaced")
+    kept = old.items() & release.uids().items()
+    check(not kept, f"{kept} were not replaced")
+    traffic.wait_for_all()
+    traffic.read_back()
 
     with measured(release, "new group"):
         release.values["groups"].append({"name": "b"})
@@ -137,26 +168,27 @@ def upgrade(release: Release) -> None:
     check(all(f"data-{name}" in claims for name in members("b")), f"only {list(claims)} are left")
 
 
-def catch_up(release: Release) -> None:
+def catch_up(release: NodeRelease) -> None:
     """A config change rolls the pods, and waits for a member that is far behind on a slow link."""
     release.apply()
     release.admin("updateTopic", "-c", "DefaultCluster", "-t", "Backlog")
     change = ["-c", "DefaultCluster", "-k", "fileReservedTime", "-v", "48"]
     release.admin("updateBrokerConfig", *change)
-    first, second = (release.kubelet.pods[name] for name in (GROUP[2], GROUP[1]))
-    release.kubelet.held.add(first.name)
+    first, second, old = GROUP[2], GROUP[1], release.uids()
+    link = release.node_of(first).host.link
+    release.hold(first)
     release.values["broker"]["config"]["fileReservedTime"] = 24
     release.apply(wait=False)
-    release.wait(lambda: not release.container(first.name).child.running(), "the first stop")
+    release.wait(lambda: release.uids().get(first) not in (None, old[first]), "the first stop")
     load = ["-t", "Backlog", "-s", 8192, "-q", 4000, "-w", 4]
     must(binaries() / "benchmark", "producer", "-n", NAMESRV, *load, seconds=300)
     goal = release.status()[release.leader()]["committedIndex"]
-    release.kubelet.rates[first.name] = "16mbit"
-    release.kubelet.held.clear()
+    must("tc", "qdisc", "add", "dev", link, *"root tbf rate 16mbit burst 128k latency 50ms".split())
+    release.hold(first, False)
     began = time.monotonic()
-    release.wait(second.deleted.is_set, "the second stop")
-    applied = release.status()[first.name]["appliedIndex"]
-    check(applied >= goal, f"the upgrade continued with {first.name} at {applied} of {goal}")
+    release.wait(lambda: release.uids().get(second) != old[second], "the second stop")
+    applied = release.status()[first]["appliedIndex"]
+    check(applied >= goal, f"the upgrade continued with {first} at {applied} of {goal}")
     print(f"the upgrade waited {time.monotonic() - began:.0f} s for {goal} entries")
     release.wait_ready()
 
@@ -174,21 +206,14 @@ def lose_volumes(release: Release, *pods: str) -> None:
     release.kubectl("delete", "pod", *pods)
 
 
-def faults(release: Release) -> None:
-    """The leader loses its process, its node and its volume."""
+def faults(release: NodeRelease) -> None:
+    """The leader loses its process and its volume."""
     release.apply()
     release.produce()
     with measured(release, "killed container"):
-        pod = release.kubelet.pods[release.leader()]
-        release.container(pod.name).signal(SIGKILL)
-        release.wait(lambda: pod.restarts, "the restart")
-        release.wait_ready()
-    with measured(release, "lost node"):
-        pod = release.kubelet.pods[release.leader()]
-        pod.vanish()
-        # The pod stays in its Services until somebody notices.
-        release.more_sends()
-        release.kubectl("delete", "pod", pod.name, "--force")
+        name = release.leader()
+        release.kill(name)
+        release.wait(lambda: release.restarts(name), "the restart")
         release.wait_ready()
     with measured(release, "lost volume"):
         name = release.leader()
@@ -203,13 +228,12 @@ def faults(release: Release) -> None:
     release.read_back()
 
 
-def second_group(release: Release) -> None:
+def second_group(release: NodeRelease) -> None:
     """Neither scaling, nor reinstalling, nor empty volumes replace the group by another one."""
     release.apply()
     release.produce()
     release.kubectl("scale", "statefulset", f"{NAME}-a", "--replicas=4")
-    extra = release.wait(lambda: release.kubelet.pods.get(f"{NAME}-a-3"), "a fourth pod")
-    release.wait(lambda: extra.restarts, "the fourth pod to fail")
+    release.wait(lambda: release.restarts(f"{NAME}-a-3"), "the fourth pod to fail")
     release.kubectl("scale", "statefulset", f"{NAME}-a", "--replicas=1")
     release.wait(lambda: not release.ready().intersection(GROUP), "the loss of the quorum")
     release.kubectl("scale", "statefulset", f"{NAME}-a", "--replicas=3")
@@ -221,14 +245,16 @@ def second_group(release: Release) -> None:
     release.wait(lambda: release.status()[GROUP[2]]["appliedIndex"] >= goal, "replication")
     release.uninstall()
     release.kubectl("delete", "pvc", *(f"data-{name}" for name in GROUP[:2]))
-    release.kubelet.held.add(GROUP[2])
+    release.hold(GROUP[2])
+    # One of the other two may take its node meanwhile.
+    release.values["spread"] = {"nodes": "preferred"}
     release.apply(wait=False)
     release.wait(lambda: release.ready().issuperset(members("namesrv")), "the nameservers")
     time.sleep(15)
     for name in GROUP[:2]:
-        answer = release.container(name).execute("healthy.sh", "5557", "/readyz")
-        check(answer.returncode and "group a" in answer.stdout, f"{name}: {answer.stdout}")
-    release.kubelet.held.clear()
+        in_pod = [*release.tools.kubectl, "exec", name, "--"]
+        rejected("group a", *in_pod, "healthy.sh", 5557, "/readyz")
+    release.hold(GROUP[2], False)
     release.wait_ready()
     release.read_back()
 
@@ -236,13 +262,12 @@ def second_group(release: Release) -> None:
     release.uninstall()
     release.kubectl("delete", "pvc", *(f"data-{name}" for name in GROUP))
     release.apply()
-    log = release.container(GROUP[0]).child.log
-    release.wait(lambda: "belongs to another commit log" in log.read_text(), "the conflict")
+    release.wait(lambda: "belongs to another commit log" in release.logs(), "the conflict")
     listed = remoting.loads(remoting.call(NAMESRV, remoting.GET_BROKER_CLUSTER_INFO))
     check(not listed["brokerAddrTable"], f"an empty group is registered: {json.dumps(listed)}")
 
 
-def external(release: Release) -> None:
+def external(release: NodeRelease) -> None:
     """Clients that reach neither pods nor cluster IPs use node ports, then load balancers."""
     networks = (network.NODE, f"{network.LOAD_BALANCERS}.0/24")
     outside = network.Host(release.work, network.OUTSIDE, *networks).enter
@@ -268,13 +293,13 @@ def external(release: Release) -> None:
     release.apply()
     use(f"{network.NODE}:30876", network.NODE)
 
-    source = [f"{network.OUTSIDE}/32", f"{network.NODE}/32", f"{network.PODS}.0/24"]
+    source = [f"{network.OUTSIDE}/32", f"{network.NODE}/32", f"{network.PODS}.0/16"]
     domain = "mq.test"
     release.values["external"] = {"type": "LoadBalancer", "domain": domain, "sourceRanges": source}
-    old = release.kubelet.pods[GROUP[2]]
+    first, old = GROUP[2], release.uids()
     release.apply(wait=False)
     # As with a cloud provider, addresses and names appear after the first pod has started.
-    release.wait(lambda: release.kubelet.pods[old.name] is not old, "the first new pod")
+    release.wait(lambda: release.uids().get(first) not in (None, old[first]), "the first new pod")
     time.sleep(5)
     for number, (name, service) in enumerate(release.api.items("services").items(), 1):
         if service["spec"]["type"] == "LoadBalancer":
@@ -283,7 +308,7 @@ def external(release: Release) -> None:
             status = {"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}
             release.api.call("PATCH", f"{CORE}/services/{name}/status", status)
             host = service["metadata"]["annotations"]["external-dns.alpha.kubernetes.io/hostname"]
-            release.public_names[host] = address
+            release.publish(host, address)
     release.wait_ready()
-    check(not release.kubelet.pods[old.name].restarts, f"{old.name} did not wait for its name")
+    check(not release.restarts(first), f"{first} did not wait for its name")
     use(f"{NAME}-namesrv.{domain}:9876", domain)

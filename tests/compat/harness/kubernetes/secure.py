@@ -16,6 +16,7 @@ from ..security.clients import JAVA_CLIENT
 from ..security.cluster import PASSWORD, java_tls_options, read_login, security_status
 from ..v5.driver import Client, Record
 from .control_plane import NAMESPACE
+from .nodes.cluster import NodeRelease
 from .release import NAME, NAMESRV, TOPIC, Release, members
 from .tools import Json, must, rejected
 
@@ -111,7 +112,7 @@ def require_enforced(release: Release, admin: Login) -> None:
     must(*release.tools.helm, "test", NAME, seconds=330)
 
 
-def secure(release: Release) -> None:
+def secure(release: NodeRelease) -> None:
     """Secures a running release, rotates its Secrets, and installs a secured one from scratch."""
     directory = release.work / "security"
     ca = directory / "ca.pem"
@@ -140,7 +141,7 @@ def secure(release: Release) -> None:
         release.apply()
         require_enforced(release, admin)
 
-        before, pods = set(certificates(ca)), dict(release.kubelet.pods)
+        before, pods = set(certificates(ca)), release.uids()
         old, new = (Login("old-application", f"{nth}-secret", ca) for nth in ("first", "second"))
         check(all(is_accepted(at, old) for at in BROKERS), "the ACL 1.0 account is unknown")
         apply_secrets(release, directory, new.password, "--renew")
@@ -148,15 +149,15 @@ def secure(release: Release) -> None:
         for address in BROKERS:
             release.wait(partial(is_accepted, address, new), f"the new secret at {address}")
             check(not is_accepted(address, old), f"{address} accepts the old secret")
-        restarted = [name for name, pod in release.kubelet.pods.items() if pod.restarts]
-        check(pods == release.kubelet.pods and not restarted, "the rotation restarted pods")
+        restarted = [name for name in pods if release.restarts(name)]
+        check(pods == release.uids() and not restarted, "the rotation restarted pods")
 
     accounts = (directory / HOST / "namesrv_acl.yml").read_text()
     secrets = [*re.findall(r"""secretKey: *["']?([^"'\n]+)""", accounts), new.password]
     shown = must(*release.tools.helm, "get", "all", NAME)
     shown += release.kubectl("get", "configmaps,pods,statefulsets", "--output=yaml")
     shown += must("ps", "-eww", "-o", "args")
-    shown += "".join(log.read_text() for log in release.work.glob(f"{NAME}-*.log"))
+    shown += release.logs()
     check(not any(secret in shown for secret in secrets), "a manifest or a log has a secret")
 
     release.kubectl("delete", "pod", f"{NAME}-test")

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,24 +14,29 @@ CHART = PROJECT / "deploy" / "helm"
 DIRECTORY = CACHE / "kubernetes"
 PACKAGES = ("kubernetes-helm=4.2", "kubernetes-server=1.34", "kubernetes-client=1.34", "etcd=3.4")
 SERVERS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy")
+NODE_PACKAGES = ("kubernetes-node=1.34", "cni-plugins=1.3", "coredns=1.8")
+NODE_TOOLS = ("kubelet", "ptp", "coredns")
 
 Json = dict[str, Any]
 
 
 def search_path(*names: str) -> str:
     """A PATH with these tools. Installs them if micromamba is there; otherwise skips the case."""
-    path = f"{DIRECTORY / 'bin'}{os.pathsep}{os.environ['PATH']}"
+    sources = {DIRECTORY: PACKAGES, CACHE / "kubernetes-nodes": NODE_PACKAGES}
+    binaries, plugins = ([f"{it}/{below}" for it in sources] for below in ("bin", "lib/cni"))
+    path = os.pathsep.join([*binaries, os.environ["PATH"], *plugins, "/usr/lib/cni"])
 
     def missing() -> list[str]:
         return [name for name in names if not shutil.which(name, path=path)]
 
-    def install(prefix: Path) -> None:
-        print(f"fetching Helm and Kubernetes into {DIRECTORY}", flush=True)
+    def install(packages: tuple[str, ...], prefix: Path) -> None:
+        print(f"fetching {', '.join(packages)} into {CACHE}", flush=True)
         create = ["micromamba", "create", "-qy", "-p", prefix, "--override-channels"]
-        must(*create, "-c", "conda-forge", *PACKAGES, seconds=1200)
+        must(*create, "-c", "conda-forge", *packages, seconds=1200)
 
-    if missing() and shutil.which("micromamba"):
-        cached(DIRECTORY, install)
+    for directory, packages in sources.items():
+        if missing() and shutil.which("micromamba"):
+            cached(directory, partial(install, packages))
     if missing():
         raise Skip(f"not on the PATH or in {DIRECTORY}/bin: {', '.join(missing())}")
     return path
@@ -55,6 +61,7 @@ class Tools:
 
     def __init__(self, work: Path, namespace: str):
         self.work = work
+        self.source = CHART
         self.kubeconfig = work / "kubeconfig"
         self.kubeconfig.touch(0o600)
         clean = ["env", "-i", f"PATH={os.environ['PATH']}", f"HOME={work}"]
@@ -67,4 +74,4 @@ class Tools:
         file = self.work / "values.json"
         text = json.dumps({"image": "raftmq:test", **values}, ensure_ascii=False)
         file.write_text(text, encoding="utf-8")
-        return [CHART, "--values", file]
+        return [self.source, "--values", file]

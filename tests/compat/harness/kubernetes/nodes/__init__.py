@@ -1,0 +1,1 @@
+"""Three nodes with a real kubelet, container runtime and CNI plugin, and their scenarios."""
