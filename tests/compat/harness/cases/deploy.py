@@ -509,10 +509,10 @@ def kernel_settings(ctx: Context) -> None:
     for name, value in before.items():
         Path(f"{sysctl}.{name}").write_text(f"{value}\n", encoding="utf-8")
     table = call_os(uid=1000)
-    page = (PROJECT / "docs" / "hosts.md").read_text(encoding="utf-8")
+    page = (PROJECT / "docs" / "platforms.md").read_text(encoding="utf-8")
     for name in (*SETTINGS, "nofile", "memlock", "transparent_hugepage", "net.ipv4.ip_local_reserved_ports"):
         check(re.search(rf"^[* ] {re.escape(name)} ", table, re.M), f"no line about {name} in:\n{table}")
-        check(name in page, f"docs/hosts.md does not explain {name}")
+        check(name in page, f"docs/platforms.md does not explain {name}")
     marked = re.findall(r"^\* ((?:vm|fs|net\.core)\S+)", table, re.M)
     check(marked == [name for name, (value, advised) in SETTINGS.items() if value != advised], f"marked are {marked}")
     call_os("--help")
