@@ -49,6 +49,7 @@ mod seed;
 pub mod sim;
 mod start;
 mod state_machine;
+mod tick;
 mod transfer;
 mod trim;
 mod types;
@@ -98,6 +99,7 @@ pub use recovery::{era_of, next_era};
 pub use regions::{RegionMember, RegionStatus, SwitchError};
 pub use role::{NotLeader, Role, RoleState, until_role};
 pub use seed::{SeedClient, SeedCopy, SeedStream, open_store};
+pub use tick::next_tick;
 pub use transfer::TransferError;
 pub use upkeep::{DiskTrouble, ScrubStats};
 

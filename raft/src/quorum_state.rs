@@ -24,7 +24,7 @@ use crate::role::Role;
 use crate::types::Raft;
 use crate::voter_state::VoterState;
 
-/// How often the state is checked within one lease.
+/// How often the state is checked within one lease, while there is no leader.
 const LOOKS: u32 = 5;
 /// After this many leases without a leader, elections have had enough time to succeed.
 const LEASES_MAX: u32 = 2;
@@ -122,9 +122,12 @@ impl Watch {
                 return;
             }
             self.look(&mut touched).await;
+            // A leader counts until its lease ends, so nothing can change before that.
+            let lease = self.lease.length();
+            let pause = lease.saturating_sub(touched.elapsed()).max(lease / LOOKS);
             // A change of role ends the pause, so a new leader is noticed at once.
             tokio::select! {
-                () = sleep(self.lease.length() / LOOKS) => {}
+                () = sleep(pause) => {}
                 changed = role.changed() => if changed.is_err() {
                     return;
                 },

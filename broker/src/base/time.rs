@@ -1,21 +1,8 @@
 //! The wall clock, and the ticks of periodic tasks.
 
-use std::sync::LazyLock;
-use std::time::Duration;
-
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-pub(crate) use raftmq_raft::now_ms;
-use tokio::time::Instant;
-
-/// Sleeps until the next multiple of `period` since the process started. Periodic tasks of all
-/// members thus share their wake-ups, which are most of what an idle broker costs.
-pub(crate) async fn next_tick(period: Duration) {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let ticks = START.elapsed().as_nanos() / period.as_nanos() + 1;
-    let since_start = Duration::from_nanos((ticks * period.as_nanos()) as u64);
-    tokio::time::sleep_until(*START + since_start).await;
-}
+pub(crate) use raftmq_raft::{next_tick, now_ms};
 
 /// Hour of the day in the machine's time zone, 0 to 23. An unknown zone counts as UTC.
 pub(crate) fn local_hour(now_ms: i64) -> u8 {

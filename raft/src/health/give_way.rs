@@ -21,6 +21,7 @@ use crate::network::{Lane, wire};
 use crate::progress::progress;
 use crate::read_index::configs;
 use crate::role::RoleState;
+use crate::tick::next_tick;
 use crate::transfer::Transfer;
 use crate::types::{TransferLeaderRequest, Vote};
 
@@ -61,7 +62,7 @@ impl GiveWay {
                 last: index(self.store.log.last()),
             };
             self.health.lock().record(sample, Instant::now());
-            sleep(SAMPLE_PERIOD).await;
+            next_tick(SAMPLE_PERIOD).await;
         }
     }
 
@@ -70,7 +71,7 @@ impl GiveWay {
         // The latest terms in which this member gave way, and in which it found no successor.
         let (mut resigned, mut reported) = (None, None);
         loop {
-            sleep(SAMPLE_PERIOD).await;
+            next_tick(SAMPLE_PERIOD).await;
             let Some(term) = self.stuck_in() else {
                 continue;
             };

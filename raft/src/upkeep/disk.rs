@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Upkeep;
+use crate::tick::next_tick;
 use crate::transfer::TransferError;
 
 /// Time between two looks.
@@ -42,7 +43,7 @@ impl std::fmt::Display for DiskTrouble {
 pub(super) async fn watch(upkeep: &Upkeep, tell: watch::Sender<Option<DiskTrouble>>) {
     let mut tried: Option<Instant> = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        next_tick(LOOK_EVERY).await;
         if upkeep.stopped() {
             return;
         }

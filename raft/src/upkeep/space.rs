@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use super::Upkeep;
+use crate::tick::next_tick;
 
 /// Interval between measurements, and between surveys while a quorum is short of space.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -24,7 +25,7 @@ pub(super) async fn run(upkeep: &Upkeep) {
     let log = &upkeep.store.log;
     let mut surveyed: Option<Instant> = None;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        next_tick(INTERVAL).await;
         if upkeep.stopped() {
             return;
         }

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::Settings;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
+use crate::base::time::next_tick;
 use crate::base::time::now_ms;
 use crate::config::running::Live;
 use crate::features::cluster::permission::{self, KEY};
@@ -78,7 +79,7 @@ impl Settings {
         while let Some(this) = this.upgrade() {
             this.adopt_permission().await;
             drop(this);
-            tokio::time::sleep(FOLLOW_PERIOD).await;
+            next_tick(FOLLOW_PERIOD).await;
         }
     }
 

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Settings;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
+use crate::base::time::next_tick;
 use crate::config::agreement::MemberSettings;
 use crate::config::peers;
 
@@ -43,7 +44,7 @@ impl Settings {
                 );
             }
             drop(this);
-            sleep(CHECK_PERIOD).await;
+            next_tick(CHECK_PERIOD).await;
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Settings;
 use crate::base::request::{Outcome, Refusal};
+use crate::base::time::next_tick;
 use crate::config::group_retention::{BACKUP_WINDOW, Report, Texts, rank};
 use crate::features::cluster::group_retention::{adopt, context, is_replicated, row};
 use crate::features::cluster::leader::{LeaderService, Leadership};
@@ -182,7 +183,7 @@ impl Settings {
             // Retention reports an unreadable row, and deletes nothing meanwhile.
             drop(adopt(&this.group, settings));
             drop(this);
-            sleep(FOLLOW_PERIOD).await;
+            next_tick(FOLLOW_PERIOD).await;
         }
     }
 
