@@ -69,6 +69,11 @@ pub struct Budget {
 }
 
 impl Budget {
+    /// Whether half of the disk is free once the log ends at `end`, here and on a quorum.
+    pub fn is_half_free(&self, end: u64) -> bool {
+        self.limit.min(self.quorum_limit).saturating_sub(end) >= self.disk_bytes / 2
+    }
+
     /// A budget without limits, until the disks are measured.
     pub fn new(segment_bytes: u64) -> Budget {
         Budget {
@@ -191,6 +196,15 @@ mod tests {
                 budget
             })
         })
+    }
+
+    #[test]
+    fn half_of_the_disk_has_to_be_free_on_a_quorum_too() {
+        let mut budget = Budget::new(MIB);
+        (budget.disk_bytes, budget.limit) = (1000, 900);
+        assert!(budget.is_half_free(400) && !budget.is_half_free(401));
+        budget.quorum_limit = 600;
+        assert!(budget.is_half_free(100) && !budget.is_half_free(101));
     }
 
     #[test]

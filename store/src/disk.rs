@@ -109,6 +109,11 @@ pub trait DiskFile: Send + Sync {
     /// Returns once all bytes written before (and the size needed to read them) are durable.
     /// Never retry it after an error.
     fn sync_data(&self) -> io::Result<()>;
+    /// Another handle of this file, whose flushes report each later write error even if another
+    /// handle has reported it. `None` where that is not certain.
+    fn reopen(&self) -> Option<Arc<dyn DiskFile>> {
+        None
+    }
     /// Lets the page cache forget a range that is flushed, so that it is next read from the device.
     fn drop_cache(&self, _offset: u64, _size: u64) {}
     /// Size in bytes.

@@ -42,8 +42,8 @@ pub use identity::Identity;
 pub use import::NewStore;
 pub use log::checked::Records;
 pub use log::{
-    CommitLog, FlushCallback, FlushMode, Hole, LogBase, LogOptions, LogStats, Refill, ScrubCursor,
-    ScrubStep, SegmentInfo,
+    CommitLog, Flush, FlushCallback, FlushMode, Hole, LogBase, LogOptions, LogStats, Refill,
+    ScrubCursor, ScrubStep, SegmentInfo,
 };
 pub use poison::Poison;
 pub use seed::SeedFolder;

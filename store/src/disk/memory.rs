@@ -4,6 +4,9 @@
 //! are remembered one by one, so that a crash may keep any subset of their 512-byte sectors.
 //! Creations, removals and renames are kept as an ordered list per disk until the folder is
 //! synced; a crash keeps a prefix of it, as a journalling file system does.
+//!
+//! Flushes may overlap. Each covers the writes before its start. A failure is reported once through
+//! each handle that was open at the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -209,7 +212,7 @@ impl MemoryDisk {
         if let Some(file) = file {
             let mut state = file.state.lock();
             state.write(bytes, offset as usize);
-            state.sync();
+            state.sync(usize::MAX);
         }
     }
 
@@ -284,11 +287,7 @@ impl Disk for MemoryDisk {
                 file
             }
         };
-        Ok(Arc::new(Handle {
-            disk: self.clone(),
-            path: path.to_path_buf(),
-            file,
-        }))
+        Ok(Handle::open(self, path, file))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -330,7 +329,7 @@ impl Disk for MemoryDisk {
     fn space(&self, _dir: &Path) -> io::Result<DiskSpace> {
         Ok(self.inner.lock().space.unwrap_or(DiskSpace {
             total: 1 << 40,
-            available: 1 << 39,
+            available: 3 << 38,
         }))
     }
 
@@ -372,6 +371,10 @@ struct FileState {
     content: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<Change>,
+    /// The number of changes before those in `unsynced`.
+    settled: usize,
+    /// The number of failed flushes.
+    failures: usize,
     /// Offset after the last byte ever written: behind it the file is sparse.
     written: usize,
     /// Numbers of the blocks that the device cannot read.
@@ -423,8 +426,17 @@ impl FileState {
         self.unsynced.push(Change::Size(size));
     }
 
-    fn sync(&mut self) {
-        for change in self.unsynced.drain(..) {
+    fn changes(&self) -> usize {
+        self.settled + self.unsynced.len()
+    }
+
+    /// Makes the file's first `changes` durable.
+    fn sync(&mut self, changes: usize) {
+        let count = changes
+            .saturating_sub(self.settled)
+            .min(self.unsynced.len());
+        self.settled += count;
+        for change in self.unsynced.drain(..count) {
             match change {
                 Change::Write(at, bytes) => write_into(&mut self.durable, &bytes, at),
                 Change::Size(size) => self.durable.resize(size, 0),
@@ -529,6 +541,20 @@ struct Handle {
     disk: MemoryDisk,
     path: PathBuf,
     file: Arc<MemoryFile>,
+    /// How many of the file's failed flushes this handle does not have to report any more.
+    reported: Mutex<usize>,
+}
+
+impl Handle {
+    fn open(disk: &MemoryDisk, path: &Path, file: Arc<MemoryFile>) -> Arc<dyn DiskFile> {
+        let reported = Mutex::new(file.state.lock().failures);
+        Arc::new(Handle {
+            disk: disk.clone(),
+            path: path.to_path_buf(),
+            file,
+            reported,
+        })
+    }
 }
 
 impl DiskFile for Handle {
@@ -572,15 +598,28 @@ impl DiskFile for Handle {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        let changes = self.file.state.lock().changes();
         let fault = self.disk.before(Operation::SyncData, &self.path);
         let mut state = self.file.state.lock();
         match &fault {
-            Ok(()) => state.sync(),
+            Ok(()) => state.sync(changes),
             // The pages count as clean now although they never reached the disk.
-            Err(error) if error.raw_os_error().is_some() => state.unsynced.clear(),
+            Err(error) if error.raw_os_error().is_some() => {
+                state.settled = state.changes();
+                state.unsynced.clear();
+                state.failures += 1;
+            }
             Err(_) => {}
         }
-        fault
+        let reported = std::mem::replace(&mut *self.reported.lock(), state.failures);
+        match fault {
+            Ok(()) if reported < state.failures => Err(io::Error::from_raw_os_error(libc::EIO)),
+            fault => fault,
+        }
+    }
+
+    fn reopen(&self) -> Option<Arc<dyn DiskFile>> {
+        Some(Handle::open(&self.disk, &self.path, self.file.clone()))
     }
 
     fn drop_cache(&self, offset: u64, size: u64) {

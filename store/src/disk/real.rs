@@ -52,7 +52,16 @@ impl Disk for RealDisk {
 
     fn size_of(&self, path: &Path) -> io::Result<u64> {
         // After a `stat`, recent kernels give the next write a new timestamp, which dirties the
-        // inode.
+        // inode. So this asks for the size only, or seeks where the kernel cannot do that.
+        let name = std::ffi::CString::new(path.as_os_str().as_bytes())?;
+        // SAFETY: statx is plain old data, for which all zeros is a value.
+        let mut stat: libc::statx = unsafe { std::mem::zeroed() };
+        let (at, mask) = (libc::AT_FDCWD, libc::STATX_SIZE);
+        // SAFETY: `name` ends with NUL, and `stat` is valid for writes. A failure leaves it zero.
+        unsafe { libc::syscall(libc::SYS_statx, at, name.as_ptr(), 0, mask, &raw mut stat) };
+        if stat.stx_mask & mask != 0 {
+            return Ok(stat.stx_size);
+        }
         File::open(path)?.seek(SeekFrom::End(0))
     }
 
@@ -153,6 +162,14 @@ impl RealFile {
     }
 }
 
+/// Earlier kernels can report a write error to one caller only, whichever file it has open.
+fn reports_errors_to_all(kernel_release: &str) -> bool {
+    let mut numbers = kernel_release
+        .split(['.', '-'])
+        .map_while(|it| it.parse::<u32>().ok());
+    numbers.next().zip(numbers.next()) >= Some((4, 17))
+}
+
 impl DiskFile for RealFile {
     fn write_at(&self, buffers: &[&[u8]], mut offset: u64) -> io::Result<()> {
         if let [one] = buffers {
@@ -249,6 +266,20 @@ impl DiskFile for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
+    }
+
+    fn reopen(&self) -> Option<Arc<dyn DiskFile>> {
+        let descriptor = self.file.as_raw_fd();
+        // SAFETY: statfs is plain old data, for which all zeros is a value.
+        let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
+        // SAFETY: the descriptor is open. After a failure, the type remains zero.
+        unsafe { libc::fstatfs(descriptor, &mut stat) };
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
+        let is_known = matches!(stat.f_type, libc::EXT4_SUPER_MAGIC | libc::XFS_SUPER_MAGIC);
+        // The file's own name may belong to another file by now.
+        let path = format!("/proc/self/fd/{descriptor}");
+        let reopen = || RealDisk.open(path.as_ref(), Open::Existing).ok();
+        (is_known && reports_errors_to_all(&release)).then(reopen)?
     }
 
     fn drop_cache(&self, offset: u64, size: u64) {
@@ -355,6 +386,15 @@ mod tests {
         let mut bytes = [0; 3];
         let read = file.read_cached(&mut bytes, offset);
         read.map(|()| bytes).map_err(|error| error.kind())
+    }
+
+    #[test]
+    fn flushes_do_not_overlap_on_old_or_unknown_kernels() {
+        let releases = ["", "3.10.0-1160.el7", "4.9.0", "4.18.0-553.el8", "6.1-rc1"];
+        assert_eq!(
+            releases.map(reports_errors_to_all),
+            [false, false, false, true, true]
+        );
     }
 
     #[test]

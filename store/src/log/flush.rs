@@ -1,5 +1,12 @@
-//! The flush thread: one `fdatasync` for everything that was appended while the last one ran.
+//! The flush threads: one `fdatasync` for everything that was appended since the last one began.
+//!
+//! A network disk serves several writes at once, but the kernel writes a page only after its last
+//! write has ended. So a flush overlaps those in flight only if they end at a page boundary.
+//!
+//! Invariant: a flush covers every append that was unconfirmed when it began, also those of other
+//! flushes in flight. In whichever order flushes complete, each confirms a prefix of the log.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::poison::Poison;
 
 use super::checkpoint::Checkpoint;
-use super::segment::Segment;
+use super::segment::{PAGE, Segment};
 use super::{EntryLocation, FlushCallback, FlushMode};
 
 /// A checkpoint is saved after so many flushed bytes: recovery scans hardly more.
@@ -21,31 +28,59 @@ const CHECKPOINT_EVERY: u64 = 8 * 1024 * 1024;
 pub(crate) struct Flusher {
     mode: FlushMode,
     queue: Mutex<Queue>,
-    wake: Condvar,
-    /// Locked from the moment a flush takes the queue until the callbacks have run. So flushes run
-    /// one after the other, and a truncation runs between two of them.
+    /// For the first thread, and for the others. The first is preferred, as its caches are warm.
+    wake: [Condvar; 2],
+    /// Locked while a flush completes and its callbacks run, and during a truncation.
     turn: Mutex<Checkpoint>,
     /// Position up to which the log is durable.
     flushed: AtomicU64,
     /// How long flushes took.
     pub(super) durations: Durations,
-    /// When the flush under way began.
-    begun: Mutex<Option<Instant>>,
     poison: Poison,
 }
 
 #[derive(Default)]
 struct Queue {
-    waiting: Vec<FlushCallback>,
-    dirty: Vec<Arc<Segment>>,
+    /// The number of the latest request for a flush. Unlike a position, it is never used again.
+    requested: u64,
+    /// The latest request that a flush has begun to serve, and the end of the log at that time.
+    begun: (u64, u64),
+    /// The latest request that has its result.
+    confirmed: u64,
+    /// Callbacks, each with its request.
+    waiting: VecDeque<(u64, FlushCallback)>,
+    /// Segments, each with its latest request.
+    dirty: Vec<(u64, Arc<Segment>)>,
+    /// When the flushes in flight began, in that order.
+    in_flight: Vec<Instant>,
+    /// The moving average of their durations.
+    average: Duration,
     /// The last entry appended.
     mark: Option<EntryLocation>,
-    /// A caller waits: the next flush begins now, not after the interval of asynchronous mode.
-    urgent: bool,
     closing: bool,
 }
 
-/// The locked `Flusher::turn`. Only its holder may flush or truncate.
+impl Queue {
+    fn is_due(&self) -> bool {
+        let (begun, end) = self.begun;
+        self.waiting
+            .back()
+            .is_some_and(|(request, _)| *request > begun)
+            && (self.in_flight.is_empty() || end.is_multiple_of(PAGE))
+    }
+}
+
+/// A flush whose result has not been reported yet.
+#[must_use]
+pub struct Flush {
+    request: u64,
+    begun: Instant,
+    dirty: Vec<Arc<Segment>>,
+    mark: Option<EntryLocation>,
+    result: Result<()>,
+}
+
+/// The locked `Flusher::turn`. Only its holder may complete a flush or truncate.
 pub(crate) type Turn<'a> = MutexGuard<'a, Checkpoint>;
 
 impl Flusher {
@@ -61,11 +96,10 @@ impl Flusher {
                 mark,
                 ..Queue::default()
             }),
-            wake: Condvar::new(),
+            wake: Default::default(),
             turn: Mutex::new(checkpoint),
             flushed: AtomicU64::new(0),
             durations: Durations::default(),
-            begun: Mutex::new(None),
             poison,
         };
         flusher.set_flushed(mark);
@@ -81,9 +115,22 @@ impl Flusher {
         self.flushed.load(Ordering::Acquire)
     }
 
-    /// How long the flush under way has taken so far.
+    /// How long the oldest flush in flight has taken so far.
     pub(crate) fn flushing_for(&self) -> Option<Duration> {
-        self.begun.lock().map(|begun| begun.elapsed())
+        self.queue.lock().in_flight.first().map(Instant::elapsed)
+    }
+
+    pub(crate) fn average(&self) -> Duration {
+        self.queue.lock().average
+    }
+
+    /// If no thread is idle, the next one to complete its flush finds the request.
+    fn wake_if_due(&self, queue: MutexGuard<'_, Queue>) {
+        let (is_due, overlaps) = (queue.is_due(), !queue.in_flight.is_empty());
+        drop(queue);
+        if is_due && !self.wake[0].notify_one() && overlaps {
+            self.wake[1].notify_one();
+        }
     }
 
     /// Notes that entries up to `mark` were written to `segments`, and the callback that is told when
@@ -96,16 +143,18 @@ impl Flusher {
     ) -> Option<FlushCallback> {
         let mut queue = self.queue.lock();
         queue.mark = Some(mark);
+        queue.requested += 1;
+        let request = queue.requested;
         for segment in segments {
-            if !queue.dirty.iter().any(|dirty| Arc::ptr_eq(dirty, &segment)) {
-                queue.dirty.push(segment);
-            }
+            queue
+                .dirty
+                .retain(|(_, dirty)| !Arc::ptr_eq(dirty, &segment));
+            queue.dirty.push((request, segment));
         }
         match self.mode {
             FlushMode::Sync => {
-                queue.waiting.push(flushed);
-                drop(queue);
-                self.wake.notify_one();
+                queue.waiting.push_back((request, flushed));
+                self.wake_if_due(queue);
                 None
             }
             FlushMode::Async { .. } => Some(flushed),
@@ -115,46 +164,106 @@ impl Flusher {
     /// Returns once everything appended before is durable.
     pub(crate) fn flush(&self) -> Result<()> {
         let (done, result) = std::sync::mpsc::sync_channel(1);
-        {
-            let mut queue = self.queue.lock();
-            if queue.closing {
-                drop(queue);
-                return self.run(&mut self.turn.lock());
-            }
-            // Sending fails only if the waiting thread is gone; then nobody needs the result.
-            queue
-                .waiting
-                .push(Box::new(move |flushed| drop(done.send(flushed))));
-            queue.urgent = true;
+        let mut queue = self.queue.lock();
+        if queue.closing {
+            drop(queue);
+            return self.run(&mut self.turn.lock());
         }
-        self.wake.notify_one();
+        queue.requested += 1;
+        let request = queue.requested;
+        // Sending fails only if the waiting thread is gone; then nobody needs the result.
+        let callback = Box::new(move |flushed| drop(done.send(flushed)));
+        queue.waiting.push_back((request, callback));
+        self.wake_if_due(queue);
         match result.recv() {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(self.poison.check().err().unwrap_or(Error::Closed)),
         }
     }
 
-    /// Waits for the flush under way and keeps the next one from starting.
+    /// Keeps flushes from completing.
     pub(crate) fn turn(&self) -> Turn<'_> {
         self.turn.lock()
     }
 
-    /// Flushes what is waiting, on the calling thread.
+    /// Flushes everything on the calling thread. Other flushes in flight then confirm nothing.
     pub(crate) fn run(&self, checkpoint: &mut Turn<'_>) -> Result<()> {
-        let (waiting, dirty, mark) = {
-            let mut queue = self.queue.lock();
-            queue.urgent = false;
-            (
-                std::mem::take(&mut queue.waiting),
-                std::mem::take(&mut queue.dirty),
-                queue.mark,
-            )
+        let result = self.complete(self.begin(self.queue.lock()), checkpoint);
+        self.wake_if_due(self.queue.lock());
+        result
+    }
+
+    /// The first half of a thread's flush, if one is due.
+    pub(crate) fn begin_if_due(&self) -> Option<Flush> {
+        let queue = self.queue.lock();
+        queue.is_due().then(|| self.begin(queue))
+    }
+
+    /// Waits for the disk, without any lock.
+    fn begin(&self, mut queue: MutexGuard<'_, Queue>) -> Flush {
+        let (request, mark, begun) = (queue.requested, queue.mark, Instant::now());
+        let dirty = Vec::from_iter(queue.dirty.iter().map(|(_, segment)| segment.clone()));
+        let entries = self.flushed()..mark.map_or(0, |mark| mark.end);
+        queue.begun = (request, entries.end);
+        queue.in_flight.push(begun);
+        drop(queue);
+        let sync = |segment: &Arc<Segment>| segment.sync_entries(entries.clone());
+        let result = self
+            .poison
+            .check()
+            .and_then(|()| dirty.iter().try_for_each(sync));
+        Flush {
+            request,
+            begun,
+            dirty,
+            mark,
+            result,
+        }
+    }
+
+    /// Reports the result to all that wait for this flush or an earlier one.
+    pub(crate) fn complete(&self, flush: Flush, checkpoint: &mut Turn<'_>) -> Result<()> {
+        let Flush {
+            request,
+            begun,
+            dirty,
+            mark,
+            result,
+        } = flush;
+        let (duration, is_overtaken) = (begun.elapsed(), request <= self.queue.lock().confirmed);
+        let result = match (result, mark) {
+            (Ok(()), Some(mark)) if !is_overtaken && !dirty.is_empty() => self
+                .poison
+                .check()
+                .and_then(|()| self.confirm(&dirty, mark, checkpoint)),
+            // A truncation may have removed its entries or their segment since.
+            (Err(error), _) if is_overtaken && !is_of_device(&error) => Ok(()),
+            (result, _) => result,
         };
-        let result = self.poison.check().and_then(|()| {
-            self.sync(&dirty, mark, checkpoint)
-                .map_err(|e| self.poison.poison(e))
-        });
-        for flushed in waiting {
+        let result = result.map_err(|error| self.poison.poison(error));
+        for segment in dirty
+            .iter()
+            .filter(|segment| segment.end() < self.flushed())
+        {
+            segment.close_file();
+        }
+
+        let mut queue = self.queue.lock();
+        if !dirty.is_empty() {
+            self.durations.add(duration);
+            // One stall must not make the disk count as slow.
+            let sample = duration.min(queue.average * 2 + Duration::from_millis(1));
+            queue.average = (queue.average * 15 + sample) / 16;
+        }
+        let nth = queue.in_flight.partition_point(|other| *other < begun);
+        queue.in_flight.remove(nth);
+        queue.confirmed = queue.confirmed.max(request);
+        queue.dirty.retain(|(latest, _)| *latest > request);
+        let count = queue.waiting.partition_point(|(its, _)| *its <= request);
+        let waiting = Vec::from_iter(queue.waiting.drain(..count));
+        drop(queue);
+        let result = result.and_then(|()| self.poison.check());
+        for (_, flushed) in waiting {
             flushed(match &result {
                 Ok(()) => Ok(()),
                 Err(error) => Err(io::Error::other(error.to_string())),
@@ -163,37 +272,20 @@ impl Flusher {
         result
     }
 
-    fn sync(
+    fn confirm(
         &self,
         dirty: &[Arc<Segment>],
-        mark: Option<EntryLocation>,
+        mark: EntryLocation,
         checkpoint: &mut Checkpoint,
     ) -> Result<()> {
-        let begun = Instant::now();
-        *self.begun.lock() = Some(begun);
-        let entries = self.flushed()..mark.map_or(0, |mark| mark.end);
-        let synced = dirty
-            .iter()
-            .try_for_each(|segment| segment.sync_entries(entries.clone()));
-        *self.begun.lock() = None;
-        synced?;
-        if !dirty.is_empty() {
-            self.durations.add(begun.elapsed());
-        }
-        let Some(mark) = mark.filter(|_| !dirty.is_empty()) else {
-            return Ok(());
-        };
+        assert!(
+            mark.end >= self.flushed(),
+            "a flush confirms less than the one before"
+        );
         // Invariant: nothing counts as flushed, and so is acknowledged, before the mark covers it.
         checkpoint.flush_mark.set(mark.end)?;
         self.set_flushed(Some(mark));
-        let mut rolled = false;
-        for segment in dirty
-            .iter()
-            .filter(|segment| segment.end() <= mark.position)
-        {
-            segment.close_file();
-            rolled = true;
-        }
+        let rolled = dirty.iter().any(|segment| segment.end() <= mark.position);
         if rolled {
             checkpoint.save_synced(Some(mark))?;
         } else if mark.end >= checkpoint.saved_end() + CHECKPOINT_EVERY {
@@ -212,40 +304,37 @@ impl Flusher {
         self.set_flushed(mark);
     }
 
-    /// The work of the flush thread, until [`close`](Self::close).
-    pub(crate) fn serve(&self) {
-        let interval = match self.mode {
-            FlushMode::Sync => None,
-            FlushMode::Async { interval } => Some(interval.max(Duration::from_millis(1))),
-        };
+    /// The work of the `nth` flush thread, until [`close`](Self::close).
+    pub(crate) fn serve(&self, nth: usize) {
+        let wake = &self.wake[nth.min(1)];
         loop {
-            {
-                let mut queue = self.queue.lock();
-                while queue.waiting.is_empty() && !queue.closing && !queue.urgent {
-                    match interval {
-                        None => self.wake.wait(&mut queue),
-                        Some(interval) => {
-                            let late = self.wake.wait_for(&mut queue, interval).timed_out();
-                            if late && !queue.dirty.is_empty() {
-                                break;
-                            }
+            let mut queue = self.queue.lock();
+            while !queue.is_due() {
+                match self.mode {
+                    _ if queue.closing => return,
+                    FlushMode::Sync => wake.wait(&mut queue),
+                    FlushMode::Async { interval } => {
+                        let waited =
+                            wake.wait_for(&mut queue, interval.max(Duration::from_millis(1)));
+                        if waited.timed_out() && !queue.dirty.is_empty() {
+                            break;
                         }
                     }
                 }
-                if queue.closing && queue.waiting.is_empty() {
-                    return;
-                }
             }
+            let flush = self.begin(queue);
             // An error is in the poison already, and all waiting callbacks got it.
-            drop(self.run(&mut self.turn.lock()));
+            drop(self.complete(flush, &mut self.turn.lock()));
         }
     }
 
-    /// Ends the flush thread once no callback waits. From then on [`flush`](Self::flush) runs on
+    /// Ends the flush threads once no flush is due. From then on [`flush`](Self::flush) runs on
     /// the thread of its caller.
     pub(crate) fn close(&self) {
         self.queue.lock().closing = true;
-        self.wake.notify_all();
+        for wake in &self.wake {
+            wake.notify_all();
+        }
     }
 
     /// Flushes everything and notes it in the checkpoint, without waiting for that to be durable.
@@ -271,3 +360,10 @@ impl Flusher {
         turn.save_synced(mark).map_err(|e| self.poison.poison(e))
     }
 }
+
+fn is_of_device(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if source.raw_os_error().is_some())
+}
+
+#[cfg(test)]
+mod tests;

@@ -35,6 +35,7 @@ mod repair;
 mod scrub;
 pub(crate) mod segment;
 mod shortened;
+mod syncs;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -57,6 +58,7 @@ use crate::error::{Error, Result};
 use crate::poison::Poison;
 
 pub use base::LogBase;
+pub use flush::Flush;
 pub use holes::Hole;
 pub(crate) use options::check_segment_bytes;
 pub use options::{
@@ -253,9 +255,12 @@ impl CommitLog {
         };
         let background = shared.options.background;
         if background {
-            let s = shared.clone();
-            let thread = spawn("flush", Box::new(move || s.flusher.serve()));
-            threads.push(thread.map_err(Error::io("start a thread for", &shared.options.dir))?);
+            let is_sync = shared.options.flush == FlushMode::Sync;
+            for nth in 0..if is_sync { syncs::SYNCS_MAX } else { 1 } {
+                let s = shared.clone();
+                let thread = spawn("flush", Box::new(move || s.flusher.serve(nth)));
+                threads.push(thread.map_err(Error::io("start a thread for", &shared.options.dir))?);
+            }
         } else {
             // There is no flush thread. Once the flusher is closed, each caller of `flush` flushes
             // on its own thread.
@@ -340,6 +345,32 @@ impl CommitLog {
     /// How long the flush under way has taken so far; `None` when none is.
     pub fn flushing_for(&self) -> Option<Duration> {
         self.shared().flusher.flushing_for()
+    }
+
+    /// How long an append typically waits for its own flush; zero with [`FlushMode::Async`].
+    pub fn flush_time(&self) -> Duration {
+        match self.options().flush {
+            FlushMode::Sync => self.shared().flusher.average(),
+            FlushMode::Async { .. } => Duration::ZERO,
+        }
+    }
+
+    /// Whether a flush can begin during another one that ends at a multiple of 4 KiB.
+    pub fn can_overlap_flushes(&self) -> bool {
+        self.shared()
+            .active()
+            .is_some_and(|active| active.syncs.can_overlap())
+    }
+
+    /// For a log without threads: flushes if a thread would now, but does not report the result.
+    pub fn begin_flush(&self) -> Option<Flush> {
+        self.shared().flusher.begin_if_due()
+    }
+
+    /// Reports the result of [`begin_flush`](Self::begin_flush) to the callbacks and the poison.
+    pub fn complete_flush(&self, flush: Flush) {
+        let flusher = &self.shared().flusher;
+        drop(flusher.complete(flush, &mut flusher.turn()));
     }
 
     /// How long flushes took.
@@ -532,17 +563,18 @@ impl Drop for Inner {
     fn drop(&mut self) {
         let threads = std::mem::take(&mut *self.threads.lock());
         let me = std::thread::current().id();
-        // The last handle may be dropped by a callback on the flush thread. That thread holds the
-        // lock `Flusher::turn`, so a flush here would deadlock; the thread ends by itself after
-        // `close`.
-        if threads.iter().all(|thread| thread.thread().id() != me) {
+        // The last handle may be dropped by a callback on a flush thread. That thread holds the
+        // lock `Flusher::turn`, so a flush here would deadlock, as would a wait for another flush
+        // thread. They end by themselves after `close`.
+        let is_in_callback = threads.iter().any(|thread| thread.thread().id() == me);
+        if !is_in_callback {
             // If the flush fails, the poison already has the error.
             drop(self.shared.finish());
         }
         self.shared.flusher.close();
         self.shared.preparer.close();
         for thread in threads {
-            if thread.thread().id() != me {
+            if !is_in_callback || thread.thread().name() != Some("flush") {
                 drop(thread.join());
             }
         }

@@ -19,7 +19,7 @@ use super::segment::{Ahead, Segment};
 /// time.
 const FAST: f64 = 24.0 * 1024.0 * 1024.0;
 /// The same for the bytes of an average flush, on a disk that is too slow for that rate.
-const LARGE_FLUSH: u64 = 32 * 1024;
+const LARGE_FLUSH: u64 = 128 * 1024;
 /// How often the rate is measured while the thread is busy.
 const RECONSIDER: Duration = Duration::from_millis(50);
 /// Bytes prepared between two looks at the tail.
@@ -356,7 +356,7 @@ mod tests {
         };
         let interval = Duration::from_millis(500);
         assert_eq!(ahead(FlushMode::Sync, 100, 2 * MIB), Ahead::Zeros);
-        assert_eq!(ahead(FlushMode::Sync, 50, 2 * MIB), Ahead::Room);
+        assert_eq!(ahead(FlushMode::Sync, 10, 2 * MIB), Ahead::Room);
         assert_eq!(ahead(FlushMode::Sync, 50_000, 300 * MIB), Ahead::Room);
         assert_eq!(ahead(FlushMode::Async { interval }, 10, 0), Ahead::Room);
     }

@@ -19,6 +19,7 @@ use crate::error::{Error, Result};
 
 use super::index::Anchors;
 use super::shortened::SizeWatch;
+use super::syncs::Syncs;
 
 /// Value of `first_index` while no entry begins in the segment.
 const NO_INDEX: u64 = u64::MAX;
@@ -51,8 +52,7 @@ pub(crate) struct Segment {
     file: Mutex<File>,
     /// See [`file_for_records`](Self::file_for_records).
     records_file: Mutex<Option<Arc<dyn DiskFile>>>,
-    /// Error number of the first flush that failed. Locked while a flush runs.
-    sync_failed: Mutex<Option<i32>>,
+    pub(super) syncs: Syncs,
     first_index: AtomicU64,
     /// See [`time_ms`](Self::time_ms).
     time_ms: AtomicI64,
@@ -188,7 +188,7 @@ impl Segment {
             watch: SizeWatch::new(),
             file: Mutex::new(File::Open(file)),
             records_file: Mutex::new(None),
-            sync_failed: Mutex::new(None),
+            syncs: Syncs::default(),
             first_index: AtomicU64::new(NO_INDEX),
             time_ms: AtomicI64::new(NO_TIME),
             // A file of unknown content counts as prepared to its end; `create` and recovery set
@@ -276,6 +276,7 @@ impl Segment {
         if let File::Open(_) = &*file {
             *file = File::Closed;
         }
+        self.syncs.close();
     }
 
     /// Removes the file. A reader that still holds the segment can go on reading the map, but can
@@ -290,6 +291,7 @@ impl Segment {
 
     pub(super) fn set_removed(&self) {
         *self.file.lock() = File::Removed;
+        self.syncs.close();
         *self.records_file.lock() = None;
     }
 
@@ -312,20 +314,11 @@ impl Segment {
             .map_err(Error::io("write", &self.path))
     }
 
-    /// Flushes the file. Once a flush has failed, all later ones fail: the kernel reports a write
-    /// error to only one of the callers and then counts the pages as clean. So callers also wait
-    /// for each other. That costs little: a flush writes what is dirty for all of them.
+    /// Flushes the file. Once a flush has failed, all later ones fail.
     pub(crate) fn sync(&self) -> Result<()> {
-        let file = self.file()?;
-        let mut failed = self.sync_failed.lock();
-        if let Some(code) = *failed {
-            let earlier = std::io::Error::from_raw_os_error(code);
-            return Err(Error::io("flush", &self.path)(earlier));
-        }
-        file.sync_data().map_err(|error| {
-            *failed = Some(error.raw_os_error().unwrap_or(libc::EIO));
-            Error::io("flush", &self.path)(error)
-        })
+        self.syncs
+            .sync(self.file()?)
+            .map_err(Error::io("flush", &self.path))
     }
 
     pub(crate) fn ready(&self) -> u64 {
@@ -598,8 +591,8 @@ impl Segment {
 }
 
 fn zero(file: &dyn DiskFile, from: u64, to: u64) -> std::io::Result<()> {
-    // Linux caches each write as one folio, all of which it walks for every later append and flush.
-    const PIECE: usize = 64 * 1024;
+    // Linux caches each write as one folio, and flushes that share a folio wait for each other.
+    const PIECE: usize = PAGE as usize;
     static ZERO: [u8; PIECE] = [0; PIECE];
     let mut at = from;
     while at < to {

@@ -45,6 +45,15 @@ impl SizeWatch {
             is_replaced: AtomicBool::new(false),
         }
     }
+
+    fn now(&self) -> u64 {
+        u64::try_from(self.opened.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+
+    fn was_whole_at(&self, time: u64) {
+        let next = time.saturating_add(UNCHANGED_FOR);
+        self.next_look.store(next, Ordering::Relaxed);
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,8 +78,12 @@ impl Segment {
     pub(super) fn sync_entries(self: &Arc<Self>, entries: Range<u64>) -> Result<()> {
         self.sync()?;
         let (from, to) = (entries.start.max(self.start), entries.end.min(self.end()));
-        let loss = self.loss();
+        let (now, loss) = (self.watch.now(), self.loss());
         let is_suspect = loss.is_some() || self.watch.was_short.load(Ordering::Acquire);
+        if !is_suspect {
+            // This spares the event loop its own check before the next append.
+            self.watch.was_whole_at(now);
+        }
         if from >= to || !is_suspect {
             return Ok(());
         }
@@ -111,7 +124,7 @@ impl Shared {
     /// Makes sure that a segment's file has its full size, before it is mapped or written.
     pub(super) fn require_file(&self, segment: &Segment) -> Result<()> {
         let watch = &segment.watch;
-        let now = u64::try_from(watch.opened.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let now = watch.now();
         if now < watch.next_look.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -121,8 +134,7 @@ impl Shared {
         if watch.is_replaced.load(Ordering::Acquire) {
             return Err(segment.corrupt(segment.start, "the file was deleted".to_owned()));
         }
-        let next = now.saturating_add(UNCHANGED_FOR);
-        watch.next_look.store(next, Ordering::Relaxed);
+        watch.was_whole_at(now);
         Ok(())
     }
 

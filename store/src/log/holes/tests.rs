@@ -205,8 +205,8 @@ fn readers_close_their_files() {
     let links = std::fs::read_dir("/proc/self/fd").unwrap();
     let links = links.filter_map(|link| std::fs::read_link(link.ok()?.path()).ok());
     let open: Vec<_> = links.filter(|path| path.starts_with(dir.path())).collect();
-    // The files `base` and `checkpoint`, and the segment that is written.
-    assert!(open.len() <= 3, "{open:?}");
+    // The files `base` and `checkpoint`, and the segment that is written, once for each flush.
+    assert!(open.len() <= 2 + crate::log::syncs::SYNCS_MAX, "{open:?}");
 }
 
 /// A repair accepts only the entries of the hole: all of them or the first ones.
