@@ -309,6 +309,18 @@ impl Command {
         .encode_to_vec()
     }
 
+    /// Lengthens an encoded command by 3 to 16,386 bytes, with a field that all versions skip.
+    pub fn pad(encoded: &mut Vec<u8>, bytes: usize) {
+        assert!(
+            (3..(1 << 14) + 3).contains(&bytes),
+            "padding of {bytes} bytes"
+        );
+        let zeros = bytes - 3;
+        // Field 15, whose length always takes two bytes.
+        encoded.extend([15 << 3 | 2, zeros as u8 | 0x80, (zeros >> 7) as u8]);
+        encoded.resize(encoded.len() + zeros, 0);
+    }
+
     /// Reads a command.
     ///
     /// # Errors
@@ -329,6 +341,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn padding_has_the_exact_size_and_no_meaning() {
+        let command = Command {
+            time_ms: 7,
+            ops: Vec::new(),
+        };
+        for bytes in 3..=4098 {
+            let mut encoded = command.encode();
+            Command::pad(&mut encoded, bytes);
+            assert_eq!(encoded.len(), command.encode().len() + bytes);
+            assert_eq!(Command::decode(&encoded).unwrap(), command);
+        }
+    }
 
     fn op() -> impl Strategy<Value = Op> {
         let bytes = || prop::collection::vec(any::<u8>(), 0..20);

@@ -79,6 +79,9 @@ pub struct GroupOptions {
     /// Most bytes in one entry; a larger submission gets an entry of its own. Later submissions
     /// wait for as long as a large entry takes. Default 256 KiB.
     pub entry_bytes_max: usize,
+    /// The most that an entry is padded by, so that its flush can overlap the next one on a slow
+    /// disk (`raftPaddingMaxPercent`). Default 25.
+    pub padding_percent: usize,
     /// Submissions that may wait to be proposed (`raftQueueCountMax`). Default 10,000.
     pub queue_count_max: usize,
     /// Bytes of submissions that may wait to be proposed (`raftQueueBytesMax`). Default 64 MiB.
@@ -135,6 +138,7 @@ impl GroupOptions {
             election_min: Duration::from_millis(200),
             election_max: Duration::from_millis(350),
             proposals_in_flight: 4,
+            padding_percent: 25,
             entry_submissions_max: 1024,
             entry_bytes_max: 256 * 1024,
             queue_count_max: 10_000,

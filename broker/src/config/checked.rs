@@ -385,6 +385,7 @@ fn raft(
         election_max,
         queue_count_max: queue_count_max(values),
         queue_bytes_max: count(values, "raftQueueBytesMax", MIB, 64 * 1024 * MIB),
+        padding_percent: count(values, "raftPaddingMaxPercent", 0, 1000),
         forward_max: count(values, "raftForwardMax", 1, 1_000_000),
         join: values.flag("raftJoin"),
         vote_despite_loss: values.flag("raftVoteDespiteLoss"),

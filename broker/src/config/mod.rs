@@ -198,6 +198,8 @@ pub struct RaftConfig {
     pub queue_count_max: usize,
     /// `raftQueueBytesMax`: total size in bytes of the sends that may wait to be proposed.
     pub queue_bytes_max: usize,
+    /// `raftPaddingMaxPercent`: the most that an entry grows by, so that flushes can overlap.
+    pub padding_percent: usize,
     /// `raftForwardMax`: requests being forwarded, in each direction.
     pub forward_max: usize,
     /// `raftJoin`: this member does not form a group, it waits to be added to one.

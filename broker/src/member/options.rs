@@ -46,6 +46,7 @@ pub fn group_options(group: &GroupConfig, node: &NodeConfig) -> GroupOptions {
         election_max: node.raft.election_max,
         queue_count_max: node.raft.queue_count_max,
         queue_bytes_max: node.raft.queue_bytes_max,
+        padding_percent: node.raft.padding_percent,
         forward_max: node.raft.forward_max,
         join: node.raft.join,
         vote_despite_loss: node.raft.vote_despite_loss,

@@ -302,8 +302,10 @@ pub(super) struct UnderWay {
 /// Makes the body of one entry: the operations as one command, then the records, stamped with
 /// their queue offsets and the time.
 ///
-/// `next_offset` answers for queues that `counters` does not know yet.
+/// `next_offset` answers for queues that `counters` does not know yet. `padding` is given the size
+/// of the entry.
 pub(super) fn assemble(
+    padding: impl FnOnce(usize) -> Option<usize>,
     mut items: Vec<Item>,
     time_ms: i64,
     feature_level: u32,
@@ -314,8 +316,15 @@ pub(super) fn assemble(
         // Apply takes the entry's first records for those of its steps, so the steps go first.
         items.sort_by_key(|item| !item.content.is_step);
     }
-    let command = encode_command(&items, time_ms, feature_level);
-    let len = command.len() + items.iter().map(|item| item.content.len).sum::<usize>();
+    let mut command = encode_command(&items, time_ms, feature_level);
+    let messages = items
+        .iter()
+        .flat_map(|it| it.content.messages.iter().chain(&it.content.more));
+    let records: usize = messages.map(|messages| messages.records.len()).sum();
+    if let Some(bytes @ 1..) = padding(HEADER + command.len() + records) {
+        Command::pad(&mut command, bytes);
+    }
+    let len = command.len() + records;
     let alone = command.is_empty() && items.len() == 1;
     let mut body = if alone {
         BytesMut::new()
@@ -574,7 +583,14 @@ mod tests {
         let (e, e_outcome) = messages(0, &[0]);
         let mut counters = Counters::default();
         let load = |_: &str, queue: i32| 10 * (queue as u64 + 1);
-        let (proposal, under_way) = assemble(vec![a, b, c, d, e], 77, LEVEL, &mut counters, load);
+        let (proposal, under_way) = assemble(
+            |_| None,
+            vec![a, b, c, d, e],
+            77,
+            LEVEL,
+            &mut counters,
+            load,
+        );
 
         let command = Command::decode(&proposal.body[..proposal.command_len as usize]).unwrap();
         assert_eq!((command.time_ms, command.ops.len()), (77, 2));
@@ -634,7 +650,8 @@ mod tests {
         });
         assert!(c.content.holds_in(3) && !c.content.holds_in(4) && a.content.holds_in(4));
         let mut counters = Counters::default();
-        let (proposal, under_way) = assemble(vec![a, b, c], 7, LEVEL, &mut counters, |_, _| 5);
+        let (proposal, under_way) =
+            assemble(|_| None, vec![a, b, c], 7, LEVEL, &mut counters, |_, _| 5);
         assert_eq!(
             stamped(&proposal),
             [(1, 5, 7), (1, 6, 7), (0, 5, 7), (0, 6, 7)]
@@ -691,7 +708,14 @@ mod tests {
         ];
         let (items, outcomes): (Vec<Item>, Vec<Outcome>) = all.into_iter().unzip();
         let admitted: usize = items.iter().map(|item| item.content.len).sum();
-        let (proposal, under_way) = assemble(items, 0, level, &mut Counters::default(), |_, _| 0);
+        let (proposal, under_way) = assemble(
+            |_| None,
+            items,
+            0,
+            level,
+            &mut Counters::default(),
+            |_, _| 0,
+        );
         assert!(proposal.body.len() <= admitted);
 
         let command = Command::decode(&proposal.body[..proposal.command_len as usize]).unwrap();
@@ -716,12 +740,18 @@ mod tests {
         let (item, outcome) = messages(3, &[0]);
         let bytes = item.content.messages.as_ref().unwrap().records.as_ptr();
         let mut counters = Counters::default();
-        let (proposal, under_way) = assemble(vec![item], 5, LEVEL, &mut counters, |_, _| 0);
+        let (proposal, under_way) =
+            assemble(|_| None, vec![item], 5, LEVEL, &mut counters, |_, _| 0);
         assert_eq!((proposal.command_len, proposal.body.as_ptr()), (0, bytes));
         let (second, _second_outcome) = messages(3, &[0]);
-        let (proposal, _second) = assemble(vec![second], 6, LEVEL, &mut counters, |_, _| {
-            panic!("known")
-        });
+        let (proposal, _second) = assemble(
+            |_| None,
+            vec![second],
+            6,
+            LEVEL,
+            &mut counters,
+            |_, _| panic!("known"),
+        );
         assert_eq!(stamped(&proposal), [(3, 1, 6)]);
         // The core went away: whatever was proposed may have been stored.
         drop(under_way);

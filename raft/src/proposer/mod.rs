@@ -22,14 +22,16 @@ mod batch;
 mod pace;
 mod queue;
 mod room;
+mod senders;
 mod submission;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raftmq_store::{CommitLog, DurationCounts, Durations, State};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::{GroupClock, last_store_time};
@@ -40,9 +42,10 @@ use crate::role::{Role, RoleState};
 use crate::types::{ClientWriteError, ClientWriteResult, Completion, Raft};
 use admission::{Admission, Admitted};
 use batch::{Content, Counters, Item, UnderWay, assemble};
-use pace::{Commits, Pace, Situation};
+use pace::{Pace, Plan, Situation};
 use queue::Queue;
 pub(crate) use room::classify;
+use senders::Senders;
 use submission::Waiter;
 pub use submission::{Done, Messages, PhysicalOffsets, ProposeError, Step, Stored, Submission};
 
@@ -89,6 +92,15 @@ impl Window {
     }
 }
 
+/// What submitters and completed entries tell a proposer that holds the next entry back.
+#[derive(Default)]
+struct Feedback {
+    senders: Mutex<Senders>,
+    /// Off unless needed, because a submitter on another thread pays a system call for each wake-up.
+    wakes_for_each_send: AtomicBool,
+    changed: Notify,
+}
+
 /// Accepts submissions for the proposer task.
 #[derive(Clone)]
 pub(crate) struct ProposerHandle {
@@ -99,6 +111,7 @@ pub(crate) struct ProposerHandle {
     closed: Arc<AtomicBool>,
     window: Window,
     entry_max: usize,
+    feedback: Arc<Feedback>,
     durations: Arc<Durations>,
 }
 
@@ -116,14 +129,22 @@ pub struct ProposerLoad {
 impl ProposerHandle {
     pub(crate) fn submit(&self, submission: Submission, done: Done) {
         let waiter = Waiter::new(done);
-        match self.admit(submission) {
-            Err(error) => waiter.complete(Err(error)),
-            // If the proposer has ended, the item is dropped, which refuses it.
-            Ok((content, admitted)) => drop(self.queue.send(Item {
-                content,
-                waiter,
-                admitted,
-            })),
+        let (content, admitted) = match self.admit(submission) {
+            Err(error) => return waiter.complete(Err(error)),
+            Ok(admitted) => admitted,
+        };
+        let (is_send, feedback) = (content.topic().is_some(), &self.feedback);
+        // If the proposer has ended, the item is dropped, which refuses it.
+        drop(self.queue.send(Item {
+            content,
+            waiter,
+            admitted,
+        }));
+        if is_send
+            && (feedback.senders.lock().arrived(Instant::now)
+                || feedback.wakes_for_each_send.load(Ordering::Relaxed))
+        {
+            feedback.changed.notify_one();
         }
     }
 
@@ -211,7 +232,7 @@ pub(crate) struct Proposer {
     submissions_max: usize,
     durations: Arc<Durations>,
     pace: Pace,
-    commits: Arc<Commits>,
+    feedback: Arc<Feedback>,
     round_trip: Arc<RoundTrip>,
 }
 
@@ -239,6 +260,7 @@ impl Proposer {
             closed: Arc::default(),
             window: window.clone(),
             entry_max,
+            feedback: Arc::default(),
             durations: Arc::clone(&durations),
         };
         let proposer = Proposer {
@@ -251,12 +273,16 @@ impl Proposer {
             queue: Queue::new(queue),
             admission,
             carried: None,
-            pace: Pace::new(window.size(), options.entry_bytes_max.min(entry_max)),
+            pace: Pace::new(
+                window.size(),
+                options.entry_bytes_max.min(entry_max),
+                options.padding_percent,
+            ),
             window,
             stale: Arc::default(),
             submissions_max: options.entry_submissions_max,
             durations,
-            commits: Arc::default(),
+            feedback: Arc::clone(&handle.feedback),
             round_trip,
         };
         (proposer, handle)
@@ -347,9 +373,9 @@ impl Proposer {
             // A place is taken only once there is a submission: an idle proposer leaves all places
             // free, so a leadership transfer need not wait for it. The submission stays in
             // `carried`, where it can be refused while it waits for the place.
-            let plan = self.pace.plan(self.situation(&first));
+            let (first_bytes, is_contended) = (first.content.len, !self.window.is_empty());
             self.carried = Some(first);
-            self.until_idle(proposed + plan.spacing).await;
+            let plan = self.until_due(proposed, first_bytes).await;
             let Some(place) = self.places(1, term).await else {
                 return true;
             };
@@ -373,7 +399,14 @@ impl Proposer {
                 continue;
             }
             let state = &self.state;
+            let sends = items.iter().filter_map(|item| item.content.topic()).count();
+            let padding = |size| {
+                let position = (plan.pads && is_contended).then(|| self.position())?;
+                let bytes = self.pace.padding(position, size)?;
+                space.admit_padding(&self.log, bytes).then_some(bytes)
+            };
             let (proposal, under_way) = assemble(
+                padding,
                 items,
                 time_ms,
                 state.feature_level(),
@@ -389,7 +422,8 @@ impl Proposer {
                 stale: self.stale.clone(),
                 place: Some(place),
                 begun: proposed,
-                commits: Arc::clone(&self.commits),
+                sends,
+                feedback: Arc::clone(&self.feedback),
                 durations: Arc::clone(&self.durations),
             };
             let completion = Completion::new(move |result| entry.complete(result));
@@ -406,20 +440,51 @@ impl Proposer {
         }
     }
 
-    fn situation(&self, first: &Item) -> Situation {
-        Situation {
-            now: Instant::now(),
-            round_trip: self.round_trip.get(),
-            commit: self.commits.average(),
-            first_bytes: first.content.len,
-            waiting_bytes: self.admission.taken().1,
-        }
+    /// Where the next entry begins, if it may be padded. Wrong if the last entry is not appended
+    /// yet, which only makes a flush wait.
+    ///
+    /// Padding must not bring a disk to the usage at which messages are deleted early. It is by
+    /// default at most a fifth of the first half, which fits between the limits of 75 % and 85 %.
+    fn position(&self) -> Option<u64> {
+        let end = self.log.end_position();
+        (self.log.can_overlap_flushes() && self.log.budget().is_half_free(end)).then_some(end)
     }
 
-    /// Waits until no entry is in flight, but not beyond `deadline`.
-    async fn until_idle(&mut self, deadline: Instant) {
-        while !self.window.is_empty() && Instant::now() < deadline {
-            drop(timeout_at(deadline, self.commits.completed.notified()).await);
+    /// Holds the next entry back for as long as [`pace`] says.
+    async fn until_due(&mut self, proposed: Instant, first_bytes: usize) -> Plan {
+        let feedback = &self.feedback;
+        loop {
+            let now = Instant::now();
+            let (awaited, commit, are_synchronous) = {
+                let mut senders = feedback.senders.lock();
+                (
+                    senders.awaited(now),
+                    senders.commit,
+                    senders.are_synchronous(),
+                )
+            };
+            let plan = self.pace.plan(Situation {
+                now,
+                round_trip: self.round_trip.get(),
+                commit,
+                flush: self.log.flush_time(),
+                position: self.position(),
+                are_synchronous,
+                first_bytes,
+                waiting_bytes: self.admission.taken().1,
+            });
+            feedback
+                .wakes_for_each_send
+                .store(plan.pads, Ordering::Relaxed);
+            let due = match awaited {
+                _ if !self.window.is_empty() => proposed + plan.spacing,
+                Some((_, until)) if plan.awaits_senders => until,
+                _ => now,
+            };
+            if due <= now {
+                return plan;
+            }
+            drop(timeout_at(due, feedback.changed.notified()).await);
         }
     }
 
@@ -499,7 +564,8 @@ struct EntryUnderWay {
     stale: Arc<AtomicBool>,
     place: Option<OwnedSemaphorePermit>,
     begun: Instant,
-    commits: Arc<Commits>,
+    sends: usize,
+    feedback: Arc<Feedback>,
     durations: Arc<Durations>,
 }
 
@@ -511,7 +577,10 @@ impl EntryUnderWay {
             Ok(response) => {
                 let duration = self.begun.elapsed();
                 self.durations.add(duration);
-                self.commits.add(duration);
+                self.feedback
+                    .senders
+                    .lock()
+                    .committed(self.begun + duration, duration, self.sends);
                 if !response.data.refused.is_empty() {
                     self.stale.store(true, Ordering::Release);
                 }
@@ -547,6 +616,6 @@ impl Drop for EntryUnderWay {
             self.stale.store(true, Ordering::Release);
         }
         drop(self.place.take());
-        self.commits.completed.notify_one();
+        self.feedback.changed.notify_one();
     }
 }

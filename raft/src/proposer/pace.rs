@@ -4,15 +4,23 @@
 //! with members close by, one entry is in flight and the next takes all that has arrived meanwhile.
 //! With members far apart, that would nearly double the latency, so entries overlap.
 //!
+//! On a slow disk they overlap too, but their flushes can only if they share no page. So an entry
+//! goes early if a little padding makes it end at a page boundary. Synchronous senders need none of
+//! that: see [`senders`](super::senders).
+//!
 //! Only speed depends on these decisions: the window alone bounds the entries in flight.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::sync::Notify;
+use raftmq_store::entry::HEADER;
 use tokio::time::Instant;
 
-/// Members are close by if a round trip to them takes less than this.
+const PAGE: u64 = 4096;
+/// A disk is slow if a flush takes this long.
+const SLOW_FLUSH: Duration = Duration::from_micros(1500);
+/// Padded entries in one commit time. Each further one would save less latency for the same cost.
+const PADDED_MAX: u32 = 3;
+/// Members are close by if a round trip to them takes less than this, or less than a flush.
 const NEAR: Duration = Duration::from_millis(1);
 /// How long an entry then waits for the one before, unless commits are far slower still.
 const NEAR_SPACING: Duration = Duration::from_millis(8);
@@ -22,35 +30,17 @@ const LARGE_BYTES: usize = 16 * 1024;
 const FAIR_BYTES: usize = 96 * 1024;
 const FAIR_FOR: Duration = Duration::from_secs(1);
 
-/// What the proposer learns from the entries that complete.
-#[derive(Default)]
-pub(super) struct Commits {
-    /// The moving average of the time from proposal to apply, in microseconds.
-    average: AtomicU64,
-    pub(super) completed: Notify,
-}
-
-impl Commits {
-    /// Entries are applied by one task, so no update is lost.
-    pub(super) fn add(&self, duration: Duration) {
-        let average = self.average();
-        // One stall must not space out the entries after it.
-        let duration = duration.min(average * 2 + NEAR_SPACING);
-        let micros = ((average * 7 + duration) / 8).as_micros();
-        self.average.store(micros as u64, Relaxed);
-    }
-
-    pub(super) fn average(&self) -> Duration {
-        Duration::from_micros(self.average.load(Relaxed))
-    }
-}
-
 /// What is known when the next entry is due.
 #[derive(Clone, Copy)]
 pub(super) struct Situation {
     pub(super) now: Instant,
     pub(super) round_trip: Duration,
     pub(super) commit: Duration,
+    pub(super) flush: Duration,
+    /// Where the next entry begins, if flushes can overlap.
+    pub(super) position: Option<u64>,
+    /// Whether senders have been sending again as soon as they were acknowledged.
+    pub(super) are_synchronous: bool,
     /// Bytes of the next submission, and of all that wait.
     pub(super) first_bytes: usize,
     pub(super) waiting_bytes: usize,
@@ -61,19 +51,25 @@ pub(super) struct Plan {
     /// The entry is proposed once none is in flight, or this long after the one before.
     pub(super) spacing: Duration,
     pub(super) bytes_max: usize,
+    /// With none in flight, it still waits for the senders of the last entry.
+    pub(super) awaits_senders: bool,
+    /// It is padded if that is cheap, so each further submission can change `spacing`.
+    pub(super) pads: bool,
 }
 
 pub(super) struct Pace {
     window: u32,
     bytes_max: usize,
+    padding_percent: usize,
     fair_until: Option<Instant>,
 }
 
 impl Pace {
-    pub(super) fn new(window: u32, bytes_max: usize) -> Pace {
+    pub(super) fn new(window: u32, bytes_max: usize, padding_percent: usize) -> Pace {
         Pace {
             window,
             bytes_max,
+            padding_percent,
             fair_until: None,
         }
     }
@@ -83,14 +79,32 @@ impl Pace {
         self.fair_until = Some(now + FAIR_FOR);
     }
 
+    /// What an entry of `size` bytes lacks to end at a page boundary; `None` if that is too much.
+    pub(super) fn padding(&self, position: Option<u64>, size: usize) -> Option<usize> {
+        let end = position? + size as u64;
+        let bytes = (end.next_multiple_of(PAGE) - end) as usize;
+        let is_cheap = bytes * 100 <= size * self.padding_percent && size + bytes <= self.bytes_max;
+        // The field that holds it takes three bytes.
+        (is_cheap && !matches!(bytes, 1 | 2)).then_some(bytes)
+    }
+
     pub(super) fn plan(&self, at: Situation) -> Plan {
-        let is_near = at.round_trip < NEAR;
+        let is_near = at.round_trip < NEAR.max(at.flush);
         let is_fair = is_near && self.fair_until.is_some_and(|until| at.now < until);
         let is_large = at.first_bytes >= LARGE_BYTES || at.waiting_bytes >= self.bytes_max;
         let even = at.commit / self.window;
+        let is_paced = is_near && !is_large && !is_fair;
+        let pads =
+            is_paced && !at.are_synchronous && at.flush >= SLOW_FLUSH && self.padding_percent > 0;
+        let fills_pages = self
+            .padding(at.position, HEADER + at.waiting_bytes)
+            .is_some();
         Plan {
+            awaits_senders: is_paced && at.are_synchronous,
+            pads,
             spacing: match (is_large && !is_fair, is_near) {
                 (true, _) => Duration::ZERO,
+                (false, true) if pads && fills_pages => at.commit / PADDED_MAX,
                 (false, true) => even.max(NEAR_SPACING),
                 (false, false) => even,
             },
@@ -117,6 +131,9 @@ mod tests {
             now: Instant::now(),
             round_trip: ms(round_trip_ms),
             commit: ms(round_trip_ms + 2),
+            flush: ms(0),
+            position: Some(0),
+            are_synchronous: false,
             first_bytes,
             waiting_bytes,
         }
@@ -124,7 +141,7 @@ mod tests {
 
     #[test]
     fn entries_overlap_if_members_are_far_or_entries_large() {
-        let spacing = |at| Pace::new(4, ENTRY).plan(at).spacing;
+        let spacing = |at| Pace::new(4, ENTRY, 25).plan(at).spacing;
         assert_eq!(spacing(situation(0, 100, 100)), NEAR_SPACING);
         assert_eq!(spacing(situation(2, 100, 100)), ms(1));
         assert_eq!(spacing(situation(30, 100, 100)), ms(8));
@@ -134,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_quiet_topic_keeps_entries_small_and_single_for_a_while() {
-        let (mut pace, flood) = (Pace::new(4, ENTRY), situation(0, 100, 10 * ENTRY));
+        let (mut pace, flood) = (Pace::new(4, ENTRY, 25), situation(0, 100, 10 * ENTRY));
         pace.quiet_topic_seen(flood.now);
         let plan = |at| (pace.plan(at).spacing, pace.plan(at).bytes_max);
         assert_eq!(plan(flood), (NEAR_SPACING, FAIR_BYTES));
@@ -152,11 +169,41 @@ mod tests {
     }
 
     #[test]
-    fn one_stall_hardly_moves_the_average() {
-        let commits = Commits::default();
-        (0..100).for_each(|_| commits.add(ms(30)));
-        assert!((ms(29)..=ms(30)).contains(&commits.average()));
-        commits.add(Duration::from_secs(60));
-        assert!(commits.average() < ms(36));
+    fn on_a_slow_disk_an_entry_goes_early_if_it_nearly_fills_its_pages() {
+        let slow = |bytes| Situation {
+            flush: ms(2),
+            ..situation(1, 100, bytes)
+        };
+        let spacing = |at| Pace::new(4, ENTRY, 25).plan(at).spacing;
+        assert_eq!(spacing(slow(3600)), ms(1));
+        for at in [
+            slow(2400),
+            Situation {
+                position: Some(1000),
+                ..slow(3600)
+            },
+            Situation {
+                position: None,
+                ..slow(3600)
+            },
+            Situation {
+                are_synchronous: true,
+                ..slow(3600)
+            },
+            situation(0, 100, 3600),
+        ] {
+            assert_eq!(spacing(at), NEAR_SPACING);
+        }
+        assert!(!Pace::new(4, ENTRY, 0).plan(slow(3600)).pads);
+    }
+
+    #[test]
+    fn padding_stays_within_its_share_and_the_entry_limit() {
+        let padding = |size| Pace::new(4, 8000, 25).padding(Some(PAGE), size);
+        let sizes = [3276, 3277, 4093, 4094, 4096, 7900];
+        assert_eq!(
+            sizes.map(padding),
+            [None, Some(819), Some(3), None, Some(0), None]
+        );
     }
 }

@@ -37,6 +37,12 @@ impl SpaceGate {
         }
         kept
     }
+
+    /// Counts padding towards the end of the log. False if there is no space for it.
+    pub(super) fn admit_padding(&mut self, log: &CommitLog, bytes: usize) -> bool {
+        let end = log.admit(WriteClass::Pending, self.end, bytes as u64);
+        end.map(|end| self.end = end).is_ok()
+    }
 }
 
 /// The class follows from the content, so no submitter can forget the quota or misuse the reserve.

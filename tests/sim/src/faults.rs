@@ -102,6 +102,8 @@ pub struct Plan {
     pub trim_every: Option<Nanos>,
     pub segment_bytes: u64,
     pub async_flush: bool,
+    /// Whether flushes take long enough for the leader to make them overlap.
+    pub slow_flushes: bool,
     /// With an error on purpose in the members, more may be lost than is promised.
     pub flaw: Option<Flaw>,
     pub appends_in_flight: usize,
@@ -185,6 +187,7 @@ impl Plan {
             persist_every: random.range(300, 3000) * MS,
             segment_bytes: *random.pick(&[16 << 10, 64 << 10, 256 << 10]),
             async_flush,
+            slow_flushes: false,
             flaw,
             appends_in_flight: random.range(1, 3) as usize,
             entry_bytes_max: *random.pick(&[2 << 10, 8 << 10, 1 << 20]),
@@ -261,6 +264,14 @@ impl Plan {
         if flaw == Some(Flaw::ArchiveTrimming) {
             // Such a trim would also pass the records of waiting messages.
             plan.timers = false;
+        }
+        let is_special = plan.failover || variant.regions || plan.takeover || flaw.is_some();
+        if plan.segment_bytes > 64 << 10 && disk.1 > MS && !is_special {
+            // Members are close to each other, and many senders pause between their sends.
+            (plan.latency, plan.disk) = ((100_000, 400_000), (MS, 3 * MS));
+            (plan.width, plan.think) = (6, 60 * MS);
+            (plan.entry_bytes_max, plan.appends_in_flight) = (1 << 20, 3);
+            plan.slow_flushes = true;
         }
         if plan.failover {
             // A data centre's network and SSDs. The leader stays down until everything is healed.

@@ -93,6 +93,8 @@ pub struct MemberProcess {
     /// Something was written to the log since it was last flushed.
     pub written: Arc<AtomicBool>,
     pub flush_due: bool,
+    /// Flushes that have reached the disk, but whose threads have not continued yet.
+    pub flushes: Vec<raftmq_store::Flush>,
     /// A disk operation has failed, so the process may end.
     pub failing: bool,
     pub role: Option<(u64, RoleState)>,
@@ -201,6 +203,7 @@ impl Member {
             alive: Arc::new(AtomicBool::new(true)),
             written,
             flush_due: false,
+            flushes: Vec::new(),
             failing: false,
             role: None,
             applied: None,
@@ -224,6 +227,12 @@ impl Member {
             vote_despite_loss: settings.flaw == Some(Flaw::Forgetful),
             appends_in_flight: settings.appends_in_flight,
             entry_bytes_max: settings.entry_bytes_max,
+            // Messages are small here, so flushes would hardly ever overlap with the default.
+            padding_percent: if settings.segment_bytes > 64 << 10 {
+                1000
+            } else {
+                25
+            },
             standby_lag_max: settings
                 .limits_lag
                 .then_some(std::time::Duration::from_nanos(LAG_MAX)),

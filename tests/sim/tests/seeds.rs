@@ -31,6 +31,16 @@ fn invariants_hold() {
     run(75, &[]);
 }
 
+/// Otherwise the seeds would say nothing about them.
+#[test]
+fn flushes_overlap_in_some_seeds() {
+    assert!((0..25).any(|seed| {
+        let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
+        let output = simulation.arg(format!("{seed}..{}", seed + 1)).output();
+        String::from_utf8_lossy(&output.unwrap().stdout).contains("overlapping-flushes")
+    }));
+}
+
 #[test]
 fn invariants_hold_while_members_come_and_go() {
     run(15, &[MEMBERS_CHANGE]);

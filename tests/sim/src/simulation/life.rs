@@ -244,7 +244,24 @@ impl Simulation {
         }
         os::enter(id, member.skew);
         life.written.store(false, Ordering::Relaxed);
-        drop(life.store.log.flush());
+        let (log, flushes) = (&life.store.log, &mut life.flushes);
+        if self.plan.async_flush {
+            drop(log.flush());
+        }
+        let begun = log.begin_flush();
+        if begun.is_some() && !flushes.is_empty() {
+            *self.counts.entry("overlapping-flushes").or_default() += 1;
+        }
+        flushes.extend(begun);
+        // Flushes complete in any order, and some only after further appends or a truncation.
+        let completed = if self.plan.slow_flushes { 30 } else { 70 };
+        while !flushes.is_empty() && self.random.percent(completed) {
+            let nth = self.random.below(flushes.len() as u64);
+            log.complete_flush(flushes.swap_remove(nth as usize));
+        }
+        let is_behind = log.flushed_position() < log.end_position() && log.poison().check().is_ok();
+        life.written
+            .fetch_or(is_behind || !flushes.is_empty(), Ordering::Relaxed);
         member.wakes = Some(os::now());
         self.look_at(id)
     }
