@@ -690,6 +690,11 @@ impl Group {
         })
     }
 
+    /// The share of about the last minute in which this member's event loop had work, from 0 to 1.
+    pub fn event_loop_load(&self) -> f64 {
+        *self.inner.loop_load.borrow()
+    }
+
     /// Figures of the search for damage.
     pub fn scrub_stats(&self) -> &ScrubStats {
         &self.inner.scrub_stats

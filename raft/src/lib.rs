@@ -32,6 +32,7 @@ mod lease;
 mod level;
 mod log_repair;
 mod log_storage;
+mod loop_load;
 mod members;
 mod network;
 pub mod offline;

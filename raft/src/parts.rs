@@ -54,6 +54,7 @@ pub(crate) struct Parts {
     pub(crate) removed: watch::Receiver<bool>,
     pub(crate) scrubber: Scrubber,
     pub(crate) scrub_stats: Arc<ScrubStats>,
+    pub(crate) loop_load: watch::Receiver<f64>,
     pub(crate) local: SocketAddr,
     pub(crate) server: JoinHandle<()>,
     pub(crate) closing: Arc<AtomicBool>,

@@ -435,6 +435,7 @@ pub(crate) async fn start(
         local,
         server,
         closing,
+        loop_load: crate::loop_load::spawn(),
         runtime: Mutex::new(None),
     })
 }

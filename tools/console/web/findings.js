@@ -92,6 +92,10 @@ const FINDINGS = {
     "{group}（{address}）无法将失联节点上的 Pod 移出 Service（{report}）",
     "确保 Pod 能访问 API server，并授予其服务账号对本组 pods/status 的 get 和 patch 权限",
   ],
+  event_loop_saturated: [
+    "{group}（{address}）的事件循环近期有 {report} 的时间处于忙碌状态",
+    "改用批量发送，或增加一个 Broker 组；如果主机没有空闲的 CPU 核，请先增加 CPU",
+  ],
   checks_incomplete: [
     "以下检查没有结果：{checks}；第一个原因：{cause}",
     "消除该原因后重新运行 doctor",

@@ -219,6 +219,7 @@ const TEXTS = {
     "This cluster has access control. Log in as a broker user.",
     "该集群已启用访问控制，请使用 Broker 上的用户登录。",
   ],
+  loopBusy: ["Event loop {0} % busy", "事件循环繁忙度 {0}%"],
   maxOffset: ["Max offset", "最大位点"],
   member: ["Member", "成员"],
   memberImpaired: ["{0} is impaired", "{0} 状态异常"],

@@ -24,6 +24,9 @@ use crate::queues;
 /// The release whose protocol this broker speaks.
 const VERSION_TEXT: &str = "V5_3_3";
 
+/// From this load of a leader's event loop on, latency rises and `doctor` reports it.
+const LOOP_BUSY_PERCENT: f64 = 80.0;
+
 impl Admin {
     /// Answers `GET_BROKER_RUNTIME_INFO` (28). Tools parse nearly all values as numbers, so none may be missing.
     pub(crate) fn runtime_info(
@@ -56,6 +59,11 @@ impl Admin {
         self.add_queues(&mut table);
         table.extend(self.dedup.warnings());
         table.extend(self.settings.retention_warning());
+        let percent = (self.group.event_loop_load() * 100.0).round();
+        table.extend([("eventLoopBusyPercent", percent.to_string())]);
+        if percent >= LOOP_BUSY_PERCENT && self.group.serves() {
+            table.extend([("eventLoopSaturated", format!("{percent} %"))]);
+        }
         let failure = self.withdrawal.as_ref().and_then(|it| it.status().failure);
         table.extend(failure.map(|cause| ("podWithdrawalFails", cause)));
         table.extend(self.group.member_with_other_log().map(|id| {

@@ -118,6 +118,13 @@ impl MemberFigures {
             &dispatch.sends.lifecycle,
             &dispatch.group.store().state,
         );
+        let help = "Share of about the last minute in which the member's event loop had work.";
+        page.gauge(
+            "raftmq_event_loop_busy_ratio",
+            help,
+            &[],
+            dispatch.group.event_loop_load(),
+        );
         write_regions(page, &dispatch.group);
         if let Some(withdrawal) = &dispatch.admin.withdrawal {
             write_withdrawal(page, &withdrawal.status());

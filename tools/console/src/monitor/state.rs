@@ -44,6 +44,7 @@ struct Counters {
     process: (Option<u64>, Option<u64>),
     stored: Option<u64>,
     delivered: Option<u64>,
+    loop_percent: Option<u64>,
 }
 
 /// Time, and messages per second that were stored and delivered.
@@ -131,6 +132,7 @@ impl GroupState {
             process: (number(it, "raftMemberId"), number(it, "bootTimestamp")),
             stored: number(it, "putMessageTimesTotal"),
             delivered: number(it, "msgGetTotalTodayNow"),
+            loop_percent: number(it, "eventLoopBusyPercent"),
         });
         let now = counters.max_by_key(|it| (it.stored, it.delivered));
         let both = self.counters.as_ref().zip(now.as_ref());
@@ -168,6 +170,7 @@ impl GroupState {
             "members": self.members.iter().map(member).collect::<Value>(),
             "inTps": rates.and_then(|it| it.1),
             "outTps": rates.and_then(|it| it.2),
+            "eventLoopBusyPercent": rates.and(self.counters.as_ref()).and_then(|it| it.loop_percent),
             "events": self.events,
         })
     }
@@ -266,6 +269,17 @@ mod tests {
             let members = &state.to_json("g")["members"];
             assert!(members[0]["trouble"].is_null());
             assert_eq!(members[1]["trouble"], shown);
+        }
+    }
+
+    #[test]
+    fn the_load_of_the_event_loop_is_shown_while_there_is_a_leader() {
+        let (mut state, mut runtime) = (GroupState::default(), leader(0, 0));
+        runtime.extend([("eventLoopBusyPercent".to_owned(), "42".to_owned())]);
+        state.set_runtimes(&[runtime], 0);
+        for (roles, shown) in [("Lff", json!(42)), ("fff", Value::Null)] {
+            state.set_members(members(roles, 1), 0);
+            assert_eq!(state.to_json("g")["eventLoopBusyPercent"], shown);
         }
     }
 

@@ -52,6 +52,7 @@ import { scalingActions, scalingCard } from "./scaling.js";
  * @property {Member[]} members
  * @property {?number} inTps
  * @property {?number} outTps
+ * @property {?number} eventLoopBusyPercent
  * @property {Change[]} events
  */
 /**
@@ -153,6 +154,7 @@ function groupCard(view, group, standbys, history, seconds, isDenied) {
     group.name,
     isLed ? badge(t("ledBy", `n${group.leader}`), "good") : badge(t("noLeader"), "bad"),
     group.term !== null && badge(t("term", group.term)),
+    !!group.eventLoopBusyPercent && badge(t("loopBusy", group.eventLoopBusyPercent)),
   ];
   const actions = !view.session.readOnly && [
     button(t("transferLeader"), () => transfer(group), "small", isFixed),

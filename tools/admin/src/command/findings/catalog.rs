@@ -90,6 +90,9 @@ findings! {
         "{group} at {address} cannot take the pod of a lost node out of its Services: {report}",
         "let the pods reach the API server, and grant their service account get and patch on \
          pods/status of this group";
+    event_loop_saturated(group, address, report):
+        "the event loop of {group} at {address} has lately been busy for {report} of the time",
+        "send in batches, or add a broker group; if the host has no idle core, add cores first";
     checks_incomplete(checks, cause):
         "these checks have no result: {checks}; the first cause: {cause}",
         "remove that cause, and run doctor again";

@@ -41,7 +41,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 type Reported = fn(&dyn Display, &dyn Display, &dyn Display) -> Finding;
 
 /// Keys of the runtime information in which a member describes a problem.
-const REPORTED: [(&str, Reported); 16] = [
+const REPORTED: [(&str, Reported); 17] = [
+    ("eventLoopSaturated", catalog::event_loop_saturated),
     ("podWithdrawalFails", catalog::pod_withdrawal_fails),
     ("otherLog", catalog::other_log),
     ("retentionOverruled", catalog::retention_overruled),
