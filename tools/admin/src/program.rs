@@ -1,6 +1,7 @@
 //! The programs of this crate, for their own executables and for one that holds them all.
 
 pub mod benchmark;
+pub mod drill;
 pub mod mqadmin;
 pub mod quickstart;
 

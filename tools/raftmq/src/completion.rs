@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Arg, ArgAction, Command, ValueHint};
 use clap_complete::Shell;
 use raftmq_admin::options::Opt;
-use raftmq_admin::program::{benchmark, quickstart};
+use raftmq_admin::program::{benchmark, drill, quickstart};
 
 use crate::{local, standalone};
 
@@ -55,6 +55,10 @@ fn with_options(raftmq: Command) -> Command {
         .mut_subcommand("admin", |it| it.subcommands(admin))
         .mut_subcommand("quickstart", |it| it.subcommands(roles))
         .mut_subcommand("benchmark", |it| it.subcommand(producer))
+        .mut_subcommand("drill", |it| {
+            it.disable_help_flag(true)
+                .args(subcommand("drill", &drill::OPTIONS).get_arguments())
+        })
         .mut_subcommand("broker", |it| it.arg(files()))
         .mut_subcommand("nameserver", |it| it.arg(files()))
         .mut_subcommand("console", |it| it.args(console.get_arguments()))

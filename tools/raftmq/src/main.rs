@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Arg, Command};
-use raftmq_admin::program::{benchmark, mqadmin, quickstart};
+use raftmq_admin::program::{benchmark, drill, mqadmin, quickstart};
 
 /// Names under which the binary acts as another program.
 const LINKS: [&str; 6] = [
@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         Some("nameserver" | "mqnamesrv") => raftmq_namesrv::process::main(arguments),
         Some("admin" | "mqadmin") => mqadmin::main(arguments),
         Some("benchmark") => benchmark::main(arguments),
+        Some("drill") => drill::main(arguments),
         Some("console") => raftmq_console::process::main(arguments),
         Some("quickstart") => quickstart::main(arguments),
         Some("storetool") => {
@@ -67,6 +68,7 @@ fn command() -> Command {
         ("standalone", "Run a nameserver and a broker for tests"),
         ("quickstart", "Send or consume sample messages"),
         ("benchmark", "Measure send throughput and latency"),
+        ("drill", "Check that a cluster loses nothing during faults"),
         ("console", "Serve the web console"),
         ("admin", "Administer a cluster (mqadmin)"),
         ("broker", "Run a broker (mqbroker)"),

@@ -206,3 +206,40 @@ fn a_mistake_is_named_instead_of_the_ready_line() -> Result<()> {
     }
     Ok(())
 }
+
+/// Runs a drill, and recreates its topic after the first acknowledgement if it `loses` messages.
+async fn drill(loses: bool) -> Result<(Option<i32>, String)> {
+    let home = tempfile::tempdir()?;
+    let server = Standalone::start(home.path(), "--topic Drill")?;
+    let (namesrv, broker) = (server.address("namesrv")?, server.address("broker")?);
+    let mut drill = Command::new(env!("CARGO_BIN_EXE_raftmq"));
+    drill.args(["drill", "-n", namesrv, "-p", "5", "--json", "result"]);
+    let mut drill = drill.current_dir(&home).stderr(Stdio::piped()).spawn()?;
+    let mut progress = BufReader::new(drill.stderr.take().context("no pipe")?)
+        .lines()
+        .map_while(Result::ok);
+    ensure!(progress.any(|it| it.contains("acknowledged") && !it.contains(" 0 acknowledged")));
+    if loses {
+        let admin = Admin::start(namesrv)?;
+        let config = admin.topic_config(broker, "Drill").await?;
+        admin.delete_topic_at(broker, "Drill").await?;
+        admin.update_topic(broker, &config).await?;
+    }
+    kill_process(Pid::from_child(&drill), Signal::INT)?;
+    Ok((
+        drill.wait()?.code(),
+        std::fs::read_to_string(home.path().join("result"))?,
+    ))
+}
+
+#[tokio::test]
+async fn a_drill_fails_only_if_acknowledged_messages_are_gone() -> Result<()> {
+    for loses in [false, true] {
+        let (code, result) = drill(loses).await?;
+        ensure!(
+            code == Some(loses.into()) && result.contains(" at offset 0") == loses,
+            "{result}"
+        );
+    }
+    Ok(())
+}
