@@ -89,6 +89,7 @@ if $ALL_TESTS; then
     need curl curl
     need haproxy haproxy
     need jq jq
+    need valgrind valgrind
     need ip iproute2
     # The Helm chart's tests run kube-proxy, and the image's awk.
     need nft nftables

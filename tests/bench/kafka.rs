@@ -253,6 +253,7 @@ impl KafkaClient {
             Work::Topics { .. } => ("topics", vec![64, seconds]),
             Work::Drain => ("drain", vec![BACKLOG as u64]),
             Work::Pop(_) => anyhow::bail!("the Kafka driver does not acknowledge messages"),
+            Work::Steady => anyhow::bail!("the Kafka driver has no steady sends"),
             Work::Sparse { .. } | Work::Shared { .. } => anyhow::bail!("{work:?} needs backlogs"),
             Work::Latency { rate, groups } => ("latency", vec![rate, seconds, groups]),
         };

@@ -6,13 +6,14 @@
 //! bench --works send,drain --rounds 3         some of the work, the medians of three turns
 //! bench --security --rounds 5 --kills 20      what signatures, policies and TLS cost
 //! bench --idle --groups 1,3,30                idle cost of each side, and of several groups
+//! bench --flush 2 --round-trip 1              with the disks and zones of a cloud, as root
 //! ```
 //!
 //! Sides: `ours`, with `SYNC_FLUSH`; `ours-async`, with `ASYNC_FLUSH`; `grpc`, sends over gRPC;
 //! `earlier`; `original` and `controller`, RocketMQ in DLedger and in Controller mode, with the
 //! same client as ours; `kafka`, which does not flush; `nats`, JetStream with three replicas; `echo`, a quorum without log, disk or
 //! codec: the floor.
-//! `nats-sync` and `echo-sync` are the last two with an fsync before they acknowledge.
+//! `controller-sync`, `nats-sync` and `echo-sync` flush before they acknowledge.
 //!
 //! Only with `--security` or `--sides`: `signed`, with ACL 2.0 enforced on plain TCP; `policies`,
 //! the same with 10,000 policy entries; `tls`, signed and with TLS to brokers, to nameservers and
@@ -20,6 +21,9 @@
 //! `beside-dedup`, in which only another topic has one.
 
 mod archive;
+mod backlog;
+mod budgets;
+mod cloud;
 mod cost;
 mod dedup;
 mod echo;
@@ -62,7 +66,19 @@ fn main() -> Result<()> {
     if let Some(("echo-member", given)) = matches.subcommand() {
         return echo::serve(given);
     }
+    if let Some((cloud::DISK_SERVER, given)) = matches.subcommand() {
+        return cloud::serve_disk(Duration::from_micros(number(given, "micros")));
+    }
     let _turn = turn()?;
+    if let Some(action) = matches.get_one::<String>("budgets") {
+        return budgets::check(action == "record");
+    }
+    if let Some(ms) = matches.get_one("flush") {
+        cloud::delay_disk(Duration::from_millis(*ms)).context("--flush")?;
+    }
+    if let Some(ms) = matches.get_one("round-trip") {
+        cloud::delay_servers(Duration::from_millis(*ms)).context("--round-trip")?;
+    }
     let seconds = number(&matches, "seconds");
     let mut works = chosen(&matches, "works", Work::all(), Work::kind)?;
     let mut sides = chosen(&matches, "sides", Kind::ALL.to_vec(), Kind::name)?;
@@ -95,7 +111,7 @@ fn main() -> Result<()> {
         if kind == Kind::Earlier && earlier.is_none() {
             continue;
         }
-        match Side::start(kind, earlier.as_deref()) {
+        match cloud::as_servers(|| Side::start(kind, earlier.as_deref())) {
             Ok(side) => running.push(runtime.block_on(Running::new(side, seconds, warm_up))?),
             Err(error) => say(format!("{} is left out: {error:#}", kind.name())),
         }
@@ -124,6 +140,12 @@ fn main() -> Result<()> {
             running.rotate_left(first);
         }
     }
+    let mut backlogs = String::new();
+    for one in running.iter().filter(|one| one.load.producer().is_some()) {
+        if let Some(messages) = matches.get_one("backlog") {
+            backlogs += &runtime.block_on(backlog::table(&one.side, *messages))?;
+        }
+    }
     // Last, because it replaces the processes whose cost is measured.
     let mut failovers = BTreeMap::<Kind, Series>::new();
     for _ in 0..matches.get_one("kills").copied().unwrap_or(0_u64) {
@@ -144,7 +166,7 @@ fn main() -> Result<()> {
         runtime.block_on(one.load.end());
         one.side.end()?;
     }
-    let mut text = report.table() + &idle;
+    let mut text = report.table() + &report.latency_ratios() + &idle + &backlogs;
     if !failovers.is_empty() {
         text += &failover::table(&failovers);
     }
@@ -214,6 +236,10 @@ fn command() -> Command {
         let arg = Arg::new(name).long(name).value_name("N");
         arg.value_parser(parser).default_value(default).help(help)
     };
+    let optional = |name, unit, help| {
+        let arg = Arg::new(name).long(name).value_name(unit);
+        arg.value_parser(value_parser!(u64).range(1..)).help(help)
+    };
     let list = |name, help| {
         let arg = Arg::new(name).long(name).value_name("NAME,…");
         arg.value_delimiter(',').help(help)
@@ -227,11 +253,12 @@ fn command() -> Command {
         .arg(list(
             "sides",
             "Only these: ours, ours-async, dedup, beside-dedup, signed, policies, tls, grpc, \
-             earlier, original, controller, kafka, nats, nats-sync, echo, echo-sync; or none",
+             earlier, original, controller, controller-sync, kafka, nats, nats-sync, echo, \
+             echo-sync; or none",
         ))
         .arg(list(
             "works",
-            "Only these: send, batch, drain, pop, latency, fanout, topics, sparse, shared",
+            "Only these: send, steady, batch, drain, pop, latency, fanout, topics, sparse, shared",
         ))
         .arg(
             list("callers", "Sends of 1 KiB from so many callers, instead of the usual ones")
@@ -290,6 +317,15 @@ fn command() -> Command {
                 .requires("archive")
                 .help("Measures only the archive's sends and its replay"),
         )
+        .arg(optional("flush", "MS", "Puts all stores on a disk whose writes take so long"))
+        .arg(optional("round-trip", "MS", "Adds this to a round trip between servers"))
+        .arg(optional("backlog", "N", "Then stores so many keyed messages beside a quiet producer"))
+        .arg(
+            Arg::new("budgets")
+                .long("budgets")
+                .value_parser(["check", "record"])
+                .help("Only counts instructions, system calls and allocations per request"),
+        )
         .arg(count("warm-up", "600", "The longest warm-up of a Java system, in seconds"))
         .arg(count("seconds", "10", "How long each work goes on"))
         .arg(count(
@@ -303,6 +339,11 @@ fn command() -> Command {
         ))
         .arg(folder("out", "A directory for the table"))
         .subcommand(echo::command())
+        .subcommand(
+            Command::new(cloud::DISK_SERVER)
+                .hide(true)
+                .arg(Arg::new("micros").value_parser(value_parser!(u64))),
+        )
 }
 
 fn number(matches: &ArgMatches, name: &str) -> u64 {

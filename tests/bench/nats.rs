@@ -144,9 +144,11 @@ impl NatsClient {
             Work::Latency { rate, groups } => {
                 self.wait("latency", vec![rate, seconds, groups]).await
             }
-            Work::Batch | Work::Topics { .. } | Work::Sparse { .. } | Work::Shared { .. } => {
-                Ok(Outcome::default())
-            }
+            Work::Steady
+            | Work::Batch
+            | Work::Topics { .. }
+            | Work::Sparse { .. }
+            | Work::Shared { .. } => Ok(Outcome::default()),
         }
     }
 }

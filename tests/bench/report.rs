@@ -117,6 +117,34 @@ impl Report {
         works
     }
 
+    /// What concurrency adds to the latency of a send: the median of the rounds' ratios.
+    pub(crate) fn latency_ratios(&self) -> String {
+        let lone = Work::Send {
+            callers: 1,
+            bytes: 1024,
+        };
+        let rows = self.rounds.iter().filter_map(|((work, kind), rounds)| {
+            let pairs = rounds.iter().zip(self.rounds.get(&(lone, *kind))?);
+            let ratios = pairs.filter_map(|(it, lone)| Some(it.latency?[0] / lone.latency?[0]));
+            let mut ratios = Vec::from_iter(ratios);
+            ratios.sort_by(f64::total_cmp);
+            let median = ratios.get(ratios.len() / 2)?;
+            matches!(
+                work,
+                Work::Steady
+                    | Work::Send {
+                        callers: 2..,
+                        bytes: 1024
+                    }
+            )
+            .then(|| format!("| {} | {} | {median:.2} |\n", work.name(), kind.name()))
+        });
+        match String::from_iter(rows) {
+            rows if rows.is_empty() => rows,
+            rows => format!("\n| work | side | p50 ÷ that of 1 caller |\n|---|---|---|\n{rows}"),
+        }
+    }
+
     pub(crate) fn table(&self) -> String {
         let mut text = String::from(
             "| work | side | messages/s | of ours | p50 / p99 / p99.9 ms | CPU µs a message: servers + client | private MiB | B written for a byte, a member | KiB read a message: calls / device | rounds |\n\
@@ -162,7 +190,7 @@ impl Figures {
     /// a second.
     fn value(&self, work: Work) -> f64 {
         match (work, self.latency) {
-            (Work::Latency { .. }, Some([half, ..])) => half,
+            (Work::Latency { .. } | Work::Steady, Some([half, ..])) => half,
             (Work::Shared { .. }, Some([_, p99, _])) => p99,
             _ => self.rate,
         }
@@ -172,7 +200,7 @@ impl Figures {
 impl Work {
     fn unit(self) -> &'static str {
         match self {
-            Work::Latency { .. } | Work::Shared { .. } => " ms",
+            Work::Latency { .. } | Work::Shared { .. } | Work::Steady => " ms",
             _ => "/s",
         }
     }

@@ -15,7 +15,7 @@ use raftmq_tests::wire::Connection;
 use tokio::sync::mpsc;
 
 use crate::rocket_shared::SharedTopics;
-use crate::work::{BACKLOG, BATCH, Outcome, Work, micros, repeat};
+use crate::work::{BACKLOG, BATCH, Outcome, STEADY_RATE, Work, micros, repeat};
 
 pub(crate) const TOPIC: &str = "Bench";
 const DRAINED: &str = "Backlog";
@@ -127,6 +127,7 @@ impl RocketClient {
                 };
                 repeat(64, time, 1, send).await
             }
+            Work::Steady => steady(producer, time).await,
             Work::Drain => self.drain().await,
             Work::Pop(acks) => {
                 self.groups += 1;
@@ -248,6 +249,27 @@ impl RocketClient {
     pub(crate) async fn end(self) {
         self.producer.shutdown().await;
     }
+}
+
+async fn steady(producer: Producer, time: Duration) -> Result<Outcome> {
+    let (started, count) = (Instant::now(), STEADY_RATE * u32::try_from(time.as_secs())?);
+    let send = move |nth| {
+        let due = started + Duration::from_secs(1) / STEADY_RATE * nth;
+        pause(due.saturating_duration_since(Instant::now()));
+        let (producer, sent) = (producer.clone(), Instant::now());
+        async move {
+            producer.send(Message::new(TOPIC, vec![7; 1024])).await?;
+            Ok(micros(sent.elapsed()))
+        }
+    };
+    let sends = move || tokio::task::JoinSet::from_iter((0..count).map(send));
+    let latencies = tokio::task::spawn_blocking(sends).await?.join_all().await;
+    Ok(Outcome {
+        messages: count.into(),
+        time: started.elapsed(),
+        latencies: latencies.into_iter().collect::<Result<_>>()?,
+        cost: None,
+    })
 }
 
 fn batch(topic: &str) -> Vec<Message> {

@@ -32,6 +32,7 @@ pub(crate) enum Kind {
     Earlier,
     RocketMqCluster,
     Controller,
+    ControllerSync,
     Kafka,
     Nats,
     NatsSync,
@@ -40,7 +41,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 16] = [
+    pub(crate) const ALL: [Kind; 17] = [
         Kind::Ours,
         Kind::OursAsync,
         Kind::Dedup,
@@ -52,6 +53,7 @@ impl Kind {
         Kind::Earlier,
         Kind::RocketMqCluster,
         Kind::Controller,
+        Kind::ControllerSync,
         Kind::Kafka,
         Kind::Nats,
         Kind::NatsSync,
@@ -65,7 +67,7 @@ impl Kind {
 
     /// Whether it runs only if `--sides` names it.
     pub(crate) fn is_optional(self) -> bool {
-        matches!(self, Kind::Dedup | Kind::BesideDedup)
+        matches!(self, Kind::Dedup | Kind::BesideDedup | Kind::ControllerSync)
     }
 
     pub(crate) fn name(&self) -> &'static str {
@@ -81,6 +83,7 @@ impl Kind {
             Kind::Earlier => "earlier",
             Kind::RocketMqCluster => "original",
             Kind::Controller => "controller",
+            Kind::ControllerSync => "controller-sync",
             Kind::Kafka => "kafka",
             Kind::Nats => "nats",
             Kind::NatsSync => "nats-sync",
@@ -156,11 +159,15 @@ impl Side {
                 let (cluster, url) = crate::grpc::start(options)?;
                 (url, Servers::Ours(Box::new(cluster)))
             }
-            Kind::RocketMqCluster | Kind::Controller => {
+            Kind::RocketMqCluster | Kind::Controller | Kind::ControllerSync => {
                 let name = format!("bench-{}-{}", kind.name(), std::process::id());
                 let root = std::env::temp_dir().join(name);
                 let mut original = match kind {
                     Kind::Controller => RocketMqCluster::start_with_controller(root, &options)?,
+                    Kind::ControllerSync => {
+                        let options = options.with("flushDiskType", "SYNC_FLUSH");
+                        RocketMqCluster::start_with_controller(root, &options)?
+                    }
                     _ => RocketMqCluster::start(root, &options)?,
                 };
                 for topic in TOPICS {

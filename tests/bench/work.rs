@@ -22,6 +22,9 @@ pub(crate) const BACKLOG: usize = 200_000;
 /// Messages of one send in [`Work::Batch`].
 pub(crate) const BATCH: usize = 32;
 
+/// Sends per second in [`Work::Steady`].
+pub(crate) const STEADY_RATE: u32 = 2000;
+
 /// Topics of [`Work::Sparse`] and [`Work::Shared`].
 pub(crate) const SHARED_TOPICS: usize = 200;
 /// Sends per second in [`Work::Shared`].
@@ -61,6 +64,8 @@ impl Acks {
 pub(crate) enum Work {
     /// Sends that wait for their acknowledgement, so many at a time.
     Send { callers: usize, bytes: usize },
+    /// Sends of 1 KiB at [`STEADY_RATE`], which do not wait for each other.
+    Steady,
     /// Sends of [`BATCH`] messages of 1 KiB, one from each of 16 callers at a time.
     Batch,
     /// Sends of 1 KiB to so many topics in turn, from 64 callers.
@@ -94,6 +99,7 @@ impl Work {
                 callers: 1024,
                 bytes: 1024,
             },
+            Work::Steady,
             Work::Batch,
             Work::Drain,
             Work::Pop(Acks::Batch),
@@ -130,6 +136,7 @@ impl Work {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Work::Send { .. } => "send",
+            Work::Steady => "steady",
             Work::Batch => "batch",
             Work::Topics { .. } => "topics",
             Work::Drain => "drain",
@@ -162,6 +169,7 @@ impl Work {
         match self {
             Work::Send { callers: 1, bytes } => format!("send, 1 caller, {bytes} B"),
             Work::Send { callers, bytes } => format!("send, {callers} callers, {bytes} B"),
+            Work::Steady => format!("send at {STEADY_RATE} msg/s, 1 KiB"),
             Work::Batch => format!("send {BATCH} × 1 KiB at once, 16 callers"),
             Work::Topics { count: 1 } => "send to 1 topic, 64 callers, 1 KiB".to_owned(),
             Work::Topics { count } => format!("send to {count} topics, 64 callers, 1 KiB"),
@@ -320,6 +328,9 @@ impl Load {
         // thousands of topics.
         if matches!(work, Work::Topics { count } if count != SHARED_TOPICS) && !self.is_ours {
             return Ok(false);
+        }
+        if work == Work::Steady {
+            return Ok(self.producer().is_some());
         }
         if work.shares_broker() {
             return self.store_backlogs().await;

@@ -23,7 +23,7 @@ STEPS = {
     "system": "real processes under faults, and the README's first command",
     "compat": "published Java, Go and Python clients",
     "sim": "deterministic simulation",
-    "bench": "one second of each benchmark and overload scene",
+    "bench": "one second of each benchmark and overload scene, and the budgets of a request",
 }
 QUICK = {"format", "clippy", "unit", "system"}
 WITH_BROKERS = {"unit", "system", "compat", "bench"}
@@ -105,6 +105,7 @@ def programs(scratch: Path, full: bool) -> list[Job]:
     compat = [f"{PROJECT}/tests/compat/run.sh", *([] if full else ["--short"])]
     bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1", "--link", "100"]
     bench += ["--standby", "100", "--archive", "30"]
+    budgets = [f"{BINARIES}/bench", "--budgets", "check"]
     pressure = [f"{BINARIES}/pressure", "--seconds", "1"]
     operator = [sys.executable, "-B", "-u", "-m", "tests.operations", "--no-shrink"]
     release = {"RAFTMQ_BIN_DIR": str(TARGET / "release")} if full else {}
@@ -133,5 +134,6 @@ def programs(scratch: Path, full: bool) -> list[Job]:
             ]
         ),
         Job("bench", "bench", bench, verdicts.benchmark, slots=ALONE),
+        Job("bench", "budgets", budgets, verdicts.program, slots=ALONE),
         Job("bench", "pressure", pressure, verdicts.program, slots=ALONE),
     ]
