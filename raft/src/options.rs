@@ -80,7 +80,7 @@ pub struct GroupOptions {
     /// wait for as long as a large entry takes. Default 256 KiB.
     pub entry_bytes_max: usize,
     /// The most that an entry is padded by, so that its flush can overlap the next one on a slow
-    /// disk (`raftPaddingMaxPercent`). Default 25.
+    /// disk (`raftPaddingMaxPercent`). Default 0.
     pub padding_percent: usize,
     /// Submissions that may wait to be proposed (`raftQueueCountMax`). Default 10,000.
     pub queue_count_max: usize,
@@ -138,7 +138,7 @@ impl GroupOptions {
             election_min: Duration::from_millis(200),
             election_max: Duration::from_millis(350),
             proposals_in_flight: 4,
-            padding_percent: 25,
+            padding_percent: 0,
             entry_submissions_max: 1024,
             entry_bytes_max: 256 * 1024,
             queue_count_max: 10_000,

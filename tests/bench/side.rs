@@ -119,6 +119,10 @@ impl Side {
             segment_bytes: SEGMENT_BYTES,
             ..Options::stock()
         };
+        let options = match crate::cloud::has_slow_disk() {
+            true => options.with("raftPaddingMaxPercent", "25"),
+            false => options,
+        };
         let mut security = Security::new();
         let (address, servers) = match kind {
             Kind::Signed | Kind::Policies | Kind::Tls => {

@@ -635,7 +635,7 @@ pub const KEYS: &[Key] = &[
     key("raftElectionTimeoutMaxMs", Int, "350", Applied),
     key("raftQueueCountMax", Int, "10000", Applied),
     key("raftQueueBytesMax", Int, "67108864", Applied),
-    key("raftPaddingMaxPercent", Int, "25", Applied),
+    key("raftPaddingMaxPercent", Int, "0", Applied),
     key("raftForwardMax", Int, "4096", Applied),
     key("raftVoteDespiteLoss", Flag, "false", Applied),
     key("raftFeatureLevelMax", Int, "0", Applied),

@@ -443,8 +443,8 @@ impl Proposer {
     /// Where the next entry begins, if it may be padded. Wrong if the last entry is not appended
     /// yet, which only makes a flush wait.
     ///
-    /// Padding must not bring a disk to the usage at which messages are deleted early. It is by
-    /// default at most a fifth of the first half, which fits between the limits of 75 % and 85 %.
+    /// Padding must not bring a disk to the usage at which messages are deleted early. At 25 % it
+    /// is at most a fifth of the first half, which fits between the limits of 75 % and 85 %.
     fn position(&self) -> Option<u64> {
         let end = self.log.end_position();
         (self.log.can_overlap_flushes() && self.log.budget().is_half_free(end)).then_some(end)

@@ -20,12 +20,18 @@ pub(crate) use zones::{as_servers, delay_servers};
 
 /// The hidden subcommand that serves the disk.
 pub(crate) const DISK_SERVER: &str = "disk-server";
+const MOUNT_POINT: &str = "raftmq-cloud-disk";
+
+/// Whether [`delay_disk`] is in effect.
+pub(crate) fn has_slow_disk() -> bool {
+    std::env::temp_dir().ends_with(MOUNT_POINT)
+}
 
 /// Moves the temporary directory to a disk whose writes take `delay`. It lasts as long as this
 /// process, which must have one thread.
 pub(crate) fn delay_disk(delay: Duration) -> Result<()> {
     enter_private_mounts()?;
-    let directory = std::env::temp_dir().join("raftmq-cloud-disk");
+    let directory = std::env::temp_dir().join(MOUNT_POINT);
     std::fs::create_dir_all(&directory)?;
     let path = directory.join("image");
     File::create(&path)?;

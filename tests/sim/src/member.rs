@@ -227,7 +227,7 @@ impl Member {
             vote_despite_loss: settings.flaw == Some(Flaw::Forgetful),
             appends_in_flight: settings.appends_in_flight,
             entry_bytes_max: settings.entry_bytes_max,
-            // Messages are small here, so flushes would hardly ever overlap with the default.
+            // Messages are small here, so flushes would hardly ever overlap with 25 %.
             padding_percent: if settings.segment_bytes > 64 << 10 {
                 1000
             } else {
