@@ -1,6 +1,7 @@
 //! The named text fields of a frame header.
 
 use std::fmt;
+use std::ops::Range;
 
 /// Most extension fields that are read from one frame: stock clients send at most a few dozen.
 pub const EXT_FIELDS_MAX: usize = 1024;
@@ -15,10 +16,11 @@ pub struct ExtFields {
     spans: Vec<Span>,
 }
 
-/// Name at `key..value`, value at `value..end` of the text.
+/// Name at `key..key_end`, value at `value..end` of the text.
 #[derive(Clone, Copy)]
 struct Span {
     key: usize,
+    key_end: usize,
     value: usize,
     end: usize,
 }
@@ -26,7 +28,7 @@ struct Span {
 impl Span {
     /// Length and first byte tell most names apart, without a call of `memcmp`.
     fn is_named(&self, text: &str, name: &str) -> bool {
-        let (key, name) = (text.as_bytes().get(self.key..self.value), name.as_bytes());
+        let (key, name) = (text.as_bytes().get(self.key..self.key_end), name.as_bytes());
         key.is_some_and(|key| key.len() == name.len() && key.first() == name.first() && key == name)
     }
 }
@@ -92,6 +94,31 @@ impl ExtFields {
         self.text.len()
     }
 
+    /// An empty map whose fields can be ranges of a copy of `header`. One copy is faster than one
+    /// for each name and value.
+    pub(super) fn within(header: &str, further_text: usize) -> Self {
+        let mut fields = Self::with_capacity(16, header.len() + further_text);
+        fields.text.push_str(header);
+        fields
+    }
+
+    /// Appends a field of the header that [`within`](Self::within) has copied.
+    pub(super) fn push_ranges(&mut self, name: Range<usize>, value: Range<usize>) {
+        self.spans.push(Span {
+            key: name.start,
+            key_end: name.end,
+            value: value.start,
+            end: value.end,
+        });
+    }
+
+    /// False if no name or value has a byte that JSON has to escape.
+    pub(super) fn may_need_escapes(&self) -> bool {
+        // Without an early exit, the compiler checks many bytes at once.
+        let escapes = self.text.bytes().map(crate::json::needs_escape);
+        escapes.fold(false, |any, escape| any | escape)
+    }
+
     /// Appends a field. `write` appends its name and its value to the text and returns where the
     /// value starts, or `None` to drop the field. An earlier field of the same name stays, but
     /// look-ups find the last one.
@@ -103,6 +130,7 @@ impl ExtFields {
         match write(&mut self.text)? {
             Some(value) => self.spans.push(Span {
                 key,
+                key_end: value,
                 value,
                 end: self.text.len(),
             }),
@@ -122,6 +150,7 @@ impl ExtFields {
         write(&mut self.text);
         let span = Span {
             key,
+            key_end: value,
             value,
             end: self.text.len(),
         };
@@ -133,7 +162,7 @@ impl ExtFields {
     }
 
     fn key(&self, span: &Span) -> &str {
-        self.text.get(span.key..span.value).unwrap_or_default()
+        self.text.get(span.key..span.key_end).unwrap_or_default()
     }
 
     fn value(&self, span: &Span) -> &str {

@@ -5,6 +5,9 @@ use bytes::{BufMut, BytesMut};
 use super::{EXT_FIELDS_MAX, ExtFields, FrameError, LanguageCode, RemotingCommand, SerializeType};
 use crate::json::{JsonError, Scanner, write_i64, write_string};
 
+/// The fields of a header up to this length keep a copy of it. A longer one is not worth the memory.
+const COPIED_MAX: usize = 2048;
+
 pub(super) fn decode(header: &[u8]) -> Result<RemotingCommand, FrameError> {
     let mut scan = Scanner::new(header);
     let mut command = RemotingCommand::new(0, 0, LanguageCode::OTHER);
@@ -48,12 +51,16 @@ fn language(text: &str) -> LanguageCode {
 }
 
 fn fields(scan: &mut Scanner<'_>, text_max: usize) -> Result<ExtFields, FrameError> {
+    let copied = scan.as_str().filter(|header| header.len() <= COPIED_MAX);
     // Unescaped text is never longer, so the string only grows where invalid UTF-8 is replaced.
-    let mut fields = ExtFields::with_capacity(16, text_max);
+    let mut fields = ExtFields::within(copied.unwrap_or_default(), text_max);
     scan.expect(b'{')?;
     let mut first = true;
     while scan.next_item(&mut first, b'}')? {
-        fields.push_with(|text| field(scan, text))?;
+        match copied.and_then(|_| scan.plain_member()) {
+            Some((name, value)) => fields.push_ranges(name, value),
+            None => fields.push_with(|text| field(scan, text))?,
+        }
         if fields.len() > EXT_FIELDS_MAX {
             return Err(FrameError::TooManyFields);
         }
@@ -87,13 +94,22 @@ pub(super) fn encode(command: &RemotingCommand, out: &mut BytesMut) {
     write_i64(out, command.code.into());
     if !command.ext_fields.is_empty() {
         out.put_slice(b",\"extFields\":{");
+        let escapes = command.ext_fields.may_need_escapes();
         for (at, (name, value)) in command.ext_fields.iter().enumerate() {
             if at > 0 {
                 out.put_u8(b',');
             }
-            write_string(out, name);
-            out.put_u8(b':');
-            write_string(out, value);
+            if escapes {
+                write_string(out, name);
+                out.put_u8(b':');
+                write_string(out, value);
+            } else {
+                out.put_slice(b"\"");
+                out.put_slice(name.as_bytes());
+                out.put_slice(b"\":\"");
+                out.put_slice(value.as_bytes());
+                out.put_slice(b"\"");
+            }
         }
         out.put_u8(b'}');
     }

@@ -216,6 +216,20 @@ fn ext_fields_replace_and_remove() {
     assert_eq!(format!("{fields:?}"), r#"{"b": "2"}"#);
 }
 
+/// Plain fields are ranges of a short header, and copies of a long or a malformed one.
+#[test]
+fn fields_do_not_depend_on_the_rest_of_the_header() {
+    let fields =
+        br#"{"code":1,"extFields":{"a":"1","b":"x\"y","c" : "3","":"","a":"2"},"remark":""#;
+    for remark in [&b"r"[..], &[b'r'; 4000], b"\xff"] {
+        let mut command = json::decode(&[fields, remark, b"\"}"].concat()).unwrap();
+        command.ext_fields.insert("c", "4");
+        let expected = ExtFields::from_iter([("a", "2"), ("b", "x\"y"), ("c", "4"), ("", "")]);
+        assert_eq!(command.ext_fields, expected);
+        assert_eq!(decode(&command.encode()).unwrap().ext_fields, expected);
+    }
+}
+
 #[test]
 fn languages_by_name_and_number() {
     assert_eq!(LanguageCode::from_name("GO"), LanguageCode::GO);

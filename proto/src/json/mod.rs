@@ -13,8 +13,8 @@ mod ser;
 
 pub use de::from_slice;
 pub(crate) use scan::{Scanner, push_lossy};
+pub(crate) use ser::{needs_escape, write_i64, write_string};
 pub use ser::{to_vec, to_vec_bare_numbers};
-pub(crate) use ser::{write_i64, write_string};
 
 use std::fmt;
 

@@ -1,6 +1,7 @@
 //! Splits fastjson's dialect of JSON into tokens, for bodies and for frame headers.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::{DEPTH_MAX, JsonError};
 
@@ -89,6 +90,35 @@ impl<'a> Scanner<'a> {
 
     fn run_from(&self, start: usize) -> &'a [u8] {
         self.input.get(start..self.at).unwrap_or_default()
+    }
+
+    /// The whole input, if it is valid UTF-8.
+    pub(crate) fn as_str(&self) -> Option<&'a str> {
+        (self.text.len() == self.input.len()).then_some(self.text)
+    }
+
+    /// The content of the string that begins at `at`, if it has double quotes and no escape.
+    #[inline]
+    fn plain_at(&self, at: usize) -> Option<Range<usize>> {
+        let rest = self.input.get(at..)?.strip_prefix(b"\"")?;
+        let len = rest.iter().position(|&b| b == b'"' || b == b'\\')?;
+        (rest.get(len) == Some(&b'"')).then_some(at + 1..at + 1 + len)
+    }
+
+    /// The same for the next string, if a colon follows it directly.
+    #[inline]
+    fn plain_key(&self) -> Option<Range<usize>> {
+        let key = self.plain_at(self.at)?;
+        (self.input.get(key.end + 1) == Some(&b':')).then_some(key)
+    }
+
+    /// Takes `"name":"value"` if it has no whitespace or escape, and returns where the two are.
+    #[inline]
+    pub(crate) fn plain_member(&mut self) -> Option<(Range<usize>, Range<usize>)> {
+        let name = self.plain_key()?;
+        let value = self.plain_at(name.end + 2)?;
+        self.at = value.end + 1;
+        Some((name, value))
     }
 
     /// Reads a quoted string, borrowing it when nothing in it is escaped.
@@ -220,14 +250,19 @@ impl<'a> Scanner<'a> {
         {
             self.at += 1;
         }
-        match std::str::from_utf8(self.run_from(start)) {
-            Ok(word) if !word.is_empty() => Ok(word),
+        let checked = self.text.get(start..self.at);
+        match checked.or_else(|| std::str::from_utf8(self.run_from(start)).ok()) {
+            Some(word) if !word.is_empty() => Ok(word),
             _ => Err(self.error("expected a value")),
         }
     }
 
     /// Reads a member's name, quoted or not, with its colon.
     pub(crate) fn key(&mut self) -> Result<Cow<'a, str>, JsonError> {
+        if let Some(key) = self.plain_key().and_then(|key| self.text.get(key)) {
+            self.at += key.len() + 3;
+            return Ok(Cow::Borrowed(key));
+        }
         let key = match self.peek() {
             Some(b'"' | b'\'') => self.quoted()?,
             _ => Cow::Borrowed(self.word()?),

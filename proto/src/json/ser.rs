@@ -38,10 +38,7 @@ fn write<T: Serialize + ?Sized>(value: &T, quotes_numbers: bool) -> Result<Vec<u
 pub(crate) fn write_string(out: &mut impl BufMut, text: &str) {
     out.put_u8(b'"');
     let mut rest = text.as_bytes();
-    while let Some(len) = rest
-        .iter()
-        .position(|&b| b < 0x20 || b == b'"' || b == b'\\')
-    {
+    while let Some(len) = rest.iter().position(|&b| needs_escape(b)) {
         let (plain, special) = rest.split_at(len);
         out.put_slice(plain);
         let Some((&byte, after)) = special.split_first() else {
@@ -63,6 +60,11 @@ pub(crate) fn write_string(out: &mut impl BufMut, text: &str) {
     }
     out.put_slice(rest);
     out.put_u8(b'"');
+}
+
+/// Whether a byte of a string is written as an escape sequence.
+pub(crate) fn needs_escape(byte: u8) -> bool {
+    (byte < 0x20) | (byte == b'"') | (byte == b'\\')
 }
 
 /// Appends a decimal integer.
