@@ -140,6 +140,7 @@ impl NewStore {
             segment_bytes: options.segment_bytes,
             flush: options.flush,
             prepare_ahead: options.prepare_ahead,
+            padded: options.padded,
             background: options.background,
         };
         let keep: StoreLock = Arc::new(locks);

@@ -68,6 +68,8 @@ pub struct StoreOptions {
     pub flush: FlushMode,
     /// Bytes that a thread fills with zeros ahead of the log's tail; 0 for no such thread.
     pub prepare_ahead: u64,
+    /// See [`LogOptions::padded`].
+    pub padded: bool,
     /// Whether the log has threads of its own, see [`LogOptions::background`].
     pub background: bool,
     /// When the state is written to its database, and whether it has a key index.
@@ -86,6 +88,7 @@ impl StoreOptions {
             disk_bytes_min: 0,
             flush: FlushMode::Sync,
             prepare_ahead: PREPARE_AHEAD_DEFAULT,
+            padded: false,
             background: true,
             state: StateOptions::default(),
         }
@@ -174,6 +177,7 @@ impl Store {
             segment_bytes: options.segment_bytes,
             flush: options.flush,
             prepare_ahead: options.prepare_ahead,
+            padded: options.padded,
             background: options.background,
         };
         let keep: StoreLock = Arc::new(locks);

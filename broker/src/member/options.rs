@@ -23,6 +23,7 @@ pub fn store_options(group: &GroupConfig, node: &NodeConfig) -> StoreOptions {
             node.retention.get().options.warning,
         ),
         flush,
+        padded: node.raft.padding_percent > 0,
         state: StateOptions {
             key_index: node.store.key_index,
             ..StateOptions::default()

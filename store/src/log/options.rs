@@ -39,6 +39,9 @@ pub struct LogOptions {
     /// Bytes ahead of the tail for which the helper thread takes room on the disk early; 0 turns
     /// the thread off.
     pub prepare_ahead: u64,
+    /// Whether entries are padded so that their flushes overlap. Zeros are then written ahead page
+    /// by page, which is slower, because flushes that share a folio wait for each other.
+    pub padded: bool,
     /// Whether the log has threads that flush it and prepare it ahead. Without them it is flushed
     /// only in calls such as [`CommitLog::flush`], on the caller's thread.
     ///
@@ -54,6 +57,7 @@ impl LogOptions {
             segment_bytes: SEGMENT_BYTES_DEFAULT,
             flush: FlushMode::Sync,
             prepare_ahead: PREPARE_AHEAD_DEFAULT,
+            padded: false,
             background: true,
         }
     }

@@ -13,13 +13,13 @@ use crate::error::{Error, Result};
 
 use super::Shared;
 use super::options::{FlushMode, LogOptions};
-use super::segment::{Ahead, Segment};
+use super::segment::{Ahead, PAGE, PIECE_MAX, Segment};
 
 /// Bytes appended per second from which on a flush has so much to write that zeros ahead save no
 /// time.
 const FAST: f64 = 24.0 * 1024.0 * 1024.0;
 /// The same for the bytes of an average flush, on a disk that is too slow for that rate.
-const LARGE_FLUSH: u64 = 128 * 1024;
+const LARGE_FLUSH: u64 = 96 * 1024;
 /// How often the rate is measured while the thread is busy.
 const RECONSIDER: Duration = Duration::from_millis(50);
 /// Bytes prepared between two looks at the tail.
@@ -42,6 +42,8 @@ const FORGET_EVERY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Preparer {
     window: u64,
+    /// Bytes of zeros in one write.
+    piece: u64,
     flush: FlushMode,
     state: Mutex<State>,
     wake: Condvar,
@@ -82,6 +84,7 @@ impl Preparer {
     pub(crate) fn new(options: &LogOptions) -> Self {
         Preparer {
             window: options.prepare_ahead,
+            piece: if options.padded { PAGE } else { PIECE_MAX },
             flush: options.flush,
             state: Mutex::new(State {
                 wanted: true,
@@ -258,7 +261,12 @@ impl Preparer {
                     shared.restore_files()?;
                     continue;
                 }
-                active.prepare(goal.min(active.end()) - active.start, step, ahead)?;
+                active.prepare(
+                    goal.min(active.end()) - active.start,
+                    step,
+                    ahead,
+                    self.piece,
+                )?;
                 if ahead == Ahead::Zeros {
                     active.sync()?;
                 }
@@ -276,7 +284,7 @@ impl Preparer {
                     .min(next.end());
                 if goal >= next.start + next.ready() + slack.max(1) {
                     shared.check_room()?;
-                    next.prepare(goal - next.start, step, ahead)?;
+                    next.prepare(goal - next.start, step, ahead, self.piece)?;
                     if ahead == Ahead::Zeros {
                         next.sync()?;
                     }
@@ -367,9 +375,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let segment = Segment::create(&disk, dir.path(), 0, 4 * MIB).unwrap();
-        assert!(segment.prepare(3 * MIB, 2 * MIB, Ahead::Room).unwrap());
-        assert!(segment.prepare(3 * MIB, 2 * MIB, Ahead::Room).unwrap());
-        assert!(!segment.prepare(3 * MIB, 2 * MIB, Ahead::Room).unwrap());
+        assert!(
+            segment
+                .prepare(3 * MIB, 2 * MIB, Ahead::Room, PAGE)
+                .unwrap()
+        );
+        assert!(
+            segment
+                .prepare(3 * MIB, 2 * MIB, Ahead::Room, PAGE)
+                .unwrap()
+        );
+        assert!(
+            !segment
+                .prepare(3 * MIB, 2 * MIB, Ahead::Room, PAGE)
+                .unwrap()
+        );
         assert_eq!(segment.ready(), 3 * MIB);
         let blocks = std::fs::metadata(&segment.path).unwrap().blocks();
         assert!(blocks * 512 >= 3 * MIB, "{blocks} blocks");

@@ -39,6 +39,10 @@ const ZEROS: usize = 1 << 20;
 /// A process is killed before or after a write within a page of this many bytes, not during it.
 pub(crate) const PAGE: u64 = 4096;
 
+/// Most zeros in one write. Linux caches each write as one folio, all of which it walks for every
+/// later append and flush.
+pub(crate) const PIECE_MAX: u64 = 64 * 1024;
+
 pub(crate) struct Segment {
     /// Global position of the first byte.
     pub(crate) start: u64,
@@ -332,8 +336,9 @@ impl Segment {
     }
 
     /// Takes room on the disk for at most `step` bytes behind the frontier, but not beyond the
-    /// offset `goal`. Returns false when the frontier had already reached it.
-    pub(crate) fn prepare(&self, goal: u64, step: u64, ahead: Ahead) -> Result<bool> {
+    /// offset `goal`. Returns false when the frontier had already reached it. Zeros are written in
+    /// pieces of at most `piece` bytes.
+    pub(crate) fn prepare(&self, goal: u64, step: u64, ahead: Ahead, piece: u64) -> Result<bool> {
         let mut prepared_to = self.prepared_to.lock();
         let end = goal.min(prepared_to.saturating_add(step)).min(self.size);
         if *prepared_to >= end {
@@ -346,7 +351,7 @@ impl Segment {
         };
         match taken {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
-                zero(&*file, *prepared_to, end).map_err(Error::io("write", &self.path))?;
+                zero(&*file, *prepared_to, end, piece).map_err(Error::io("write", &self.path))?;
             }
             taken => taken.map_err(Error::io("allocate space for", &self.path))?,
         }
@@ -362,7 +367,7 @@ impl Segment {
         let mut end = to;
         while end > from {
             let at = ((end - 1) / PAGE * PAGE).max(from);
-            zero(&*file, at, end).map_err(Error::io("write", &self.path))?;
+            zero(&*file, at, end, PAGE).map_err(Error::io("write", &self.path))?;
             end = at;
         }
         Ok(())
@@ -590,13 +595,11 @@ impl Segment {
     }
 }
 
-fn zero(file: &dyn DiskFile, from: u64, to: u64) -> std::io::Result<()> {
-    // Linux caches each write as one folio, and flushes that share a folio wait for each other.
-    const PIECE: usize = PAGE as usize;
-    static ZERO: [u8; PIECE] = [0; PIECE];
+fn zero(file: &dyn DiskFile, from: u64, to: u64, piece: u64) -> std::io::Result<()> {
+    static ZERO: [u8; PIECE_MAX as usize] = [0; PIECE_MAX as usize];
     let mut at = from;
     while at < to {
-        let size = (to - at).min(PIECE as u64);
+        let size = (to - at).min(piece).min(PIECE_MAX);
         file.write_at(&[ZERO.get(..size as usize).unwrap_or_default()], at)?;
         at += size;
     }

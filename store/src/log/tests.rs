@@ -24,6 +24,7 @@ pub(super) fn options(segment_bytes: u64, prepare_ahead: u64, flush: FlushMode) 
         flush,
         prepare_ahead,
         background: true,
+        padded: false,
     }
 }
 
