@@ -46,6 +46,7 @@ mod read_index;
 mod recovery;
 mod regions;
 mod role;
+mod runtime;
 mod seed;
 pub mod sim;
 mod start;

@@ -14,10 +14,10 @@ use openraft::entry::{RaftEntry, RaftPayload};
 use openraft::raft::responder::Responder;
 use openraft::vote::RaftLeaderId;
 use openraft::{OptionalSend, RaftTypeConfig};
-use openraft_rt_tokio::TokioRuntime;
 use raftmq_store::{EntryKind, StoredEntry};
 
 use crate::encoding::{MalformedMembership, decode_membership};
+use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
 
 /// openraft's type parameters, chosen once.
@@ -36,7 +36,7 @@ impl RaftTypeConfig for Types {
     type MembershipEdit = openraft::impls::ChangeMembers<u64, Node>;
     type Payload = Payload;
     type Entry = Entry;
-    type AsyncRuntime = TokioRuntime;
+    type AsyncRuntime = Runtime;
     type Responder<T>
         = Completion<T>
     where
