@@ -18,7 +18,7 @@ use crate::types::{
     log_id,
 };
 
-/// Entries taken from the stream at once.
+/// Entries applied before other tasks get their turn.
 const PIECE_ENTRIES_MAX: usize = 64;
 /// Bytes of entries applied before other tasks get their turn.
 const PIECE_BYTES_MAX: usize = 1024 * 1024;
@@ -88,36 +88,30 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok((applied, membership))
     }
 
-    async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
     where
         Strm: Stream<Item = io::Result<EntryResponder>> + Unpin + OptionalSend,
     {
-        let mut pieces = entries.ready_chunks(PIECE_ENTRIES_MAX);
-        let mut stored = Vec::with_capacity(PIECE_ENTRIES_MAX);
-        let mut responders = Vec::with_capacity(PIECE_ENTRIES_MAX);
-        while let Some(piece) = pieces.next().await {
-            let mut bytes = 0;
-            for item in piece {
-                let (entry, responder) = item?;
-                let Payload::Stored(payload) = entry.payload else {
-                    return Err(io::Error::other(
-                        "an entry to apply was not read from the log",
-                    ));
-                };
-                bytes += payload.entry.raw.len();
-                stored.push(payload.entry);
-                responders.push(responder);
-                if bytes >= PIECE_BYTES_MAX {
-                    self.apply_piece(&stored, &mut responders)?;
-                    stored.clear();
-                    bytes = 0;
-                    tokio::task::yield_now().await;
-                }
+        let (mut stored, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some(item) = entries.next().await {
+            let (entry, responder) = item?;
+            let Payload::Stored(payload) = entry.payload else {
+                return Err(io::Error::other(
+                    "an entry to apply was not read from the log",
+                ));
+            };
+            bytes += payload.entry.raw.len();
+            stored.push(payload.entry);
+            responders.push(responder);
+            if bytes >= PIECE_BYTES_MAX || stored.len() >= PIECE_ENTRIES_MAX {
+                self.apply_piece(&stored, &mut responders)?;
+                stored.clear();
+                bytes = 0;
+                tokio::task::yield_now().await;
             }
-            self.apply_piece(&stored, &mut responders)?;
-            stored.clear();
-            tokio::task::yield_now().await;
         }
+        self.apply_piece(&stored, &mut responders)?;
+        tokio::task::yield_now().await;
         Ok(())
     }
 

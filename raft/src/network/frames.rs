@@ -6,11 +6,13 @@
 //! ```
 
 use std::io::{self, IoSlice};
+use std::pin::Pin;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
+use smallvec::SmallVec;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tonic::Status;
 
 use super::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX};
@@ -35,7 +37,8 @@ const SILENCE_MAX: std::time::Duration = KEEPALIVE_INTERVAL.saturating_add(KEEPA
 pub(super) struct Frames<R> {
     reading: R,
     buffer: BytesMut,
-    heard: Instant,
+    /// Postponing one timer is cheaper than setting one for each read.
+    silence: Pin<Box<Sleep>>,
     /// Longest message that is taken.
     limit: usize,
 }
@@ -45,7 +48,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         Frames {
             reading,
             buffer: BytesMut::new(),
-            heard: Instant::now(),
+            silence: Box::pin(sleep(SILENCE_MAX)),
             limit,
         }
     }
@@ -93,8 +96,12 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             if self.buffer.capacity() - self.buffer.len() < missing {
                 self.buffer.reserve(missing.max(READ_BYTES));
             }
-            let read = self.reading.read_buf(&mut self.buffer);
-            if timeout_at(self.heard + SILENCE_MAX, read).await?? == 0 {
+            let read = tokio::select! {
+                biased;
+                read = self.reading.read_buf(&mut self.buffer) => read?,
+                () = &mut self.silence => return Err(io::ErrorKind::TimedOut.into()),
+            };
+            if read == 0 {
                 let whole = self.buffer.is_empty();
                 return if whole {
                     Ok(None)
@@ -102,7 +109,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
                     Err(io::ErrorKind::UnexpectedEof.into())
                 };
             }
-            self.heard = Instant::now();
+            self.silence.as_mut().reset(Instant::now() + SILENCE_MAX);
         }
     }
 }
@@ -139,9 +146,9 @@ pub(super) async fn append<W: AsyncWrite + Unpin>(
 /// it.
 fn begin(frame: &mut BytesMut, message: &impl Message, to_come: usize) {
     let length = message.encoded_len() + to_come;
+    frame.reserve(LENGTH_BYTES + length.min(COPIED_BYTES_MAX));
     // Longer ones than MESSAGE_BYTES_MAX are refused by the receiver.
     frame.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-    frame.reserve(length.min(READ_BYTES));
     message.encode_raw(frame);
 }
 
@@ -167,7 +174,8 @@ fn pieces(request: &pb::AppendRequest, entries: Vec<Bytes>) -> Vec<Bytes> {
 }
 
 async fn write<W: AsyncWrite + Unpin>(writing: &mut W, pieces: &[Bytes]) -> io::Result<()> {
-    let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+    let mut slices: SmallVec<[IoSlice<'_>; 2]> =
+        pieces.iter().map(|piece| IoSlice::new(piece)).collect();
     let mut rest = slices.as_mut_slice();
     while !rest.is_empty() {
         let written = timeout(SILENCE_MAX, writing.write_vectored(rest)).await??;
@@ -253,7 +261,7 @@ mod tests {
         pulse(&mut near).await.unwrap();
         answer(&mut near, &reply).await.unwrap();
         for expected in [Some(reply), None] {
-            frames.heard = Instant::now() - SILENCE_MAX;
+            frames.silence.as_mut().reset(Instant::now());
             let next = frames.next().await;
             assert_eq!(next.ok().flatten(), expected, "what came is read first");
         }
