@@ -24,13 +24,17 @@ use super::frames::{self, Frames, PREFACE, broken};
 use super::link::Link;
 use super::{Connection, KEEPALIVE_INTERVAL, MESSAGE_BYTES_MAX, wire};
 use crate::pb;
-use crate::types::{AppendEntriesRequest, Payload};
+use crate::types::{AppendEntriesRequest, LogId, Payload};
 
 /// How long a request without entries, which only tells how far the log is committed, waits for one
 /// with entries, which tells that as well. A producer that sends one message after the other has
 /// sent the next one by then; without this wait, every message would take two requests to each
 /// follower.
 const COMMIT_PATIENCE: Duration = Duration::from_millis(2);
+
+/// While entries follow each other closely, a follower's commit index advances only this often.
+/// Applying several entries at once costs it little more than applying one.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long the other member may take to answer with the preface.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,15 +70,31 @@ struct Requests<S> {
     /// A request without entries, and the time at which it is sent at the latest, see
     /// [`COMMIT_PATIENCE`].
     held: Option<(AppendEntriesRequest, Instant)>,
+    /// The last commit index that was sent, and until when requests with entries repeat it.
+    announced: Option<(Option<LogId>, Instant)>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest> + Unpin> Requests<S> {
     /// The next request to send. Nothing is lost when the future is dropped.
     ///
+    /// Invariant: its commit index is never raised. One that was lowered is made up for by the
+    /// request that follows the commit of its entries, or else by the next heartbeat.
+    async fn next(&mut self) -> Option<AppendEntriesRequest> {
+        let (mut request, now) = (self.next_needed().await?, Instant::now());
+        let last = request.entries.last().map(RaftEntry::log_id);
+        match self.announced {
+            Some((commit, until)) if now < until && last > request.leader_commit => {
+                request.leader_commit = request.leader_commit.min(commit);
+            }
+            _ => self.announced = Some((request.leader_commit, now + COMMIT_INTERVAL)),
+        }
+        Some(request)
+    }
+
     /// A request without entries is left out if another one follows in time. The later one begins
     /// at the same entry and its commit index is at least as high, and openraft takes the answer to
     /// it as the answer to both.
-    async fn next(&mut self) -> Option<AppendEntriesRequest> {
+    async fn next_needed(&mut self) -> Option<AppendEntriesRequest> {
         loop {
             let Some((held, until)) = &mut self.held else {
                 let request = self.input.next().await?;
@@ -122,6 +142,7 @@ where
         let requests = Requests {
             input: input.fuse(),
             held: None,
+            announced: None,
         };
         // The follower closes a connection that stays silent.
         let halves = match idle.filter(|idle| idle.since.elapsed() < KEEPALIVE_INTERVAL) {
@@ -349,6 +370,7 @@ mod tests {
         let mut requests = Requests {
             input: Box::pin(input).fuse(),
             held: None,
+            announced: None,
         };
         for (commit, entries) in [(1, &[][..]), (2, &[]), (3, &[4]), (4, &[])] {
             tell.send(request(commit, entries)).unwrap();
@@ -369,6 +391,25 @@ mod tests {
         drop(tell);
         assert_eq!(commit(requests.next().await), Some(5));
         assert!(requests.next().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_commit_index_is_repeated_only_with_entries_that_are_not_committed() {
+        let hour = Duration::from_secs(3600);
+        for (entries, left, expected) in [
+            (&[6][..], hour, 2),
+            (&[6], Duration::ZERO, 5),
+            (&[5], hour, 5),
+            (&[], hour, 5),
+        ] {
+            let mut requests = Requests {
+                input: stream::iter([request(5, entries)]).fuse(),
+                held: None,
+                announced: Some((request(2, &[]).leader_commit, Instant::now() + left)),
+            };
+            let sent = requests.next().await.unwrap();
+            assert_eq!(sent.leader_commit.unwrap().index, expected, "{entries:?}");
+        }
     }
 
     #[tokio::test]
