@@ -410,6 +410,10 @@ impl Subject for RocketMqCluster {
             return Ok(());
         }
         let sent = self.probe(leader)?;
+        if self.has_controller {
+            // A slave shows a message only once a later transfer has confirmed it.
+            self.probe(leader)?;
+        }
         let mut connection = Connection::open(&self.members[member].address())?;
         let what = format!("member n{member} to have offset {}", sent.offset);
         wait_ok(&what, A_MOMENT, Duration::from_millis(20), || {
