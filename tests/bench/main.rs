@@ -166,7 +166,8 @@ fn main() -> Result<()> {
         runtime.block_on(one.load.end());
         one.side.end()?;
     }
-    let mut text = report.table() + &report.latency_ratios() + &idle + &backlogs;
+    let ratios = report.latency_ratios() + &report.rate_ratios();
+    let mut text = report.table() + &ratios + &idle + &backlogs;
     if !failovers.is_empty() {
         text += &failover::table(&failovers);
     }

@@ -95,6 +95,20 @@ pub(crate) fn median_and_spread(work: Work, rounds: &mut [Figures]) -> (Figures,
     )
 }
 
+fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    let last = values.len().checked_sub(1)?;
+    Some(values[last / 2].midpoint(values[last.div_ceil(2)]))
+}
+
+fn ratio_table(heading: &str, rows: impl Iterator<Item = String>) -> String {
+    match String::from_iter(rows) {
+        rows if rows.is_empty() => rows,
+        rows => format!("\n| work | side | {heading} |\n|---|---|---|\n{rows}"),
+    }
+}
+
 /// All figures of a run.
 #[derive(Default)]
 pub(crate) struct Report {
@@ -126,9 +140,7 @@ impl Report {
         let rows = self.rounds.iter().filter_map(|((work, kind), rounds)| {
             let pairs = rounds.iter().zip(self.rounds.get(&(lone, *kind))?);
             let ratios = pairs.filter_map(|(it, lone)| Some(it.latency?[0] / lone.latency?[0]));
-            let mut ratios = Vec::from_iter(ratios);
-            ratios.sort_by(f64::total_cmp);
-            let median = ratios.get(ratios.len() / 2)?;
+            let median = median(ratios)?;
             matches!(
                 work,
                 Work::Steady
@@ -139,10 +151,24 @@ impl Report {
             )
             .then(|| format!("| {} | {} | {median:.2} |\n", work.name(), kind.name()))
         });
-        match String::from_iter(rows) {
-            rows if rows.is_empty() => rows,
-            rows => format!("\n| work | side | p50 ÷ that of 1 caller |\n|---|---|---|\n{rows}"),
-        }
+        ratio_table("p50 ÷ that of 1 caller", rows)
+    }
+
+    /// The rate of sends compared with each other side's: the median of the rounds' ratios. A
+    /// machine's speed changes less within a round than between rounds.
+    pub(crate) fn rate_ratios(&self) -> String {
+        let rows = self.rounds.iter().filter_map(|((work, kind), rounds)| {
+            let ours = self.rounds.get(&(*work, Kind::Ours))?;
+            let pairs = ours.iter().zip(rounds);
+            let median = median(pairs.map(|(ours, other)| ours.rate / other.rate))?;
+            let cell = match ours.len() == rounds.len() {
+                true => format!("{median:.2}"),
+                false => "a round is missing".to_owned(),
+            };
+            (matches!(work, Work::Send { .. }) && *kind != Kind::Ours)
+                .then(|| format!("| {} | {} | {cell} |\n", work.name(), kind.name()))
+        });
+        ratio_table("our rate ÷ its rate", rows)
     }
 
     pub(crate) fn table(&self) -> String {
