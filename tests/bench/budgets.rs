@@ -30,6 +30,9 @@ const REQUESTS: u32 = 40;
 const ROUNDS: usize = 7;
 /// Time for the slower follower to finish.
 const PAUSE: Duration = Duration::from_millis(10);
+/// Followers apply several entries at once. After this time they have applied the last ones of a
+/// round despite their slow clocks, so every round counts the same work.
+const UNTIL_APPLIED: Duration = Duration::from_millis(800);
 
 type Counts = [f64; 3];
 
@@ -174,6 +177,7 @@ fn lowest(cluster: &Cluster, mut request: impl FnMut() -> Result<()>) -> Result<
     let mut lowest = [f64::INFINITY; 3];
     for _ in 0..ROUNDS {
         (0..REQUESTS).try_for_each(|_| request())?;
+        pause(UNTIL_APPLIED);
         for (lowest, count) in lowest.iter_mut().zip(take_counts(cluster)?) {
             *lowest = lowest.min(count / f64::from(REQUESTS));
         }
