@@ -4,16 +4,18 @@
 //! the next entry waits for the senders of the last one, they all share one commit. A lone sender
 //! never waits, because it is the one that is awaited.
 //!
-//! A stream at a fixed rate needs a whole interval between two entries to bring as many sends as the
-//! last one had. Synchronous senders return sooner. Finding that out takes no waiting.
+//! Synchronous senders return sooner than a stream at the same average rate would bring as many
+//! sends. Finding that out takes no waiting.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Each entry whose senders return in time adds one to the score, up to this.
+/// Each entry whose senders return in time adds to the score, up to this.
 const SCORE_MAX: u32 = 16;
-/// Each other entry subtracts this, so three of four have to be in time.
+/// It adds one, and one more for so many senders: many sends are rarely early by chance.
+const SENDERS_PER_POINT: usize = 8;
+/// Each other entry subtracts this, so three of four small ones have to be in time.
 const PENALTY: u32 = 3;
 /// What a commit may exceed twice the average by, so that one stall hardly moves the average.
 const OUTLIER: Duration = Duration::from_millis(8);
@@ -25,31 +27,48 @@ pub(super) struct Senders {
     committed_at: Option<Instant>,
     /// How many sends are still expected, and until when.
     awaited: Option<(usize, Instant)>,
+    /// What their return in time adds to the score.
+    points: u32,
     score: u32,
+    /// The recent rate, as two sums that fade with each entry. The time since the last entry alone
+    /// says little, because entries that overlap can be committed together.
+    recent_time: Duration,
+    recent_sends: f64,
 }
 
 impl Senders {
     /// An entry with so many sends is about to be acknowledged.
     pub(super) fn committed(&mut self, now: Instant, duration: Duration, sends: usize) {
-        self.commit = (self.commit * 7 + duration.min(self.commit * 2 + OUTLIER)) / 8;
-        if sends > 0 {
-            let interval = self
-                .committed_at
-                .replace(now)
-                .map_or(duration, |last| now - last);
-            let patience = self.commit.min(interval * 2 / 3);
-            let missing = self.awaited(now).map_or(0, |(missing, _)| missing);
-            self.awaited = Some((missing + sends, now + patience));
+        let longest = self.commit * 2 + OUTLIER;
+        self.commit = (self.commit * 7 + duration.min(longest)) / 8;
+        if sends == 0 {
+            return;
         }
+        let interval = self
+            .committed_at
+            .replace(now)
+            .map_or(duration, |last| now - last);
+        self.recent_time = (self.recent_time + interval.min(longest)) * 7 / 8;
+        self.recent_sends *= 7.0 / 8.0;
+
+        let missing = sends + self.awaited(now).map_or(0, |(missing, _)| missing);
+        let share = missing as f64 / self.recent_sends.max(1.0);
+        let as_stream = self.recent_time.mul_f64(share);
+        let patience = (self.commit * 3 / 2).min(as_stream * 2 / 3);
+        self.awaited = Some((missing, now + patience));
+        self.points = 1 + (missing / SENDERS_PER_POINT).min(SCORE_MAX as usize / 2) as u32;
     }
 
     /// Counts a send. True if the wait for senders ends with it.
     pub(super) fn arrived(&mut self, now: impl FnOnce() -> Instant) -> bool {
+        self.recent_sends += 1.0;
         if self.awaited.is_none() {
             return false;
         }
         match self.awaited(now()) {
-            Some((1, _)) => (self.awaited, self.score) = (None, SCORE_MAX.min(self.score + 1)),
+            Some((1, _)) => {
+                (self.awaited, self.score) = (None, SCORE_MAX.min(self.score + self.points))
+            }
             awaited => self.awaited = awaited.map(|(missing, until)| (missing - 1, until)),
         }
         self.awaited.is_none()
@@ -69,6 +88,8 @@ impl Senders {
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{DefaultHasher, Hasher};
+
     use super::*;
 
     const COMMIT: Duration = Duration::from_millis(3);
@@ -96,12 +117,59 @@ mod tests {
     }
 
     #[test]
+    fn many_senders_stay_recognized_if_every_other_return_is_late() {
+        let mut senders = Senders::default();
+        run(&mut senders, 20, 64, COMMIT / 10);
+        for _ in 0..20 {
+            run(&mut senders, 1, 64, COMMIT);
+            assert!(senders.are_synchronous());
+            run(&mut senders, 1, 64, COMMIT / 2);
+        }
+    }
+
+    #[test]
+    fn senders_are_recognized_after_entries_that_commit_together() {
+        let mut senders = Senders::default();
+        run(&mut senders, 20, 64, COMMIT);
+        assert!(!senders.are_synchronous());
+        let now = senders.committed_at.unwrap() + COMMIT;
+        senders.committed(now, COMMIT, 32);
+        senders.committed(now, COMMIT, 32);
+        for _ in 0..64 {
+            senders.arrived(|| now + COMMIT / 2);
+        }
+        assert!(senders.are_synchronous());
+    }
+
+    #[test]
+    fn sends_at_random_times_are_rarely_taken_for_synchronous() {
+        for per_commit in [4, 16, 64] {
+            let (mut senders, mut random) = (Senders::default(), DefaultHasher::new());
+            let (mut now, mut sends, mut mistakes) = (Instant::now(), [0, 0], 0);
+            for _ in 0..1000 {
+                senders.committed(now, COMMIT, sends[0]);
+                sends = [sends[1], 0];
+                for _ in 0..1000 {
+                    now += COMMIT / 1000;
+                    random.write_u8(0);
+                    if random.finish() % 1000 < per_commit {
+                        senders.arrived(|| now);
+                        sends[1] += 1;
+                    }
+                }
+                mistakes += u32::from(senders.are_synchronous());
+            }
+            assert!(mistakes <= 10, "{mistakes} with {per_commit} sends");
+        }
+    }
+
+    #[test]
     fn a_stall_or_a_pause_hardly_lengthens_the_wait() {
         let (mut senders, minute) = (Senders::default(), Duration::from_secs(60));
         run(&mut senders, 100, 8, COMMIT / 10);
         let now = Instant::now() + minute;
         senders.committed(now, minute, 8);
-        assert!(senders.awaited(now + COMMIT).is_some());
+        assert!(senders.awaited(now + COMMIT / 2).is_some());
         assert!(senders.awaited(now + 2 * COMMIT).is_none());
     }
 }
