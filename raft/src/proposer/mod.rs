@@ -373,7 +373,7 @@ impl Proposer {
             // A place is taken only once there is a submission: an idle proposer leaves all places
             // free, so a leadership transfer need not wait for it. The submission stays in
             // `carried`, where it can be refused while it waits for the place.
-            let (first_bytes, is_contended) = (first.content.len, !self.window.is_empty());
+            let first_bytes = first.content.len;
             self.carried = Some(first);
             let plan = self.until_due(proposed, first_bytes).await;
             let Some(place) = self.places(1, term).await else {
@@ -401,7 +401,7 @@ impl Proposer {
             let state = &self.state;
             let sends = items.iter().filter_map(|item| item.content.topic()).count();
             let padding = |size| {
-                let position = (plan.pads && is_contended).then(|| self.position())?;
+                let position = plan.pads.then(|| self.position())?;
                 let bytes = self.pace.padding(position, size)?;
                 space.admit_padding(&self.log, bytes).then_some(bytes)
             };
