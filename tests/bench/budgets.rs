@@ -123,7 +123,7 @@ fn measure() -> Result<BTreeMap<String, f64>> {
         .write_all_at(&(monotonic_ns() + 100_000_000).to_ne_bytes(), 0)?;
     let mut found = BTreeMap::new();
     for kind in ["send", "pull", "pop"] {
-        let counts = lowest(&cluster, || request(kind, &mut connection))?;
+        let counts = medians(&cluster, || request(kind, &mut connection))?;
         for (what, count) in COUNTED.iter().zip(counts) {
             found.insert(format!("{kind}: {what}"), (count * 10.0).round() / 10.0);
         }
@@ -172,17 +172,20 @@ fn request(kind: &str, connection: &mut Connection) -> Result<()> {
     Ok(())
 }
 
-/// The lowest counts of several rounds. Background threads and timers only add to them.
-fn lowest(cluster: &Cluster, mut request: impl FnMut() -> Result<()>) -> Result<Counts> {
-    let mut lowest = [f64::INFINITY; 3];
-    for _ in 0..ROUNDS {
+/// The median counts of several rounds. Background work adds to a few rounds, and in a few others
+/// wake-ups coincide.
+fn medians(cluster: &Cluster, mut request: impl FnMut() -> Result<()>) -> Result<Counts> {
+    let mut rounds = [Counts::default(); ROUNDS];
+    for round in &mut rounds {
         (0..REQUESTS).try_for_each(|_| request())?;
         pause(UNTIL_APPLIED);
-        for (lowest, count) in lowest.iter_mut().zip(take_counts(cluster)?) {
-            *lowest = lowest.min(count / f64::from(REQUESTS));
-        }
+        *round = take_counts(cluster)?;
     }
-    Ok(lowest)
+    Ok(std::array::from_fn(|nth| {
+        let mut counts = rounds.map(|round| round[nth]);
+        counts.sort_by(f64::total_cmp);
+        counts[ROUNDS / 2] / f64::from(REQUESTS)
+    }))
 }
 
 /// What all members have counted since the last call.
