@@ -123,7 +123,7 @@ fn measure() -> Result<BTreeMap<String, f64>> {
         .write_all_at(&(monotonic_ns() + 100_000_000).to_ne_bytes(), 0)?;
     let mut found = BTreeMap::new();
     for kind in ["send", "pull", "pop"] {
-        let counts = medians(&cluster, || request(kind, &mut connection))?;
+        let counts = typical(&cluster, || request(kind, &mut connection))?;
         for (what, count) in COUNTED.iter().zip(counts) {
             found.insert(format!("{kind}: {what}"), (count * 10.0).round() / 10.0);
         }
@@ -172,9 +172,9 @@ fn request(kind: &str, connection: &mut Connection) -> Result<()> {
     Ok(())
 }
 
-/// The median counts of several rounds. Background work adds to a few rounds, and in a few others
-/// wake-ups coincide.
-fn medians(cluster: &Cluster, mut request: impl FnMut() -> Result<()>) -> Result<Counts> {
+/// The second-lowest counts of several rounds. Background work adds to many rounds, and the lowest
+/// is often one in which wake-ups coincided.
+fn typical(cluster: &Cluster, mut request: impl FnMut() -> Result<()>) -> Result<Counts> {
     let mut rounds = [Counts::default(); ROUNDS];
     for round in &mut rounds {
         (0..REQUESTS).try_for_each(|_| request())?;
@@ -184,7 +184,7 @@ fn medians(cluster: &Cluster, mut request: impl FnMut() -> Result<()>) -> Result
     Ok(std::array::from_fn(|nth| {
         let mut counts = rounds.map(|round| round[nth]);
         counts.sort_by(f64::total_cmp);
-        counts[ROUNDS / 2] / f64::from(REQUESTS)
+        counts[1] / f64::from(REQUESTS)
     }))
 }
 
