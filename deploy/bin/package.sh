@@ -67,7 +67,7 @@ package() {
 
 if $PORTABLE && [ -z "${RAFTMQ_BIN_DIR:-}" ]; then
     hash dpkg-deb rpmbuild || die "install dpkg-deb and rpmbuild; on Debian, the package rpm"
-    NATIVE="$("$HERE/portable.sh" x86_64)/raftmq"
+    NATIVE="$("$HERE/guided.sh")/raftmq"
     ARM="$("$HERE/portable.sh" aarch64)/raftmq"
     package x86_64 "$NATIVE" objcopy
     package aarch64 "$ARM" "$PORTABLE_TOOLS/bin/aarch64-conda-linux-gnu-objcopy"

@@ -10,7 +10,8 @@ ARCH="${1:-}"
 [[ "$ARCH" =~ ^(x86_64|aarch64)$ ]] || die "the architecture is '$ARCH'; use x86_64 or aarch64"
 [ "$(uname -m)" = x86_64 ] || die "portable builds need an x86-64 host, and this is $(uname -m)"
 
-PACKAGES=({rust,rust-std-aarch64-unknown-linux-gnu}"=1.94.0"
+# llvm-tools has to match the LLVM of this Rust, whose profiles it reads in guided.sh.
+PACKAGES=({rust,rust-std-aarch64-unknown-linux-gnu}"=1.94.0" "llvm-tools=21"
     gxx_impl_linux-{64,aarch64}"=14.3.0" sysroot_linux-{64,aarch64}"=2.17")
 if [ "$(cat "$PORTABLE_TOOLS/packages" 2> /dev/null)" != "${PACKAGES[*]}" ]; then
     INSTALLER="$(command -v micromamba || command -v mamba || command -v conda)" \

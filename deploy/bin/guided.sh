@@ -1,0 +1,43 @@
+#!/bin/bash
+# Builds the portable raftmq for x86_64 with profile-guided optimization, and prints its directory.
+# A first build counts its branches under the benchmarks, and a second one is optimized for them.
+[ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
+# shellcheck source=deploy/bin/common.sh
+. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+set -euo pipefail
+
+[ $# = 0 ] || die "usage: guided.sh, without arguments"
+WORK="$(mktemp -d)"
+trap 'rm -rf "$WORK"' EXIT
+
+# build FLAG...: runs portable.sh with these flags for rustc. Values are not profiled, because a
+# process would write them only in an exit handler.
+build() {
+    local IFS=$'\x1f'
+    CARGO_ENCODED_RUSTFLAGS="$*$IFS-Cllvm-args=-disable-vp" "$HERE/portable.sh" x86_64
+}
+
+# Brokers run no exit handlers, so their counters have to be in a mapped file: see %c below.
+# Such a build keeps unused code, which refers to parts of RocksDB that rocksdb.sh omits.
+COUNTING="$(build -Cprofile-generate -Cllvm-args=-runtime-counter-relocation -Cdebuginfo=0 \
+    -Clink-arg=-Wl,--gc-sections,--unresolved-symbols=ignore-all)"
+for program in raftmq "${BINARIES[@]}"; do
+    ln -s "$COUNTING/raftmq" "$WORK/$program"
+done
+
+# This is the build of test.sh, so it compiles nothing after the tests have run.
+RUSTC_WRAPPER="${RUSTC_WRAPPER:-$PROJECT/tests/runner/rustc.sh}" \
+    "$HERE/cargo.sh" build --locked --workspace --bins --tests >&2
+train() {
+    env --chdir="$WORK" LLVM_PROFILE_FILE="$WORK/%p%c.profraw" RAFTMQ_BIN_DIR="$WORK" \
+        "$CARGO_TARGET_DIR/debug/bench" "$@" >&2
+}
+train --sides ours --seconds 1
+train --sides grpc,tls --seconds 3 --works none --callers 1,64
+# Code that runs once for each entry would otherwise look cold beside code for each message.
+train --sides ours --seconds 30 --works none --callers 1
+
+# With --sparse, a function that did not run is optimized as usual, instead of for size.
+PROFILE="$(dirname "$COUNTING")/raftmq.profdata"
+"$PORTABLE_TOOLS/bin/llvm-profdata" merge --sparse --output "$PROFILE" "$WORK"/*.profraw
+build "-Cprofile-use=$PROFILE"
