@@ -65,8 +65,8 @@ pub struct Damage {
     pub path: PathBuf,
     /// The flipped byte, or the new length.
     pub at: usize,
-    /// A message in the corrupt entry. A pull for it makes the member notice the corruption.
-    pub message: Option<Address>,
+    /// A message in the corrupt entry, and its position.
+    pub message: Option<(Address, i64)>,
     /// In a segment: where its entries ended, and its length.
     segment: Option<(usize, usize)>,
 }
@@ -150,16 +150,17 @@ fn in_file(path: PathBuf, bytes: &[u8], random: &mut Random) -> Option<Damage> {
     })
 }
 
-fn message_in(entry: &[u8]) -> Option<Address> {
+fn message_in(entry: &[u8]) -> Option<(Address, i64)> {
     let records = segments::records(entry).ok()?;
     let record = records
         .iter()
         .find(|record| record.topic.starts_with(TOPIC_PREFIX))?;
-    Some(Address {
+    let address = Address {
         topic: record.topic.to_owned(),
         queue: record.queue,
         offset: record.queue_offset,
-    })
+    };
+    Some((address, record.physical_offset))
 }
 
 impl Place {

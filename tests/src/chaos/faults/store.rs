@@ -16,7 +16,7 @@ use crate::disk;
 use crate::figures::say;
 use crate::process::tail;
 use crate::wait::{pause, wait_ok};
-use crate::wire::Connection;
+use crate::wire::{Connection, Request};
 
 /// How long the other two members acknowledge sends without a follower.
 const AHEAD_FOR: Duration = Duration::from_millis(500);
@@ -131,11 +131,11 @@ impl FaultInjector {
         };
         let member = victim.member;
         if let Some(damage) = &victim.damage {
-            // The pull only has to reach the corrupt entry: the scrub may take minutes.
-            let pulled = damage.message.as_ref().map(|at| self.pull(member, at));
-            let failure = pulled.and_then(Result::err);
+            // The read only has to reach the corrupt entry: the scrub may take minutes.
+            let read = damage.message.as_ref().map(|it| self.read(member, it));
+            let failure = read.and_then(Result::err);
             let repaired = damage.require_repaired();
-            repaired.with_context(|| format!("failure of the pull: {failure:?}"))?;
+            repaired.with_context(|| format!("failure of the read: {failure:?}"))?;
         }
         let sent = self.subject.probe(member)?;
         wait_ok("it to catch up", APPLIED_WITHIN, POLL, || {
@@ -203,6 +203,16 @@ impl FaultInjector {
             "it has not applied the last message"
         );
         Ok(())
+    }
+
+    /// A pull verifies only the records that it returns. A lookup verifies the rest of the entry.
+    fn read(&self, member: usize, (at, position): &(Address, i64)) -> Result<()> {
+        self.pull(member, at)?;
+        let mut open = Connection::open(&self.subject.addresses()[member])?;
+        let lookup = Request::new(calls::request::VIEW_MESSAGE_BY_ID)
+            .field("topic", &at.topic)
+            .field("offset", position);
+        calls::call(&mut open, &lookup).map(drop)
     }
 
     fn pull(&self, member: usize, at: &Address) -> Result<calls::Pulled> {
