@@ -98,7 +98,7 @@ pub fn periods(samples: &[Sample]) -> Vec<Period> {
                 None => periods.push(Period {
                     member,
                     error,
-                    from: sample.to,
+                    from: first_success(sample),
                     lasted: Duration::ZERO,
                     detail: detail.clone(),
                 }),
@@ -107,6 +107,13 @@ pub fn periods(samples: &[Sample]) -> Vec<Period> {
         }
     }
     periods
+}
+
+/// When sends got through, at the latest. Before that, the whole group may have been down.
+fn first_success(sample: &Sample) -> Nanos {
+    let sends = sample.members.iter().flat_map(|member| &member.sends);
+    let took = sends.flatten().min().copied().unwrap_or_default();
+    Nanos(sample.to.0 + took.as_nanos() as u64)
 }
 
 fn error_in(sample: &Sample, member: usize) -> Option<(Error, &String)> {
@@ -194,6 +201,17 @@ mod tests {
         assert_eq!(violations(&interrupted), []);
         assert_eq!(violations(&[wrong(0..2_000), wrong(2_750..4_500)]), []);
         assert_eq!(violations(&[wrong(0..2_000), wrong(2_250..4_000)]).len(), 1);
+    }
+
+    #[test]
+    fn the_end_of_an_outage_of_the_group_does_not_lengthen_a_period() {
+        for (end, expected) in [(2_500, 0), (3_000, 1)] {
+            let mut samples = during(0..end, true, "ff", "pp");
+            samples[0].members[1]
+                .sends
+                .fill(Ok(Duration::from_millis(700)));
+            assert_eq!(violations(&[samples]).len(), expected);
+        }
     }
 
     #[test]
