@@ -1,13 +1,15 @@
 //! `storetool`: work on a store whose member is stopped, and backups of a running group.
 //!
 //! `dump`, `verify` and `marks` change nothing, and go on behind damage; `import` makes a new
-//! store from one of RocketMQ's, `restore` from a `backup`.
+//! store from one of RocketMQ's, `restore` from a `backup`. `export` makes one for RocketMQ.
 //!
 //! The crate depends on the broker: `import` reads a member's conf as the member does, and writes the rows of delayed messages as a
 //! leader would.
 
 mod backup;
+mod chunks;
 mod dump;
+mod export;
 mod import;
 mod marks;
 mod output;
@@ -77,6 +79,7 @@ fn run(matches: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
             };
             import::run(&options, out).map(|()| true)
         }
+        Some(("export", given)) => export::run(given, out).map(|()| true),
         Some(("backup", given)) => backup::create(given, out).map(|()| true),
         Some(("verify-backup", given)) => backup::verify(given, out),
         Some(("restore", given)) => backup::restore(given, out).map(|()| true),
@@ -233,7 +236,7 @@ pub fn command() -> Command {
     };
     Command::new("storetool")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("Inspects, backs up and restores stores, and imports RocketMQ stores")
+        .about("Inspects, backs up and restores stores, and converts them from and to RocketMQ")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
@@ -271,6 +274,7 @@ pub fn command() -> Command {
                 .arg(json.clone()),
         )
         .subcommand(import_command(json.clone()))
+        .subcommand(export::command().arg(json.clone()))
         .subcommands(backup::commands().map(|command| command.arg(json.clone())))
         .subcommand(takeover::command().arg(json.clone()))
         .subcommand(salvage::command().arg(json))

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use anyhow::Context;
 use raftmq_archive::pack::Chunk;
-use raftmq_archive::{Bucket, Error, marker, rows};
+use raftmq_archive::{Bucket, Error, marker};
 use raftmq_proto::archive::{ChunkRow, QueueKey, Settings};
 use raftmq_proto::message::record::RecordRef;
 use raftmq_store::{State, Store};
@@ -131,25 +131,10 @@ impl<'a> Archive<'a> {
         Ok(fork)
     }
 
-    /// The inner error is a missing or corrupt object. The outer one may pass with a retry.
     fn fetch(&self, queue: &Queue, row: &ChunkRow) -> anyhow::Result<Result<Chunk, Error>> {
-        let pack = rows::pack(&self.store.state, row.pack)?.context("a chunk has no pack")?;
-        let range = u64::from(row.at)..u64::from(row.at) + u64::from(row.stored);
-        for prefix in self.settings.prefixes(&pack) {
-            let object = row.pack.object(prefix);
-            let block = match self
-                .primary
-                .wait(self.bucket.get(&object, Some(range.clone())))
-            {
-                Err(Error::Missing(_)) => continue,
-                Err(corrupt @ Error::Corrupt { .. }) => return Ok(Err(corrupt)),
-                block => block?,
-            };
-            let chunk = Chunk::decode(&block, queue.key.queue_id, row);
-            let chunk = chunk.and_then(|it| it.of_topic(&queue.topic));
-            return Ok(chunk.map_err(|defect| Error::corrupt(&object, defect)));
-        }
-        Ok(Err(Error::Missing(row.pack.object(&pack.prefix))))
+        let (state, queue) = (&self.store.state, (&*queue.topic, queue.key.queue_id));
+        let chunk = crate::chunks::fetch(state, self.bucket, &self.settings, queue, row);
+        self.primary.wait(chunk)
     }
 
     /// Visits the chunks of each trimmed segment that ends after the fork and `from`, in log order.

@@ -1,0 +1,202 @@
+//! `storetool export`: writes a store for RocketMQ's Java broker from that of a stopped member.
+//!
+//! ```text
+//!   member ─▶ queued messages ─▶ pending messages ─▶ rocketmq: log, consume queues, key index
+//!          └▶ settings ────────────────────────────▶ config/*.json
+//! ```
+//!
+//! Invariant: the target directory exists only once it is complete and flushed. RocketMQ would
+//! serve a partial store without a warning.
+
+mod member;
+mod omissions;
+mod pending;
+mod queued;
+mod rocketmq;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use raftmq_broker::config::Config;
+use raftmq_broker::options::store_options;
+use raftmq_store::State;
+use serde::Serialize;
+
+use crate::output::Output;
+use crate::{conf_arg, path, read_conf, require_space};
+use member::Member;
+use queued::Queued;
+use rocketmq::{Sizes, Writer};
+use settings::Settings;
+
+pub(crate) fn command() -> Command {
+    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    let to = Arg::new("to").long("to").value_name("DIR").required(true);
+    let peer = Arg::new("peer").long("peer").value_name("MEMBER=ENTRY");
+    Command::new("export")
+        .about("Creates a store for RocketMQ from that of a stopped member")
+        .args([
+            conf_arg().help("Config file of the member with the highest last entry"),
+            to.value_parser(value_parser!(PathBuf))
+                .help("Store directory for RocketMQ, which must not exist yet"),
+            peer.action(ArgAction::Append)
+                .value_delimiter(',')
+                .value_parser(member::parse_peer)
+                .help("Each other voter's lastEntry from storetool marks, such as n1=3-1200"),
+            flag("allow-stale").help("Export although acknowledged messages may be missing"),
+            flag("skip-archive").help("Leave out the messages that are only in the archive"),
+            flag("skip-lite").help("Export although lite topics will not be delivered"),
+        ])
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    topics: usize,
+    groups: usize,
+    consumer_offsets: usize,
+    messages: u64,
+    waiting: pending::Counts,
+    not_carried: Vec<String>,
+    /// The lines that RocketMQ's config file needs for this store.
+    broker_config: Vec<String>,
+}
+
+pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
+    let conf = read_conf(&path(given, "conf"))?;
+    let to: PathBuf = std::path::absolute(path(given, "to"))?
+        .components()
+        .collect();
+    let partial = PathBuf::from([to.as_os_str(), ".partial".as_ref()].join("".as_ref()));
+    ensure!(
+        to.symlink_metadata().is_err(),
+        "--to {} exists already: name a directory that the export can create",
+        to.display()
+    );
+    ensure!(
+        !partial.exists(),
+        "{} belongs to an export that is running or was interrupted: wait for it, or delete it",
+        partial.display()
+    );
+    let parent = to.parent().unwrap_or(&to);
+    let member = Member::open(&conf, parent)?;
+    let created = DirBuilder::new().mode(0o750).create(&partial);
+    created.with_context(|| format!("cannot create {}", partial.display()))?;
+    let export = || {
+        let scratch = partial.join("state");
+        let state = member.final_state(&scratch)?;
+        let peers = given.get_many("peer").into_iter().flatten().copied();
+        let doubts = member.doubts(&state, &peers.collect::<Vec<_>>())?;
+        ensure!(
+            doubts.is_empty() || given.get_flag("allow-stale"),
+            "this store may lack acknowledged messages (--allow-stale accepts that): {}",
+            doubts.join("; ")
+        );
+        let mut report = write(&conf, &state, given, &partial)?;
+        let doubts = doubts
+            .iter()
+            .map(|it| format!("possibly the last messages: {it}"));
+        report.not_carried.extend(doubts);
+        drop(state);
+        fs::remove_dir_all(scratch)?;
+        sync_tree(&partial)?;
+        fs::rename(&partial, &to).with_context(|| format!("cannot create {}", to.display()))?;
+        fs::File::open(parent)?.sync_all()?;
+        Ok(report)
+    };
+    let report = export().map_err(|error| {
+        drop(fs::remove_dir_all(&partial));
+        // Without its source, a broken connection to the bucket does not pass for a closed output.
+        anyhow::anyhow!("{error:#}")
+    })?;
+    report.print(&to, out)
+}
+
+fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow::Result<Report> {
+    let settings = Settings::read(state)?;
+    let mut not_carried = omissions::find(state, &settings, given.get_flag("skip-lite"))?;
+    let bucket = Some(&conf.node.archive.bucket).filter(|_| !given.get_flag("skip-archive"));
+    let queued = Queued::plan(state, &settings, bucket, &mut not_carried)?;
+    require_space(dir, queued.bytes(), "export")?;
+
+    let sizes = Sizes::new(store_options(&conf.group, &conf.node).segment_bytes);
+    let mut writer = Writer::new(dir, sizes, state.applied_position())?;
+    let messages = queued.copy(&mut writer)?;
+    let levels = &conf.node.delays.levels;
+    let waiting = pending::copy(state, levels, raftmq_raft::now_ms(), &mut writer)?;
+    writer.finish()?;
+    settings.write(&dir.join("config"))?;
+
+    let levels: Vec<_> = levels
+        .iter()
+        .map(|it| format!("{}s", it.as_secs()))
+        .collect();
+    Ok(Report {
+        topics: settings.topics.len(),
+        groups: settings.groups.len(),
+        consumer_offsets: settings.offsets.len(),
+        messages,
+        waiting,
+        not_carried,
+        broker_config: vec![
+            format!("brokerClusterName={}", conf.group.cluster),
+            format!("brokerName={}", conf.group.broker_name),
+            "enableDLegerCommitLog=false".to_owned(),
+            format!("mappedFileSizeCommitLog={}", sizes.segment),
+            format!("mappedFileSizeConsumeQueue={}", sizes.queue_file),
+            format!("maxHashSlotNum={}", sizes.index_slots),
+            format!("maxIndexNum={}", sizes.index_entries),
+            format!("messageDelayLevel={}", levels.join(" ")),
+        ],
+    })
+}
+
+fn sync_tree(path: &Path) -> anyhow::Result<()> {
+    if path.is_dir() {
+        for entry in path.read_dir()? {
+            sync_tree(&entry?.path())?;
+        }
+    }
+    let synced = fs::File::open(path).and_then(|file| file.sync_all());
+    synced.with_context(|| format!("cannot flush {}", path.display()))
+}
+
+impl Report {
+    fn print(&self, to: &Path, out: &mut Output) -> anyhow::Result<()> {
+        out.text(format!(
+            "{}: exported {} topics, {} groups, {} messages, {} consumer offsets",
+            to.display(),
+            self.topics,
+            self.groups,
+            self.messages,
+            self.consumer_offsets
+        ))?;
+        let pending::Counts {
+            delayed,
+            timed,
+            half,
+        } = self.waiting;
+        out.text(format!(
+            "and pending: {delayed} with a delay level, {timed} scheduled, {half} in open \
+             transactions"
+        ))?;
+        if timed > 0 {
+            out.text("only RocketMQ 5 with timerWheelEnable=true delivers scheduled messages")?;
+        }
+        for what in &self.not_carried {
+            out.text(format!("not carried: {what}"))?;
+        }
+        out.text("RocketMQ's config file needs this directory as storePathRootDir, and:")?;
+        for line in &self.broker_config {
+            out.text(format!("  {line}"))?;
+        }
+        out.value(&serde_json::to_value(self)?)?;
+        out.flush()
+    }
+}
