@@ -115,9 +115,14 @@ pub(crate) async fn vote_despite_lease(
     raft: &Raft,
     mut request: VoteRequest,
 ) -> Result<VoteResponse, openraft::errors::RaftError<Types>> {
-    let own = raft.with_raft_state(|state| *state.vote_ref()).await?;
-    request.leadership_transfer_from = Some(own);
-    raft.vote(request).await
+    loop {
+        let response = raft.vote(request.clone()).await?;
+        // The leader is taken from each rejection, because it can change before the next request.
+        let named = request.leadership_transfer_from.replace(response.vote);
+        if response.vote_granted || !response.vote.committed || named == Some(response.vote) {
+            return Ok(response);
+        }
+    }
 }
 
 /// What the proposer wants in the log: the body of an entry that has no id and no position yet.
