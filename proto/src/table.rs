@@ -41,7 +41,7 @@ tables! {
     /// Popped messages that are not acknowledged. Key: that of the cursor, then the number of a
     /// block of offsets. A row without its cursor is void. `raftmq_pop` describes the value.
     POP_OPEN = 5 "popOpen";
-    /// Request modes. Key: consumer group, a zero byte, topic. Value: the JSON of request 401.
+    /// Request modes. Key: as in [`RESETS`], with queue 0. Value: the JSON of request 401.
     POP_MODES = 6 "popModes";
     /// Users of ACL 2.0, by name. The value holds the password: tools must not print it.
     USERS = 7 "users";
