@@ -72,8 +72,14 @@ def without_position(record: bytes) -> bytes:
 
 
 def mqadmin(ours: OurCluster, *words: str) -> None:
-    done = run([binaries() / "mqadmin", *words, "-n", ours.namesrv, "-c", CLUSTER])
-    check(done.returncode == 0, done.stdout)
+    def is_done() -> bool:
+        done = run([binaries() / "mqadmin", *words, "-n", ours.namesrv, "-c", CLUSTER])
+        # A new group registers before its leader has set up the archive.
+        is_early = "until the broker group has an archive" in done.stdout
+        check(done.returncode == 0 or is_early, done.stdout)
+        return not is_early
+
+    wait_until(is_done, 60, "the archive to be set up")
 
 
 def write_history(ours: OurCluster) -> dict[str, list[bytes]]:
