@@ -348,6 +348,17 @@ async fn pop_continues_after_pull_and_takes_its_pending_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pop_takes_the_retries_that_rocketmq_has_made() {
+    let member = single(&[]).await;
+    put_group(&member, |_| {}).await;
+    send_with(&member, "%RETRY%g_T", "foreign", &[("ORIGIN_GROUP", "h")]).await;
+    send_with(&member, "%RETRY%g_T", "retry", &[("1ST_POP_TIME", "1")]).await;
+    let delete = RemotingCommand::request(request::DELETE_SUBSCRIPTIONGROUP);
+    succeeds(&member, delete.with_field("groupName", "g_T")).await;
+    assert_eq!(bodies(&pop(&member, 32, 60_000, 0).await), ["retry"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn filters_compare_text_and_priorities_come_first() {
     let member = single(&[]).await;
     // Both tags have the same hash.

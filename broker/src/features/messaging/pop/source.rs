@@ -146,7 +146,14 @@ impl<'a> Stored<'a> {
                     || tags.matches_tag(record.property(properties::TAGS).unwrap_or_default())
             }
             None if queue < RETRY_QUEUES => true,
-            None => record.property(properties::RETRY_TOPIC) == Some(self.topic),
+            None => match record.property(properties::RETRY_TOPIC) {
+                Some(topic) => topic == self.topic,
+                // RocketMQ's retries of pops name their topic only in that of their queue.
+                None => {
+                    let group = record.property("ORIGIN_GROUP");
+                    queue >= 2 * RETRY_QUEUES && group.is_none_or(|it| it == self.group)
+                }
+            },
         };
         let key = self
             .has_keys
