@@ -321,6 +321,12 @@ impl Command {
         encoded.resize(encoded.len() + zeros, 0);
     }
 
+    /// The time of an encoded command, if it has one. The operations are not decoded.
+    pub fn time_of(bytes: &[u8]) -> Option<i64> {
+        // To protobuf, an integer is a message with only the field 1.
+        i64::decode(bytes).ok().filter(|time_ms| *time_ms > 0)
+    }
+
     /// Reads a command.
     ///
     /// # Errors

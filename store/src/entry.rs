@@ -20,6 +20,8 @@
 #![warn(clippy::indexing_slicing)]
 
 use bytes::{Bytes, BytesMut};
+use raftmq_proto::command::Command;
+use raftmq_proto::message::record::RecordRef;
 
 use crate::error::{Error, Result};
 
@@ -272,6 +274,20 @@ impl StoredEntry {
     pub fn records(&self) -> Bytes {
         self.raw
             .slice((HEADER + self.command_len as usize).min(self.raw.len())..)
+    }
+
+    /// When the entry was proposed. Memberships and a leader's first entry have no time.
+    ///
+    /// The command's time goes first, because the records of a step may have the store times of
+    /// another broker, in any order. Retention must not take their segment for an old one.
+    pub fn time_ms(&self) -> Option<i64> {
+        if self.kind != EntryKind::Data {
+            return None;
+        }
+        Command::time_of(self.command()).or_else(|| {
+            let first = RecordRef::parse(self.records_slice()).ok()?;
+            Some(first.store_timestamp())
+        })
     }
 
     /// The message records, back to back, without the reference count that

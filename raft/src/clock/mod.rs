@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use raftmq_proto::command::Command;
 use raftmq_proto::message::record;
 use raftmq_store::CommitLog;
 
@@ -151,7 +152,8 @@ pub(crate) fn last_store_time(log: &CommitLog) -> i64 {
         for entry in entries {
             let records = record::records(entry.records_slice()).map_while(Result::ok);
             if let Some(last) = records.last() {
-                return last.store_timestamp();
+                // An adopted record has its time from another broker's clock.
+                return Command::time_of(entry.command()).unwrap_or_else(|| last.store_timestamp());
             }
         }
     }

@@ -240,12 +240,21 @@ fn check_ops(ops: &[Op]) -> Result<(), ProposeError> {
     Ok(())
 }
 
-/// Records flagged as prepared or rolled back are stored but stand in no consume queue.
-fn is_queued(record: &[u8]) -> bool {
+fn flags_of(record: &[u8]) -> i32 {
     let flag = record
         .get(record::SYS_FLAG_AT..)
         .and_then(|rest| rest.first_chunk::<4>());
-    sys_flag::is_queued(flag.map_or(0, |flag| i32::from_be_bytes(*flag)))
+    flag.map_or(0, |flag| i32::from_be_bytes(*flag))
+}
+
+/// Records flagged as prepared or rolled back are stored but stand in no consume queue.
+fn is_queued(record: &[u8]) -> bool {
+    sys_flag::is_queued(flags_of(record))
+}
+
+fn has_store_time(record: &[u8]) -> bool {
+    let at = record::store_timestamp_at(flags_of(record));
+    record.get(at..at + 8).is_some_and(|time| time != [0; 8])
 }
 
 fn queued(record: &RecordRef<'_>) -> bool {
@@ -352,7 +361,7 @@ pub(super) fn assemble(
             let at = (HEADER + body.len()) as u64;
             let first = stamp(
                 &mut messages,
-                time_ms,
+                (time_ms, content.is_step),
                 at,
                 counters,
                 &next_offset,
@@ -383,7 +392,7 @@ pub(super) fn assemble(
 /// Stamps messages that will stand `at` bytes from the beginning of the entry, and returns the queue offset of the first.
 fn stamp(
     messages: &mut Messages,
-    time_ms: i64,
+    (time_ms, is_step): (i64, bool),
     mut at: u64,
     counters: &mut Counters,
     next_offset: impl Fn(&str, i32) -> u64,
@@ -410,7 +419,9 @@ fn stamp(
         } else {
             record::stamp_queue_offset(bytes, 0);
         }
-        record::stamp_store_timestamp(bytes, time_ms);
+        if !(is_step && has_store_time(bytes)) {
+            record::stamp_store_timestamp(bytes, time_ms);
+        }
         places.push(at);
         at += bytes.len() as u64;
     }

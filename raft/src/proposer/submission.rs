@@ -30,7 +30,7 @@ pub struct Step {
     /// is refused with [`ProposeError::NotLeader`]. `None` for a step that does not depend on the
     /// leader.
     pub term: Option<u64>,
-    /// Messages of any queues, in this order.
+    /// Messages of any queues, in this order. Those that have a store time keep it.
     pub messages: Vec<Messages>,
     /// Rows to put or to delete. [`Write::record`] counts the records of all `messages`, from 0.
     pub writes: Vec<Write>,

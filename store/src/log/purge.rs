@@ -3,9 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raftmq_proto::command::Command;
-use raftmq_proto::message::record::RecordRef;
-
 use crate::entry::{ENTRY_MAX, LogId, StoredEntry, verify};
 use crate::error::{Error, Result};
 
@@ -191,7 +188,7 @@ impl Shared {
             };
             let raw = segment.slice(position - segment.start, header.size.into())?;
             verify(&raw).ok()?;
-            if let Some(time) = time_of(&StoredEntry::with_header(&header, raw)) {
+            if let Some(time) = StoredEntry::with_header(&header, raw).time_ms() {
                 if header.end() <= self.flusher.flushed() && segment.end() <= end {
                     segment.set_time_ms(Some(time));
                 }
@@ -201,18 +198,6 @@ impl Shared {
         }
         None
     }
-}
-
-/// The store time of an entry's first record, or of its command.
-fn time_of(entry: &StoredEntry) -> Option<i64> {
-    if let Ok(record) = RecordRef::parse(entry.records_slice()) {
-        return Some(record.store_timestamp());
-    }
-    if entry.kind != crate::EntryKind::Data {
-        return None;
-    }
-    let command = Command::decode(entry.command()).ok()?;
-    (command.time_ms > 0).then_some(command.time_ms)
 }
 
 /// Id and CRC of the last entry of a full segment, given the segment after it. Searches backwards

@@ -11,10 +11,8 @@
 
 use bytes::Bytes;
 use raftmq_proto::archive::BackupRow;
-use raftmq_proto::command::Command;
-use raftmq_proto::message::record::RecordRef;
+use raftmq_store::StoredEntry;
 use raftmq_store::entry::{HEADER, Header};
-use raftmq_store::{EntryKind, StoredEntry};
 use serde::{Deserialize, Serialize};
 
 use crate::pack::{Defect, block, unblock};
@@ -225,12 +223,5 @@ pub(super) fn entries(mut raw: Bytes) -> Result<Vec<StoredEntry>, Defect> {
 
 /// When an entry was proposed. Memberships and a leader's first entry have no time.
 pub fn time_of(entry: &StoredEntry) -> Option<i64> {
-    if entry.kind != EntryKind::Data {
-        return None;
-    }
-    let time_ms = match RecordRef::parse(entry.records_slice()) {
-        Ok(record) => record.store_timestamp(),
-        Err(_) => Command::decode(entry.command()).ok()?.time_ms,
-    };
-    (time_ms > 0).then_some(time_ms)
+    entry.time_ms().filter(|time_ms| *time_ms > 0)
 }

@@ -261,7 +261,10 @@ impl Batch {
                         break;
                     }
                     batch.step.writes.extend(row.relocate(&record, copies));
-                    let (topic, bytes) = (record.topic().into(), BytesMut::from(record.as_bytes()));
+                    let (topic, mut bytes) =
+                        (record.topic().into(), BytesMut::from(record.as_bytes()));
+                    // The row keeps the original time, and the copy gets a new one.
+                    raftmq_proto::message::record::stamp_store_timestamp(&mut bytes, 0);
                     let copy = queues::batch(topic, record.queue_id(), bytes, 1);
                     batch.step.messages.push(copy);
                     batch.bytes += size;
