@@ -3,6 +3,7 @@
 
 mod admin;
 mod broker;
+mod owner;
 mod topic;
 
 use std::collections::HashMap;
@@ -13,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use raftmq_proto::body::JsonError;
 use raftmq_proto::code::{request as code, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::HeaderError;
+use raftmq_proto::header::{HeaderError, RegisterBrokerResponseHeader};
 use raftmq_remoting::{Connection, Handler, Responder, audit};
 use tokio::sync::Semaphore;
 use tracing::{debug, info};
@@ -39,6 +40,8 @@ pub(crate) struct Processor {
     admin: Arc<Admin>,
     /// Open connections by number, so that those of expired brokers can be closed.
     connections: Mutex<HashMap<u64, Connection>>,
+    /// The masters of adopted RocketMQ brokers, by broker name.
+    hidden_masters: Mutex<HashMap<String, RegisterBrokerResponseHeader>>,
     writes: Arc<Semaphore>,
     started: Instant,
     alternate_port: u64,
@@ -89,6 +92,7 @@ impl Processor {
             table: Arc::new(RwLock::new(RouteTable::new(Limits::default()))),
             admin: Arc::new(Admin::new(config, kv)),
             connections: Mutex::default(),
+            hidden_masters: Mutex::default(),
             writes: Arc::new(Semaphore::new(WRITES_MAX)),
             started: Instant::now(),
         }
@@ -152,6 +156,7 @@ impl Processor {
             code::GET_KV_CONFIG => self.admin.kv_value(request),
             code::GET_KVLIST_BY_NAMESPACE => self.admin.kv_namespace(request),
             code::GET_NAMESRV_CONFIG => Ok(self.admin.config_lines()),
+            code::RAFT_ADOPTION_STATUS => Ok(RemotingCommand::success()),
             code::RAFT_SECURITY_STATUS => {
                 Ok(RemotingCommand::success().with_body(self.security.status().to_json()))
             }

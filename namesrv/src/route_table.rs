@@ -22,6 +22,7 @@ mod alternate;
 mod departed;
 mod fence;
 mod limits;
+mod owner;
 mod query;
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use crate::server::StartError;
 /// What clients and tools read. Their signatures are for brokers, and are ignored here.
 /// `QUERY_DATA_VERSION` is not a read: it counts as a heartbeat, and binds the broker to the
 /// sender's connection.
-const OPEN: [i32; 11] = [
+const OPEN: [i32; 12] = [
     code::GET_ROUTEINFO_BY_TOPIC,
     code::GET_BROKER_CLUSTER_INFO,
     code::GET_BROKER_MEMBER_GROUP,
@@ -32,6 +32,7 @@ const OPEN: [i32; 11] = [
     code::GET_HAS_UNIT_SUB_TOPIC_LIST,
     code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST,
     code::GET_KV_CONFIG,
+    code::RAFT_ADOPTION_STATUS,
     code::GET_KVLIST_BY_NAMESPACE,
 ];
 

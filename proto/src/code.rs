@@ -283,6 +283,10 @@ codes! {
         RAFT_LIST_LITE_TOPICS = 41_036,
         /// A member asks its leader to change the broker group's retention.
         RAFT_CHANGE_RETENTION = 41_037,
+        /// The progress of an adoption. A nameserver that can hide adopted brokers succeeds too.
+        RAFT_ADOPTION_STATUS = 41_038,
+        /// Changes the stage or the settings of an adoption.
+        RAFT_ADOPT = 41_039,
         DELETE_TOPIC_IN_BROKER_LIST = 5002,
         DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
     }

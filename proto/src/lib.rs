@@ -14,6 +14,7 @@
 
 pub mod absent;
 pub mod address;
+pub mod adoption;
 pub mod archive;
 pub mod body;
 pub mod code;

@@ -80,6 +80,8 @@ tables! {
     LITE_CURSORS = 22 "liteCursors";
     /// Clients and their subscriptions to lite topics.
     LITE_SUBSCRIPTIONS = 23 "liteSubscriptions";
+    /// How far each queue of an adopted broker is copied. `raftmq_link::adoption` describes it.
+    ADOPTED_QUEUES = 24 "adoptedQueues";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.
@@ -126,7 +128,7 @@ pub const TIMER_TIME: &[u8] = b"timerTime";
 /// | 11 | retirements and resizes; an older leader would accept sends and deliver out of order |
 /// | 12 | [`ARCHIVE`]; an older leader would trim messages that are not archived yet |
 /// | 13 | lite topics; an older leader would not deliver them, nor delete their rows with a topic |
-/// | 14 | the group's retention, and other guards of deletions; an older leader would ignore them |
+/// | 14 | the group's retention, other guards of deletions, adoptions; an older leader ignores them |
 pub const FEATURE_LEVEL_NEWEST: u32 = 14;
 /// The level from which on a log may contain steps.
 pub const FEATURE_LEVEL_STEPS: u32 = 2;

@@ -74,6 +74,10 @@ impl Admin {
             .map(|table| KvTable { table }.to_json())
     }
 
+    pub(super) fn owner_of(&self, broker_name: &str) -> Option<String> {
+        self.kv.value(raftmq_proto::adoption::OWNERS, broker_name)
+    }
+
     /// Blocks on the disk.
     pub(super) fn put_kv(&self, request: &RemotingCommand) -> Answer {
         let header = PutKVConfigRequestHeader::decode(&request.ext_fields)?;

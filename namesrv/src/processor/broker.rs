@@ -18,10 +18,13 @@ use raftmq_proto::message::record::body_crc;
 use raftmq_remoting::{Connection, log_limited};
 use tracing::info;
 
+use super::owner::Standing;
 use super::{Answer, Failure, Processor};
 use crate::known_groups;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
-use crate::route_table::{BrokerKey, RegisterOutcome, Registration, Unregistered, Unregistration};
+use crate::route_table::{
+    BrokerKey, RegisterOutcome, Registration, RouteTable, Unregistered, Unregistration,
+};
 
 /// Field of 103 with the broker's zone.
 const ZONE_NAME: &str = "__ZONE_NAME";
@@ -83,7 +86,15 @@ impl Processor {
 
         let mut table = self.table.write();
         let known = table.data_version(&key).is_some();
-        let outcome = table.register(registration, forget_missing, connection.id(), self.now_ms());
+        let register = |table: &mut RouteTable, registration| {
+            table.register(registration, forget_missing, connection.id(), self.now_ms())
+        };
+        let has_log = request.ext_fields.get(LOG_ID).is_some();
+        let outcome = match self.standing(&table, &registration, has_log)? {
+            Standing::Usual => register(&mut table, registration),
+            Standing::Replaces => table.replace_rivals(registration, register),
+            Standing::Hidden(header) => return Ok(RemotingCommand::success().with_header(&header)),
+        };
         // Not by the outcome: a full table rejects a group's new topics, and still lists the group.
         if let Some(cluster) = table.cluster_of(&name) {
             self.known_groups.note(&name, cluster);
