@@ -24,6 +24,7 @@ mod listeners;
 mod member;
 mod queues;
 
+pub use features::cluster::lifecycle::adoption_stage;
 #[doc(hidden)]
 pub use features::cluster::withdrawal::pods;
 pub use features::messaging::{filter, timers, transactions};
@@ -32,3 +33,4 @@ pub use member::broker::Broker;
 #[doc(hidden)]
 pub use member::simulated::SimulatedBroker;
 pub use member::{metrics, options, process};
+pub use queues::readable_queue;

@@ -20,6 +20,7 @@
 //! between members. Only with `--sides`: `dedup`, whose topic for sends has a `dedup.window`;
 //! `beside-dedup`, in which only another topic has one.
 
+mod adopt;
 mod archive;
 mod backlog;
 mod budgets;
@@ -179,6 +180,17 @@ fn main() -> Result<()> {
             Err(error) => say(format!("  groups failed: {error:#}")),
         }
     }
+    if matches.get_flag("adopt") {
+        let warm_up = Duration::from_secs(number(&matches, "warm-up"));
+        match adopt::table(
+            Duration::from_secs(seconds),
+            warm_up,
+            number(&matches, "rounds"),
+        ) {
+            Ok(table) => text += &table,
+            Err(error) => say(format!("  adoption failed: {error:#}")),
+        }
+    }
     if let Some(ms) = matches.get_one::<u64>("link") {
         match link::table(
             Duration::from_millis(*ms),
@@ -289,6 +301,9 @@ fn command() -> Command {
             list("groups", "Last measures three processes with each of these numbers of groups")
                 .value_name("N,…")
                 .value_parser(value_parser!(u64).range(1..=100)),
+        )
+        .arg(
+            Arg::new("adopt").long("adopt").action(clap::ArgAction::SetTrue).help("Last measures how fast a shadow copies 200 topics of RocketMQ"),
         )
         .arg(
             Arg::new("link")

@@ -112,6 +112,19 @@ class _Generator:
             self.add(name)
         return self.steps
 
+    def generate_adoption(self) -> list[Step]:
+        """The cluster begins as RocketMQ, which knows none of the other procedures."""
+        self.add("rocketmq")
+        for topic in "one/Events", "one/Payments", "one/Reminders":
+            self.steps.append(Step("create", (("topic", topic),)))
+            for group in self.some(["pull", "latest", "broadcast", "external", "pop"], 1, 2):
+                self.steps.append(Step("consume", (("topic", topic), ("group", group))))
+        names = ["adopt"] * 4 + ["cancel-adoption", "verify", "crash", "crash", "export", "offline"]
+        for name in self.random.choices(names, k=9):
+            self.add(name)
+        return self.steps
+
 
 def generate(seed: int) -> list[Step]:
-    return _Generator(seed).generate()
+    generator = _Generator(seed)
+    return generator.generate_adoption() if seed % 20 == 19 else generator.generate()

@@ -71,7 +71,9 @@ class Machine:
         return self.directory / f"{next(self._numbers):03}-{name}"
 
     def spawn(self, name: str, program: str, *arguments: object) -> Child:
-        command = [binaries() / program, *arguments]
+        return self.start(name, [binaries() / program, *arguments])
+
+    def start(self, name: str, command: list[object]) -> Child:
         self._children.append(Child(name, command, self.path(f"{name}.log")))
         return self._children[-1]
 

@@ -45,6 +45,11 @@ OPERATOR_REPLAYS = {
     "restore": "create topic=one/Orders queues=1; trim group=one/a; backup group=one/a; "
     "consume topic=one/Orders group=pop; consume topic=one/Orders group=latest; "
     "offline group=one/latest; restore group=one/a source=directory",
+    # From RocketMQ and back, with clients that stay up. The episode ends with another adoption.
+    "adoption": "rocketmq; create topic=one/Events; create topic=one/Reminders; "
+    "consume topic=one/Events group=external; consume topic=one/Events group=pop; "
+    "consume topic=one/Reminders group=pull; adopt to=relay interrupt=300ms; export; "
+    "adopt to=finish; export",
 }
 
 

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use raftmq_proto::message::properties::{self as p, PropertiesBuilder};
-use raftmq_proto::message::record::{NewRecord, RecordRef};
+use raftmq_proto::message::record::{NewRecord, RecordRef, stamp_store_timestamp};
 use raftmq_proto::message::{id, sys_flag};
 
 /// RocketMQ's checksum of a whole record, which would be wrong in the copy.
-const RECORD_CRC: &str = "__CRC32#";
+pub(crate) const RECORD_CRC: &str = "__CRC32#";
 
 /// What becomes of a wanted message that is itself a link's copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,14 +22,25 @@ pub enum Marked {
     Skipped,
 }
 
+/// Decides how a copy differs from its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose<'a> {
+    /// For a link. It is marked with this name of the source cluster.
+    Link(&'a str),
+    /// For an adoption, before the cut. It keeps its store time.
+    Shadow,
+    /// For an adoption, after the cut. It follows newer messages, so it gets a new store time.
+    Drain,
+}
+
 /// Where copies go, and which messages are wanted.
 pub struct Target<'a> {
     /// The destination topic.
     pub topic: &'a str,
     /// Its number of write queues, at least 1.
     pub queues: i32,
-    /// The source cluster's name, with which copies are marked.
-    pub source_cluster: &'a str,
+    /// What the copies are for.
+    pub purpose: Purpose<'a>,
     /// The destination's leader.
     pub store_host: SocketAddr,
     /// The destination's `maxMessageSize`.
@@ -62,17 +73,18 @@ impl Target<'_> {
             let id = id::offset_message_id(record.store_host(), record.physical_offset());
             properties.set(p::UNIQ_KEY, &id);
         }
-        properties.set(p::LINK_SOURCE, self.source_cluster);
-        if properties.get(p::LINK_SOURCE).is_none() {
-            properties.set(p::LINK_SOURCE, "unnamed");
+        let mut flags = record.sys_flag();
+        if let Purpose::Link(source_cluster) = self.purpose {
+            flags = sys_flag::with_transaction_type(flags, sys_flag::TRANSACTION_NOT_TYPE);
+            properties.set(p::LINK_SOURCE, source_cluster);
+            if properties.get(p::LINK_SOURCE).is_none() {
+                properties.set(p::LINK_SOURCE, "unnamed");
+            }
         }
         let copy = NewRecord {
             queue_id,
             flag: record.flag(),
-            sys_flag: sys_flag::with_transaction_type(
-                record.sys_flag(),
-                sys_flag::TRANSACTION_NOT_TYPE,
-            ),
+            sys_flag: flags,
             born_timestamp: record.born_timestamp(),
             born_host: record.born_host(),
             store_host: self.store_host,
@@ -82,7 +94,11 @@ impl Target<'_> {
             topic: self.topic,
             properties: properties.as_str(),
         };
+        let start = out.len();
         copy.encode(out).map_err(|it| it.to_string())?;
+        if self.purpose == Purpose::Shadow {
+            stamp_store_timestamp(&mut out[start..], record.store_timestamp());
+        }
         Ok(())
     }
 }

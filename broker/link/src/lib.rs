@@ -13,11 +13,12 @@
 //! 4. A copy is marked, and marked messages are counted instead of copied, so no message travels in
 //!    a loop. Only an operator lifts that: see [`Marked`].
 
+pub mod adoption;
 mod copy;
 mod reader;
 mod rules;
 
-pub use copy::{Marked, Target, without_mark};
+pub use copy::{Marked, Purpose, Target, without_mark};
 pub use reader::{Batch, Pull, Pulled, Reader, Reading, reset};
 pub use rules::{
     Rules, consumer_group, is_consumer_group, next_id, own_consumer_group, owner, updated,

@@ -41,7 +41,7 @@ fn target(body_max: usize) -> Target<'static> {
     Target {
         topic: "Copy",
         queues: 2,
-        source_cluster: "east",
+        purpose: crate::Purpose::Link("east"),
         store_host: "10.0.0.2:1".parse().unwrap(),
         body_max,
         filter: &|properties| !properties.contains("unwanted"),

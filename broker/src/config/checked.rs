@@ -127,6 +127,10 @@ fn check(
     let copy_from = values.optional("copyMetadataFrom").map(str::to_owned);
     if let Some(name) = &copy_from {
         check_name("copyMetadataFrom", name)?;
+        if values.flag("adoptBroker") {
+            let allowed = "none with adoptBroker=true, which copies the metadata itself";
+            return Err(refused("copyMetadataFrom", name, allowed));
+        }
         if *name == group.broker_name || nameservers.addresses.is_empty() {
             let allowed = "* or the brokerName of another group, together with namesrvAddr";
             return Err(refused("copyMetadataFrom", name, allowed));
@@ -157,6 +161,7 @@ fn check(
         permission,
         preferred_leaders,
         copy_from,
+        adopts: values.flag("adoptBroker"),
         copy_skip,
         shutdown_forward,
         listen,

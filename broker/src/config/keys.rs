@@ -640,6 +640,7 @@ pub const KEYS: &[Key] = &[
     key("raftVoteDespiteLoss", Flag, "false", Applied),
     key("raftFeatureLevelMax", Int, "0", Applied),
     key("copyMetadataFrom", Text, "", Applied),
+    key("adoptBroker", Flag, "false", Applied),
     key("copyMetadataSkip", Text, "", Applied),
     key("raftJoin", Flag, "false", Applied),
     key("raftTlsMode", Text, "disabled", Applied),

@@ -86,6 +86,8 @@ pub struct NodeConfig {
     pub preferred_leaders: Vec<u64>,
     /// `copyMetadataFrom`: the broker group whose metadata a new group copies, or `*` for any.
     pub copy_from: Option<String>,
+    /// `adoptBroker`: a new group stays out of the routes, to adopt a RocketMQ broker of its name.
+    pub adopts: bool,
     /// `copyMetadataSkip`: patterns of the topics that it does not copy.
     pub copy_skip: String,
     /// `shutdownForwardMs`, up to 10 min: how long a member that stops still serves clients that do not know the new leader yet.

@@ -386,7 +386,7 @@ fn deadline(pending: &PendingRequest, row: Row) -> Instant {
 }
 
 /// How long the client lets its request be held.
-fn hold_time(request: &RemotingCommand, hold: Hold) -> Duration {
+pub(super) fn hold_time(request: &RemotingCommand, hold: Hold) -> Duration {
     let asked = match hold {
         Hold::No => None,
         Hold::Anywhere => request.ext_fields.get("suspendTimeoutMillis"),

@@ -8,6 +8,7 @@
 //!                                          └─▶ the leader's answer, or a refusal that says why there is none
 //! ```
 
+mod adoption;
 mod authorize;
 pub(crate) mod forward;
 mod records;
@@ -33,6 +34,7 @@ use crate::config::tls::TlsConfig;
 use crate::features::admin::Admin;
 use crate::features::admin::scaling::Scaling;
 use crate::features::clients::Clients;
+use crate::features::messaging::adoption::Adoption;
 use crate::features::messaging::archive::Archive;
 use crate::features::messaging::links::Links;
 use crate::features::messaging::lite::{Lites, is_lite};
@@ -69,6 +71,7 @@ pub(crate) struct Dispatch {
     pub(crate) admin: Arc<Admin>,
     pub(crate) archive: Arc<Archive>,
     pub(crate) links: Arc<Links>,
+    pub(crate) adoption: Arc<Adoption>,
     pub(crate) scaling: Arc<Scaling>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) transactions: Arc<Transactions>,
@@ -160,7 +163,7 @@ impl Dispatch {
                 self.answer(pending, row, Role::Follower);
             }
             Unanswered::NoLeader(refusal) => match row.without_leader {
-                Some(answer) if !pending.is_forwarded() => {
+                Some(answer) if !pending.is_forwarded() && !self.sends.lifecycle.is_shadow() => {
                     let outcome = answer(self, &pending.request, refusal);
                     pending.finish(outcome);
                 }
@@ -170,8 +173,17 @@ impl Dispatch {
         }
     }
 
-    /// Answers on this member, at once if it need not wait for anything.
+    /// Responds on this member, or through the broker that it adopts.
+    #[inline]
     fn answer(self: &Arc<Self>, pending: PendingRequest, row: Row, role: Role) {
+        match self.sends.lifecycle.adoption() {
+            Some(stage) => self.answer_adopting(pending, row, role, stage),
+            None => self.answer_here(pending, row, role),
+        }
+    }
+
+    /// Answers on this member, at once if it need not wait for anything.
+    fn answer_here(self: &Arc<Self>, pending: PendingRequest, row: Row, role: Role) {
         let is_confirmed = matches!(row.answered_by, AnsweredBy::ConfirmedLeader(_));
         // A stored message may have to be read from the disk.
         let waits = is_confirmed || row.record.is_some();
@@ -272,11 +284,12 @@ impl Dispatch {
     ) -> Option<PendingRequest> {
         let hears_leader = self.forwarder.hears_leader();
         let answers = !hears_leader || self.pulls.config.get().follower_reads;
-        let mut unanswered = if answers && !pending.is_forwarded() {
-            self.pulls.process(pending, Role::Follower, hears_leader)?
-        } else {
-            pending
-        };
+        let mut unanswered =
+            if answers && !pending.is_forwarded() && !self.sends.lifecycle.is_shadow() {
+                self.pulls.process(pending, Role::Follower, hears_leader)?
+            } else {
+                pending
+            };
         if let Err(refusal) = self.pulls.check_rejected(&unanswered) {
             unanswered.refuse(refusal);
             return None;

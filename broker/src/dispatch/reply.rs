@@ -132,7 +132,8 @@ async fn push(
         Ok(()) => return Ok(()),
         Err(refusal) => refusal,
     };
-    if Peers(&dispatch.group).relay_reply(&message).await {
+    if Peers(&dispatch.group).relay_reply(&message).await || dispatch.adoption.reply(request).await
+    {
         return Ok(());
     }
     tracing::info!(

@@ -428,6 +428,12 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RAFT_LINK_STATUS                    => row(List, cluster, ConfirmedLeader(Reads),
             Later(|d, r| Box::pin(d.links.status(r)))),
 
+        // Adoption. The group signs requests to any address for it, so it needs a super user.
+        RAFT_ADOPT                          => row(Grant, cluster, ConfirmedLeader(Idempotent),
+            Later(|d, r| Box::pin(d.adoption.change(r)))),
+        RAFT_ADOPTION_STATUS                => row(List, cluster, ConfirmedLeader(Reads),
+            Later(|d, r| Box::pin(d.adoption.report(r)))),
+
         // Access control
         UPDATE_AND_CREATE_ACL_CONFIG        => GRANT,
         DELETE_ACL_CONFIG                   => GRANT,
@@ -702,6 +708,7 @@ mod tests {
                     RAFT_EXPORT_USERS,
                     RAFT_SCALING_STATUS,
                     RAFT_LIST_LITE_TOPICS,
+                    RAFT_ADOPTION_STATUS,
                     GET_BROKER_LITE_INFO,
                     GET_PARENT_TOPIC_INFO,
                     GET_LITE_TOPIC_INFO,
@@ -724,6 +731,7 @@ mod tests {
                     AUTH_DELETE_ACL,
                     RAFT_UPDATE_LINK,
                     RAFT_SYNC_METADATA,
+                    RAFT_ADOPT,
                     TRIGGER_LITE_DISPATCH,
                 ],
             ),

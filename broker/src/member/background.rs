@@ -91,6 +91,7 @@ impl Processors {
             Arc::clone(&self.dispatch.pops) as _,
             Arc::clone(&self.dispatch.lites) as _,
             Arc::clone(&self.dispatch.links) as _,
+            Arc::clone(&self.dispatch.adoption) as _,
             Arc::clone(&self.timers) as _,
         ];
         services.extend(others);

@@ -30,6 +30,7 @@ use crate::features::cluster::spread::TopicPropagation;
 use crate::features::cluster::stats::Stats;
 use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::cluster::withdrawal::api_server::ApiServer;
+use crate::features::messaging::adoption::Adoption;
 use crate::features::messaging::archive::Archive;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
@@ -114,6 +115,7 @@ impl Processors {
             registry: Mutex::new(Registry::default()),
             subscriptions_from_peers: Mutex::default(),
             hidden: Mutex::default(),
+            at_source: Mutex::default(),
             notify_changes: node.clients.notify_changes,
             expiry: node.clients.expiry,
             auto_create_group: node.topics.get().auto_create_group,
@@ -323,7 +325,11 @@ impl Processors {
                 dedup,
                 lites: Arc::clone(&lites),
                 quotas,
-                lifecycle: Arc::new(Lifecycle::new(group.clone(), node.copy_from.is_some())),
+                lifecycle: Arc::new(Lifecycle::new(
+                    group.clone(),
+                    node.copy_from.is_some(),
+                    node.adopts,
+                )),
                 traces,
                 history,
                 runtime: runtime.clone(),
@@ -331,6 +337,12 @@ impl Processors {
                 dispatch: Weak::<Dispatch>::clone(dispatch),
             });
             Dispatch {
+                adoption: Arc::new(Adoption::new(
+                    names.clone(),
+                    Arc::clone(&sends),
+                    Arc::clone(&transactions),
+                    node.client_options(),
+                )),
                 scaling: Arc::new(Scaling::new(
                     Arc::clone(&admin),
                     Arc::clone(&sends),

@@ -48,12 +48,7 @@ impl<'a> MessageCopy<'a> {
     /// Chooses another queue if the topic has lost this one while the message was pending. No
     /// consumer would read it there.
     pub(crate) fn keep_readable(&mut self, state: &State) {
-        if let Some(topic) = state.topic(&self.topic)
-            && topic.read_queue_nums > 0
-            && self.queue_id >= topic.read_queue_nums.max(topic.write_queue_nums)
-        {
-            self.queue_id %= topic.read_queue_nums;
-        }
+        self.queue_id = readable_queue(state, &self.topic, self.queue_id);
     }
 
     /// Sets an informational property if there is room for it. A message whose properties were
@@ -94,5 +89,15 @@ impl<'a> MessageCopy<'a> {
         }
         .encode(&mut records)?;
         Ok(batch(Arc::clone(&self.topic), self.queue_id, records, 1))
+    }
+}
+
+/// The queue of a pending message: its own, unless the topic has lost that meanwhile.
+pub fn readable_queue(state: &State, topic: &str, id: i32) -> i32 {
+    match state.topic(topic) {
+        Some(it) if it.read_queue_nums > 0 && id >= it.read_queue_nums.max(it.write_queue_nums) => {
+            id % it.read_queue_nums
+        }
+        _ => id,
     }
 }

@@ -10,6 +10,7 @@ mod readers;
 
 pub(crate) use append::batch;
 pub(crate) use copy::MessageCopy;
+pub use copy::readable_queue;
 pub(crate) use history::{History, Place, bounds, next_stored, oldest_position, slow_bucket};
 pub(crate) use position::offset_at;
 pub(crate) use read::{

@@ -1,6 +1,17 @@
 """The manual's procedures. Each runs its commands, and tells the ledger what they have claimed."""
 
-from . import archive, backups, consumers, links, outages, regions, scaling, staging, topics
+from . import (
+    adoption,
+    archive,
+    backups,
+    consumers,
+    links,
+    outages,
+    regions,
+    scaling,
+    staging,
+    topics,
+)
 from .registry import CLOSERS, PROCEDURES, Procedure, Role
 
 __all__ = [
@@ -8,6 +19,7 @@ __all__ = [
     "PROCEDURES",
     "Procedure",
     "Role",
+    "adoption",
     "archive",
     "backups",
     "consumers",

@@ -122,6 +122,8 @@ pub struct Plan {
     pub dedup: bool,
     /// Whether the leader runs a topic link.
     pub link: bool,
+    /// Whether the group adopts a broker.
+    pub adopt: bool,
     /// Whether the leader withdraws the pods of silent members.
     pub pods: bool,
     /// Whether the group has an archive.
@@ -204,6 +206,7 @@ impl Plan {
             lite: variant.lite || flaw.is_some_and(Flaw::is_in_lite),
             dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
             link: variant.link || flaw.is_some_and(Flaw::is_in_link),
+            adopt: variant.adopt || flaw == Some(Flaw::AdoptEarly),
             pods: variant.pods || flaw == Some(Flaw::PodsUnfenced),
             archive,
             trim_every: (may_trim && (archive || random.percent(60)))

@@ -10,6 +10,7 @@
 //!   … --lite              consumers subscribe to lite topics, and take them from each other
 //!   … --dedup             producers repeat sends to a topic that deduplicates them
 //!   … --link              the leader copies a queue of another cluster
+//!   … --adopt             the group adopts a running broker
 //!   … --archive           topics move to a bucket that has faults of its own
 //!   … --regions           the group has a standby region, and switches between the two
 //!   … --takeover          a region is lost, and operators take over
@@ -19,6 +20,7 @@
 //! A seed decides everything, so it can be seen again. Each has a process of its own, as hash maps
 //! and the like would remember the seed before.
 
+mod adopted;
 mod api_server;
 mod archive;
 mod broker;

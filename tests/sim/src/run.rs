@@ -11,14 +11,15 @@ use parking_lot::Mutex;
 use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --failover, --pop, --lite, --dedup, --link, --regions, --takeover, \
+    --outages, --messages-only, --failover, --pop, --lite, --dedup, --link, --adopt, --regions, \
+    --takeover, \
     --archive, --pods, --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
     overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
     lite-skipping|lite-unordered|lite-acking|lite-eager|lite-early|lite-shared|\
-    dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|no-generations|\
+    dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|adopt-early|no-generations|\
     archive-trimming|archive-eager|archive-skipping|archive-shifted|archive-leaking|pods-unfenced";
 const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
@@ -27,6 +28,7 @@ const FAILOVER: &str = "--failover";
 const POP: &str = "--pop";
 const LITE: &str = "--lite";
 const LINK: &str = "--link";
+const ADOPT: &str = "--adopt";
 const PODS: &str = "--pods";
 const ARCHIVE: &str = "--archive";
 const DEDUP: &str = "--dedup";
@@ -108,6 +110,8 @@ pub enum Flaw {
     LinkHalved,
     /// Leaders pull again before the last step of a link has an outcome.
     LinkImpatient,
+    /// The marker of a cut overtakes the sends that the adopted broker has acknowledged.
+    AdoptEarly,
     /// Members of different generations do not reject each other.
     NoGenerations,
     /// Trims do not wait for the archive.
@@ -151,6 +155,9 @@ impl fmt::Display for Variant {
         if self.pods {
             write!(f, " {PODS}")?;
         }
+        if self.adopt {
+            write!(f, " {ADOPT}")?;
+        }
         if self.link {
             write!(f, " {LINK}")?;
         }
@@ -171,7 +178,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 40] = [
+    const ALL: [Flaw; 41] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -205,6 +212,7 @@ impl Flaw {
         Flaw::DedupAnyTerm,
         Flaw::LinkHalved,
         Flaw::LinkImpatient,
+        Flaw::AdoptEarly,
         Flaw::NoGenerations,
         Flaw::ArchiveTrimming,
         Flaw::ArchiveEager,
@@ -249,6 +257,7 @@ impl Flaw {
             Flaw::DedupAnyTerm => "dedup-any-term",
             Flaw::LinkHalved => "link-halved",
             Flaw::LinkImpatient => "link-impatient",
+            Flaw::AdoptEarly => "adopt-early",
             Flaw::NoGenerations => "no-generations",
             Flaw::ArchiveTrimming => "archive-trimming",
             Flaw::ArchiveEager => "archive-eager",
@@ -340,6 +349,8 @@ pub struct Variant {
     pub dedup: bool,
     /// The leader runs a topic link.
     pub link: bool,
+    /// The group adopts a broker.
+    pub adopt: bool,
     /// The leader withdraws the pods of silent members.
     pub pods: bool,
     /// Two topics move to a bucket.
@@ -400,6 +411,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.pods = true;
             continue;
         }
+        if *option == ADOPT {
+            command.variant.adopt = true;
+            continue;
+        }
         if *option == LINK {
             command.variant.link = true;
             continue;
@@ -445,6 +460,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             "--pop, --dedup, --link and --archive exclude --outages, which loses acks, and \
              --messages-only, which has no steps",
         );
+    }
+    let has_others = has_steps || variant.lite || variant.regions || variant.takeover;
+    if variant.adopt && (has_others || variant.outages || variant.messages_only) {
+        return Err("--adopt goes only with --members-change, --failover and --pods");
     }
     let has_own_faults =
         variant.members_change || variant.outages || variant.messages_only || variant.failover;

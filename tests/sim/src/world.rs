@@ -17,13 +17,14 @@ use crate::net::Network;
 use crate::os::{self, Nanos, SECOND};
 use crate::random::Random;
 use crate::run::Flaw;
-use crate::{link_source, steps};
+use crate::{adopted, link_source, steps};
 
 pub struct Surroundings {
     network: Network,
     random: Mutex<Random>,
     flaw: Option<Flaw>,
     healed_at: Nanos,
+    adopts: bool,
 }
 
 impl Surroundings {
@@ -33,6 +34,7 @@ impl Surroundings {
             network,
             random: Mutex::new(Random::new(!random.clone().next())),
             flaw: plan.flaw,
+            adopts: plan.adopt,
             healed_at: plan.trouble + SECOND,
         }
     }
@@ -49,6 +51,9 @@ impl World for Surroundings {
 
     fn invoke(&self, request: &RemotingCommand) -> BoxFuture<'static, RemotingCommand> {
         let mut random = self.random.lock();
+        if self.adopts {
+            return adopted::invoke(request.clone(), random.fork(), self.flaw).boxed();
+        }
         let response = link_source::respond(request, &mut random);
         let latency = Duration::from_millis(random.range(1, 60));
         sleep(latency).map(|()| response).boxed()

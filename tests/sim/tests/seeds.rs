@@ -98,3 +98,8 @@ fn takeovers_leave_one_log() {
 fn a_lost_leader_is_replaced_in_time() {
     run(15, &["--failover"]);
 }
+
+#[test]
+fn an_adoption_keeps_every_offset() {
+    run(8, &["--adopt"]);
+}

@@ -146,3 +146,8 @@ fn what_is_not_so_is_not_believed() {
         breaks(flaw, &[invariant]);
     }
 }
+
+#[test]
+fn a_cut_before_the_last_send_is_caught() {
+    breaks("adopt-early", &["adopted_offsets"]);
+}

@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = &files![
     "pages/consumer.js",
     "pages/dead-letters.js",
     "pages/links.js",
+    "pages/adoptions.js",
     "pages/lists.js",
     "pages/lite.js",
     "pages/login.js",

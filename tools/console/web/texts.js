@@ -196,6 +196,8 @@ const TEXTS = {
   linkSkipped: ["Skipped", "已跳过"],
   linkSource: ["Source", "源集群"],
   links: ["Topic links", "主题链路"],
+  adoptions: ["Adoptions of RocketMQ brokers", "RocketMQ Broker 接管"],
+  oldMaster: ["Old master", "原 Master"],
   liteExpiration: ["Expiry of lite topics, in minutes", "轻量主题过期时间（分钟）"],
   liteExpirationHint: [
     "Counts from the last message, and deletes unconsumed ones too. Empty: never.",

@@ -13,6 +13,7 @@ pub(crate) mod registry;
 mod subscriptions;
 pub(crate) mod system_topics;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,6 +64,8 @@ pub(crate) struct Clients {
     pub(crate) subscriptions_from_peers: Mutex<PeerSubscriptions>,
     /// Consumers that are made to release their queues, see [`crate::features::messaging::stalled`].
     pub(crate) hidden: hidden::Hidden,
+    /// By consumer group, the clients that are connected to a broker that is being adopted.
+    pub(crate) at_source: Mutex<BTreeMap<String, Vec<String>>>,
     /// `notifyConsumerIdsChangedEnable`.
     pub(crate) notify_changes: bool,
     /// `channelExpiredTimeout`.
@@ -351,6 +354,11 @@ impl Clients {
             let others = Peers(&self.group).consumers(group).await;
             let clients = others.into_iter().flat_map(|known| known.connection_set);
             ids.extend(clients.map(|client| client.client_id));
+            ids.sort_unstable();
+            ids.dedup();
+        }
+        if let Some(others) = self.at_source.lock().get(group) {
+            ids.extend_from_slice(others);
             ids.sort_unstable();
             ids.dedup();
         }

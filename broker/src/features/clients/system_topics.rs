@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use raftmq_link::adoption::Row;
 use raftmq_raft::Group;
 use tokio::sync::watch;
 
 use crate::features::clients::Clients;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::lifecycle::{Lifecycle, set_joining};
+use crate::features::cluster::lifecycle::{Lifecycle, set_adoption, set_joining};
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter};
 
 /// Pause before another attempt to create the missing topics.
@@ -39,7 +40,10 @@ impl LeaderService for SystemTopics {
                     .lifecycle
                     .is_about_to_join()
                     .then(|| Change::Do(set_joining(true)));
-                mark.into_iter().chain(self.wanted.clone()).collect()
+                let adopts = self.lifecycle.is_about_to_adopt();
+                let adoption = adopts.then(|| set_adoption(&Row::default()).map(Change::Do));
+                let marks = mark.into_iter().chain(adoption.into_iter().flatten());
+                marks.chain(self.wanted.clone()).collect()
             };
             while let Err(refusal) = self.metadata.apply_exempt(wanted()).await {
                 tracing::info!(

@@ -1,4 +1,5 @@
-//! The replicated state of a broker group that joins its cluster, retires, or resizes topics.
+//! The replicated state of a broker group that joins its cluster, adopts a broker, retires, or
+//! resizes topics.
 //!
 //! It is in the KV tables, which are in memory. Invariant: each entry that changes it also rewrites
 //! a topic, so that members register again and [`Lifecycle::refresh`] runs before any later send is
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use raftmq_link::adoption;
 use raftmq_proto::command::Op;
 use raftmq_proto::message::name;
 use raftmq_raft::Group;
@@ -23,6 +25,8 @@ use crate::base::request::Refusal;
 const GROUP: &str = "lifecycle";
 const JOINING: &str = "joining";
 const RETIREMENT: &str = "retirement";
+const ADOPTION: &str = "adoption";
+const ADOPTION_STAGE: &str = "adoptionStage";
 /// By topic.
 const RESIZES: &str = "resizes";
 /// Retired broker groups that a member remembers. The oldest is forgotten first.
@@ -32,6 +36,10 @@ pub(crate) struct Lifecycle {
     group: Group,
     /// Whether `copyMetadataFrom` is set.
     copies: bool,
+    /// Whether `adoptBroker` is set.
+    adopts: bool,
+    /// There may be an unfinished adoption. Otherwise a request costs one atomic load.
+    is_adopting: AtomicBool,
     /// This member has seen a retirement or a resize. Until then, a request costs one atomic load.
     is_used: AtomicBool,
     /// There may be a resize.
@@ -40,10 +48,12 @@ pub(crate) struct Lifecycle {
 }
 
 impl Lifecycle {
-    pub(crate) fn new(group: Group, copies: bool) -> Lifecycle {
+    pub(crate) fn new(group: Group, copies: bool, adopts: bool) -> Lifecycle {
         Lifecycle {
             group,
             copies,
+            adopts,
+            is_adopting: true.into(),
             is_used: false.into(),
             resizing: Notify::new(),
             retired: Mutex::default(),
@@ -56,6 +66,11 @@ impl Lifecycle {
 
     /// Runs before the first request, and on the apply task after a change of topics.
     pub(crate) fn refresh(&self) {
+        // A new group may yet turn out to adopt, whatever this member's config file says. After
+        // that the flag only falls, so concurrent calls agree.
+        if !self.is_new() && self.adoption().is_none() {
+            self.is_adopting.store(false, SeqCst);
+        }
         if retirement(self.state()).is_some() || !resized_topics(self.state()).is_empty() {
             self.is_used.store(true, SeqCst);
             self.resizing.notify_one();
@@ -68,7 +83,32 @@ impl Lifecycle {
 
     /// Whether the first leader has yet to create the system topics, and with them the mark.
     pub(crate) fn is_about_to_join(&self) -> bool {
-        self.copies && self.state().topic(name::TRANS_HALF_TOPIC).is_none()
+        self.copies && self.is_new()
+    }
+
+    /// The same for the mark of an adoption.
+    pub(crate) fn is_about_to_adopt(&self) -> bool {
+        self.adopts && self.is_new()
+    }
+
+    pub(crate) fn is_new(&self) -> bool {
+        self.state().topic(name::TRANS_HALF_TOPIC).is_none()
+    }
+
+    /// The stage of an unfinished adoption.
+    #[inline]
+    pub(crate) fn adoption(&self) -> Option<adoption::Stage> {
+        match self.is_adopting.load(SeqCst) {
+            false => None,
+            true if self.is_about_to_adopt() => Some(adoption::Stage::Waiting),
+            true => adoption_stage(self.state()).filter(|it| *it != adoption::Stage::Finished),
+        }
+    }
+
+    /// Whether another broker still owns the queues.
+    #[inline]
+    pub(crate) fn is_shadow(&self) -> bool {
+        self.adoption().is_some_and(adoption::Stage::is_before_cut)
     }
 
     /// Whether the broker group still has to copy its metadata.
@@ -82,7 +122,9 @@ impl Lifecycle {
 
     /// Whether the broker group must not be in any route.
     pub(crate) fn is_hidden(&self) -> bool {
-        self.is_joining() || self.stage() == Some(Stage::Retired)
+        self.is_joining()
+            || self.adoption().is_some_and(|it| !it.is_routed())
+            || self.stage() == Some(Stage::Retired)
     }
 
     /// To be checked before a client's message is proposed, and again before it is acknowledged.
@@ -107,6 +149,25 @@ impl Lifecycle {
     pub(crate) fn retired_at(&self, broker: &str) -> Option<Instant> {
         self.retired.lock().get(broker).copied()
     }
+}
+
+/// The stage of the group's adoption of a RocketMQ broker, if it has or had one.
+pub fn adoption_stage(state: &State) -> Option<adoption::Stage> {
+    let stage = state.kv(GROUP, ADOPTION_STAGE)?;
+    // With a stage of a later version, this member stays out of the routes.
+    Some(serde_json::from_slice(&stage).unwrap_or_default())
+}
+
+pub(crate) fn adoption_row(state: &State) -> Option<adoption::Row> {
+    serde_json::from_slice(&state.kv(GROUP, ADOPTION)?).ok()
+}
+
+/// The stage has a key of its own too, because every request reads it.
+pub(crate) fn set_adoption(row: &adoption::Row) -> [Op; 2] {
+    [
+        set(GROUP, ADOPTION, Some(row)),
+        set(GROUP, ADOPTION_STAGE, Some(row.stage)),
+    ]
 }
 
 pub(crate) fn retirement(state: &State) -> Option<Retirement> {

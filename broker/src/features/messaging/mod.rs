@@ -1,5 +1,6 @@
 //! Sending, consuming and keeping messages.
 
+pub(crate) mod adoption;
 pub(crate) mod archive;
 pub(crate) mod bounds;
 pub(crate) mod dedup;

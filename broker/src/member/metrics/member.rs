@@ -12,6 +12,7 @@ use raftmq_server::{Check, Distribution, Page};
 use raftmq_store::durations::BOUNDS_US;
 use raftmq_store::{DurationCounts, State};
 
+use super::adoption::write_adoption;
 use super::archive::write_archive;
 use super::checks;
 use super::dedup::write_dedup;
@@ -110,6 +111,7 @@ impl MemberFigures {
         write_lite(page, &dispatch.lites);
         write_dedup(page, &dispatch.sends.dedup, &dispatch.group.store().state);
         write_links(page, &dispatch.links);
+        write_adoption(page, &dispatch.adoption);
         write_quotas(page, &dispatch.sends.quotas);
         write_expiry(page, &dispatch.admin.expiry);
         write_traces(page, &dispatch.sends.traces);

@@ -3,6 +3,7 @@
 //!
 //! One listener serves the figures of all members of the process. The label `group` tells them apart.
 
+mod adoption;
 mod archive;
 mod checks;
 mod dedup;

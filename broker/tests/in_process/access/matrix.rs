@@ -97,6 +97,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[UPDATE_AND_CREATE_TOPIC_LIST], create_topics(["X", "Y"], 1),
         Each(&[(T, "Create"), ("Topic:Y", "Create")]));
     add(&[RAFT_DETACH_ARCHIVE], with(&[]), Each(&[(C, "Delete")]));
+    add(&[RAFT_ADOPTION_STATUS], with(&[]), Each(&[(C, "List")]));
     add(&[DELETE_TOPIC_IN_BROKER, RAFT_PURGE_TOPIC], topic, Each(&[(T, "Delete")]));
     add(&[DELETE_TOPIC_IN_BROKER_LIST], json(r#"{"topicList":["X","Y"]}"#),
         Each(&[(T, "Delete"), ("Topic:Y", "Delete")]));
@@ -125,7 +126,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[UPDATE_AND_CREATE_ACL_CONFIG, DELETE_ACL_CONFIG, UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
           AUTH_CREATE_USER, AUTH_UPDATE_USER, AUTH_DELETE_USER, AUTH_CREATE_ACL, AUTH_UPDATE_ACL,
           AUTH_DELETE_ACL, RAFT_UPDATE_LINK, RAFT_RESET_LINK, RAFT_DELETE_LINK, RAFT_EXPORT_USERS,
-        RAFT_SYNC_METADATA],
+        RAFT_SYNC_METADATA, RAFT_ADOPT],
         with(&[]), Needs::SuperUser);
     add(&[CHECK_TRANSACTION_STATE, NOTIFY_CONSUMER_IDS_CHANGED, PUSH_REPLY_MESSAGE_TO_CLIENT,
           RAFT_AWAIT_RULES, RAFT_MEMBER_CLIENTS, RAFT_CHANGE_RETENTION], with(&[]), Needs::Member);

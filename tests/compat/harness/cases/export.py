@@ -178,7 +178,8 @@ def way_back(kind: type[StockCluster], is_whole: bool, ctx: Context) -> None:
 
     stock = kind(ctx.work / "stock")
     for member in stock.members:
-        options = () if is_whole else ("--skip-archive",)
+        options = [] if is_whole else ["--skip-archive"]
+        options += ["--with-timers"] * names.count("Timers")
         report = export(ours, stock.folder / f"store-{member}", *options)
     waiting = {"delayed": 2, "timed": names.count("Timers"), "half": 1}
     check(report["waiting"] == waiting, f"these are pending: {report['waiting']}")

@@ -1,4 +1,4 @@
-"""Migration without downtime: runs the commands of docs/migration.md while clients keep working."""
+"""Migration to a new broker name: runs the commands of migrate.md while clients keep working."""
 
 import contextlib
 import functools
@@ -15,7 +15,7 @@ from ..clusters import CLUSTER, GROUP, UNHURRIED, OurCluster, StockCluster, star
 from ..controller import ControllerCluster
 from ..java import all_versions
 from ..metrics import MONITORED, Scrape, scrape
-from ..paths import PROJECT, binaries
+from ..paths import binaries
 from ..process import Child, Failure, check, run, wait_until
 from ..registry import JAVA, Context, plain_case
 from .move import KEEP_ALL, SMALL_SEGMENTS, StockBroker
@@ -42,10 +42,10 @@ LOOP = {"count": 1_000_000, "retries": 0}
 
 
 class Manual:
-    """The shell blocks of the documentation, by the number of their step."""
+    """The shell blocks of migrate.md, by the number of their step."""
 
     def __init__(self, work: Path, old: StockCluster, new: OurCluster) -> None:
-        text = (PROJECT / "docs/migration.md").read_text(encoding="utf-8")
+        text = Path(__file__).with_suffix(".md").read_text(encoding="utf-8")
         steps = re.findall(r"^### (\d)\.(?:(?!^##).)*?^```sh\n(.*?)^```", text, re.M | re.S)
         self.unused = {int(number) for number, _ in steps}
         self.blocks = {int(number): block for number, block in steps}
@@ -228,7 +228,7 @@ def live(kind: type[StockCluster], ctx: Context) -> None:
         apps.check_delivery()
         sent = {record["body"] for record in apps.producers[plain].of("sent")}
         resumed.wait_for(*all_of(sent - {record["body"] for record in intermittent.of("got")}))
-        check(not manual.unused, f"the steps {manual.unused} of the documentation did not run")
+        check(not manual.unused, f"the steps {manual.unused} did not run")
         check_monitoring(apps, old_metrics, scrape(new))
 
 

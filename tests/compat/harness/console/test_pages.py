@@ -44,6 +44,7 @@ def pages(ctx):
             language_and_theme(browser, scene)
             lite_topics(browser, scene)
             links(browser, cluster)
+            adoptions(browser, cluster)
             quotas(browser, scene)
             archive(browser, cluster, bucket)
             failover(browser)
@@ -282,6 +283,15 @@ def lite_topics(browser, scene):
     browser.press("English")
     scene.api.post("consumer/delete", name="agents")
     scene.api.post("topic/delete", name="chats")
+
+
+def adoptions(browser, cluster):
+    key = ["-s", "BROKER_ADOPTER", "-k", "old-a", "-n", cluster.namesrv]
+    member = f"127.0.0.1:{cluster.ports.broker['n0']}"
+    run([binaries() / "mqadmin", "updateKvConfig", *key, "-v", member])
+    browser.open("cluster")
+    browser.row("old-a", "?", "adoptBroker=true")
+    run([binaries() / "mqadmin", "deleteKvConfig", *key])
 
 
 def links(browser, cluster):

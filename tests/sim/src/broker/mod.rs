@@ -1,5 +1,6 @@
 //! The broker of a simulated member, and the remoting requests that its clients send to it.
 
+mod adopt;
 pub mod dedup;
 pub mod lite;
 pub mod pop;
@@ -28,6 +29,7 @@ pub struct Features {
     lite: bool,
     dedup: bool,
     link: bool,
+    adopt: bool,
     pods: bool,
     flaw: Option<Flaw>,
 }
@@ -35,13 +37,19 @@ pub struct Features {
 impl Features {
     /// `None` for a run that needs no broker.
     pub fn of(plan: &Plan) -> Option<Features> {
-        let is_needed =
-            plan.timers || plan.pop || plan.lite || plan.dedup || plan.link || plan.pods;
+        let is_needed = plan.timers
+            || plan.pop
+            || plan.lite
+            || plan.dedup
+            || plan.link
+            || plan.adopt
+            || plan.pods;
         is_needed.then_some(Features {
             pop: plan.pop,
             lite: plan.lite,
             dedup: plan.dedup,
             link: plan.link,
+            adopt: plan.adopt,
             pods: plan.pods,
             flaw: plan.flaw,
         })
@@ -61,7 +69,8 @@ impl Broker {
         let mut file = format!(
             "brokerClusterName=west\nbrokerName=sim\nbrokerIP1=127.0.0.1\nstorePathRootDir=unused\n\
              enableDLegerCommitLog=true\ndLegerGroup=sim\ndLegerSelfId=n0\n\
-             dLegerPeers=n0-127.0.0.1:40911\nliteActiveMax={active_max}\n"
+             dLegerPeers=n0-127.0.0.1:40911\nliteActiveMax={active_max}\nadoptBroker={}\n",
+            features.adopt
         );
         if features.pods {
             // These timeouts only decide when a member counts as silent. Most faults are short.
@@ -75,6 +84,9 @@ impl Broker {
             Arc::new(SimulatedBroker::start(group.clone(), config, Box::new(ApiServer)).await);
         let broker = Broker { member, features };
         tokio::spawn(setup::run(broker.clone(), group.clone()));
+        if features.adopt {
+            tokio::spawn(adopt::run(broker.clone(), group.clone()));
+        }
         broker
     }
 

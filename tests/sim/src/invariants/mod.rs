@@ -15,6 +15,7 @@
 //! | [`lite_promises`] | with `--lite`, at the end | the same |
 //! | [`exactly_once`] | with `--dedup`, at the end | what producers of a topic with `dedup.window` were told |
 //! | [`linked_once`] | with `--link`, at the end | the promise of topic links |
+//! | [`adopted_offsets`] | with `--adopt`, at the end | what clients were told through a cut |
 //! | [`archived_before_trim`] | with `--archive`, when the log is trimmed | the promise of a topic's retention |
 //! | [`readable_history`] | with `--archive`, with every read, at the end | the same |
 //! | [`true_gaps`] | the same | a failed read never moves a consumer |
@@ -29,6 +30,7 @@
 //! | [`needless_recovery`] | whenever a member ran | only a loss of state costs a member its vote |
 //! | [`liveness`] | after all is healed | there is a leader, everything gets through |
 
+pub mod adopted_offsets;
 pub mod archived_before_trim;
 pub mod complete_backup;
 pub mod delivery;

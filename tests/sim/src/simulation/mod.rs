@@ -43,10 +43,10 @@ use crate::history::{Check, EntryMark, History, QUEUES, Violation};
 use crate::invariants::failover_time::Outage;
 use crate::invariants::one_log::Forks;
 use crate::invariants::{
-    delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments, linked_once,
-    liveness, log_matching, minority_withdrawn, no_acknowledged_loss, single_delivery, whole_steps,
+    adopted_offsets, delivery, delivery_by_row, dense_offsets, exactly_once, identical_segments,
+    linked_once, liveness, log_matching, minority_withdrawn, no_acknowledged_loss, single_delivery,
+    whole_steps,
 };
-use crate::link_source;
 use crate::member::{Member, Settings};
 use crate::net::{DiskLatency, Link, Network};
 use crate::os::{self, MS, Nanos, SECOND};
@@ -55,6 +55,7 @@ use crate::replay::mark;
 use crate::run::{Flaw, Variant};
 use crate::workload::{CLIENTS, Client};
 use crate::world::Surroundings;
+use crate::{adopted, link_source};
 
 /// Between two checks whether all messages are consumed.
 const END_CHECK_PAUSE: Nanos = 200 * MS;
@@ -527,6 +528,7 @@ impl Simulation {
         let waits = |id: &usize| {
             let state = &self.members[*id].group()?.store().state;
             let copies = self.plan.link && !link_source::is_copied(state)?;
+            let copies = copies || self.plan.adopt && !adopted::is_drained(state)?;
             Some(copies || !state.rows(table::TIMERS, &[], 1).ok()?.is_empty())
         };
         let is_quiet = leader.and_then(waits) == Some(false) && self.is_all_acked();
@@ -551,6 +553,9 @@ impl Simulation {
         }
         let replay = &self.history.replay;
         exactly_once::check(&self.producers.attempts, replay)?;
+        if self.plan.adopt {
+            adopted_offsets::check(replay)?;
+        }
         if self.plan.link {
             linked_once::check(replay)?;
         }

@@ -1,6 +1,7 @@
 //! The commands of `mqadmin`. Each module holds one: its options, what it asks and how it prints.
 
 mod access;
+mod adoption;
 mod archive;
 mod broker_status;
 mod brokers;
@@ -133,6 +134,7 @@ pub fn all() -> Vec<Command> {
     all.extend(quotas::COMMANDS);
     all.extend(scaling::COMMANDS);
     all.extend(archive::COMMANDS);
+    all.push(adoption::COMMAND);
     all
 }
 

@@ -68,6 +68,13 @@ pub(super) async fn links(brokers: &Brokers) -> Result<Value> {
     }
 }
 
+pub(super) async fn adoptions(brokers: &Brokers) -> Result<Value> {
+    match Line::new("adoptBroker").output(brokers).await {
+        (None, Err(failure)) => Err(failure),
+        (adoptions, _) => Ok(json!({"adoptions": adoptions})),
+    }
+}
+
 pub(super) async fn regions(brokers: &Brokers) -> Result<Value> {
     match Line::new("regionStatus").output(brokers).await {
         (None, Err(failure)) => Err(failure),

@@ -179,6 +179,7 @@ async fn read(account: &Account, route: &str, text: &str) -> Result<Value> {
         "cluster/archive" => cluster::archive(brokers, query(text)?).await,
         "cluster/doctor" => cluster::doctor(brokers).await,
         "cluster/links" => cluster::links(brokers).await,
+        "cluster/adoptions" => cluster::adoptions(brokers).await,
         "cluster/regions" => cluster::regions(brokers).await,
         "cluster/scaling" => cluster::scaling(brokers).await,
         "permissions" => permissions::show(brokers, query(text)?).await,

@@ -19,6 +19,7 @@ import {
 } from "../widgets.js";
 import { archiveCard } from "./archive.js";
 import { linksCard } from "./links.js";
+import { adoptionsCard } from "./adoptions.js";
 import { regionsCard, standbysOf } from "./regions.js";
 import { scalingActions, scalingCard } from "./scaling.js";
 
@@ -81,6 +82,7 @@ export function clusterPage(view) {
   const history = view.watch(() => get("cluster/history", { seconds: seconds() }), 1000);
   const doctor = view.watch(() => get("cluster/doctor"), 30_000);
   const links = view.watch(() => get("cluster/links"), 2000);
+  const adoptions = view.watch(() => get("cluster/adoptions"), 2000);
   const regions = view.watch(() => get("cluster/regions"), 2000);
   const scaling = view.watch(() => get("cluster/scaling"), 5000);
   const archive = view.watch(() => get("cluster/archive"), 5000);
@@ -111,6 +113,7 @@ export function clusterPage(view) {
       scalingCard(scaling.data?.groups),
       regionsCard(regions.data?.groups),
       linksCard(links.data?.links),
+      adoptionsCard(adoptions.data?.adoptions),
       archiveCard(archive.data?.groups),
       h(
         "div.columns",

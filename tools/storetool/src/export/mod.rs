@@ -23,8 +23,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use raftmq_broker::adoption_stage;
 use raftmq_broker::config::Config;
 use raftmq_broker::options::store_options;
+use raftmq_link::adoption::{SEAL_KEY, Stage};
 use raftmq_store::State;
 use serde::Serialize;
 
@@ -52,6 +54,8 @@ pub(crate) fn command() -> Command {
             flag("allow-stale").help("Export although acknowledged messages may be missing"),
             flag("skip-archive").help("Leave out the messages that are only in the archive"),
             flag("skip-lite").help("Export although lite topics will not be delivered"),
+            flag("with-timers").help("Confirm that the target is RocketMQ 5, which has timers"),
+            flag("skip-retries").help("Export although gRPC consumers may not get their retries"),
         ])
 }
 
@@ -92,7 +96,9 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         let scratch = partial.join("state");
         let state = member.final_state(&scratch)?;
         let peers = given.get_many("peer").into_iter().flatten().copied();
-        let doubts = member.doubts(&state, &peers.collect::<Vec<_>>())?;
+        let mut doubts = member.doubts(&state, &peers.collect::<Vec<_>>())?;
+        let adoption = adoption_stage(&state).filter(|it| *it != Stage::Finished);
+        doubts.extend(adoption.map(|it| format!("its adoption of a broker is in stage {it}")));
         ensure!(
             doubts.is_empty() || given.get_flag("allow-stale"),
             "this store may lack acknowledged messages (--allow-stale accepts that): {}",
@@ -120,7 +126,7 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
 
 fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow::Result<Report> {
     let settings = Settings::read(state)?;
-    let mut not_carried = omissions::find(state, &settings, given.get_flag("skip-lite"))?;
+    let mut not_carried = omissions::find(state, &settings, given)?;
     let bucket = Some(&conf.node.archive.bucket).filter(|_| !given.get_flag("skip-archive"));
     let queued = Queued::plan(state, &settings, bucket, &mut not_carried)?;
     require_space(dir, queued.bytes(), "export")?;
@@ -130,6 +136,12 @@ fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow
     let messages = queued.copy(&mut writer)?;
     let levels = &conf.node.delays.levels;
     let waiting = pending::copy(state, levels, raftmq_raft::now_ms(), &mut writer)?;
+    ensure!(
+        waiting.timed == 0 || given.get_flag("with-timers"),
+        "{} scheduled messages are pending, which only RocketMQ 5 with timerWheelEnable=true \
+         delivers: confirm such a target with --with-timers, or wait until they are delivered",
+        waiting.timed
+    );
     writer.finish()?;
     settings.write(&dir.join("config"))?;
 
@@ -148,6 +160,8 @@ fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow
             format!("brokerClusterName={}", conf.group.cluster),
             format!("brokerName={}", conf.group.broker_name),
             "enableDLegerCommitLog=false".to_owned(),
+            // An adoption has changed this line in the files of the old brokers.
+            format!("{SEAL_KEY}=0"),
             format!("mappedFileSizeCommitLog={}", sizes.segment),
             format!("mappedFileSizeConsumeQueue={}", sizes.queue_file),
             format!("maxHashSlotNum={}", sizes.index_slots),
@@ -186,9 +200,6 @@ impl Report {
             "and pending: {delayed} with a delay level, {timed} scheduled, {half} in open \
              transactions"
         ))?;
-        if timed > 0 {
-            out.text("only RocketMQ 5 with timerWheelEnable=true delivers scheduled messages")?;
-        }
         for what in &self.not_carried {
             out.text(format!("not carried: {what}"))?;
         }

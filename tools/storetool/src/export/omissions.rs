@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
+use clap::ArgMatches;
+use raftmq_proto::adoption::OWNERS;
 use raftmq_proto::message::name;
 use raftmq_proto::{lite, table};
 use raftmq_store::State;
@@ -22,7 +24,7 @@ const ATTRIBUTES: [&str; 4] = [
 pub(super) fn find(
     state: &State,
     settings: &Settings,
-    skips_lite: bool,
+    given: &ArgMatches,
 ) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     let mut attributes = BTreeMap::<_, Vec<_>>::new();
@@ -31,7 +33,7 @@ pub(super) fn find(
         let topic = &*config.topic_name;
         if lite::is_parent(config) {
             ensure!(
-                skips_lite,
+                given.get_flag("skip-lite"),
                 "topic {topic} has lite topics, whose messages RocketMQ would not deliver to their \
                  subscribers: let them be consumed first, and pass --skip-lite"
             );
@@ -58,11 +60,27 @@ pub(super) fn find(
         ));
         let retries = name::retry_topic(group);
         if settings.topics.contains_key(&retries) && state.last_queue_id(&retries).is_some() {
+            let has_unread = |id| {
+                let bounds = state.queue_bounds(&retries, id);
+                let read = settings.offsets.get(&(group.clone(), retries.clone(), id));
+                bounds.min < bounds.max && read < Some(&bounds.max.cast_signed())
+            };
+            let mut ids = 0..=state.last_queue_id(&retries).unwrap_or(0);
+            ensure!(
+                !ids.any(has_unread) || given.get_flag("skip-retries"),
+                "{retries} may have unread messages, which RocketMQ would not deliver to gRPC \
+                 consumers: let them be consumed first, or pass --skip-retries"
+            );
             found.push(format!(
                 "the popping of {retries}: in RocketMQ, only a push consumer of the remoting \
                  client reads it"
             ));
         }
+    }
+    if raftmq_broker::adoption_stage(state).is_some() {
+        found.push(format!(
+            "the routes: run mqadmin deleteKvConfig -s {OWNERS} -k BROKER_NAME"
+        ));
     }
     for number in 0..=u16::MAX {
         if let Some(what) = describe(number)
@@ -89,6 +107,7 @@ fn describe(number: u16) -> Option<&'static str> {
         | table::RESETS
         | table::POP_CURSORS..=table::POP_MODES
         | table::LINK_CURSORS
+        | table::ADOPTED_QUEUES
         | table::ARCHIVE_CHUNKS..=table::LITE_SUBSCRIPTIONS
         | table::TIMERS
         | table::TRANSACTIONS => return None,

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::BytesMut;
+use raftmq_broker::readable_queue;
+use raftmq_broker::timers::due::{TIMES, due_of};
 use raftmq_proto::message::name;
 use raftmq_proto::message::properties::{self, PropertiesBuilder};
 use raftmq_proto::message::record::{self, NewRecord, RecordRef};
@@ -17,12 +19,6 @@ use super::rocketmq::Writer;
 
 /// The default of `timerPrecisionMs`. RocketMQ delivers a timer at the end of its slot.
 const TIMER_SLOT_MS: i64 = 1000;
-/// A delay level overrides these properties, which would delay the message again in RocketMQ.
-const TIMES: [&str; 3] = [
-    properties::TIMER_DELAY_SEC,
-    properties::TIMER_DELAY_MS,
-    properties::TIMER_DELIVER_MS,
-];
 
 #[derive(Default, Clone, Copy, Serialize)]
 pub(super) struct Counts {
@@ -46,8 +42,7 @@ pub(super) fn copy(
             let mut copy = || {
                 let bytes = row.record(state)?;
                 let mut message = Message::new(RecordRef::parse(&bytes)?, state);
-                let due = row.key.first_chunk().filter(|_| table == table::TIMERS);
-                let due_ms = due.copied().map(i64::from_be_bytes);
+                let due_ms = due_of(&row.key).filter(|_| table == table::TIMERS);
                 if let Some(due_ms) = due_ms {
                     message.schedule(due_ms, levels, now_ms);
                 }
@@ -78,16 +73,12 @@ impl<'a> Message<'a> {
         // An imported one may name an offset in the former queue of half messages.
         properties.remove("TRAN_PREPARED_QUEUE_OFFSET");
         // RocketMQ would deliver it to a queue that its topic has lost meanwhile.
-        if let Some(topic) = record
-            .property(properties::REAL_TOPIC)
-            .and_then(|it| state.topic(it))
-            && let Some(Ok(id)) = record.property(properties::REAL_QID).map(str::parse::<i32>)
-            && topic.read_queue_nums > 0
-            && id >= topic.read_queue_nums.max(topic.write_queue_nums)
+        if let Some(topic) = record.property(properties::REAL_TOPIC)
+            && let Some(Ok(id)) = record.property(properties::REAL_QID).map(str::parse)
         {
             properties.set(
                 properties::REAL_QID,
-                &(id % topic.read_queue_nums).to_string(),
+                &readable_queue(state, topic, id).to_string(),
             );
         }
         Message {
@@ -111,6 +102,7 @@ impl<'a> Message<'a> {
                 self.stored_ms = start;
                 self.properties
                     .set(properties::DELAY, &(id + 1).to_string());
+                // The level overrides them, and RocketMQ would delay the message again.
                 for name in TIMES {
                     self.properties.remove(name);
                 }

@@ -213,7 +213,8 @@ fn a_delay_that_does_not_fit_its_level_becomes_a_timer() {
         .row(0, "");
         member.step(&[record(SCHEDULE_TOPIC, id, offset, b"m")], vec![row]);
     }
-    let report = member.export(PEERS).unwrap();
+    assert!(member.export(PEERS).unwrap_err().contains("--with-timers"));
+    let report = member.export(&format!("{PEERS} --with-timers")).unwrap();
     assert_eq!(
         report["waiting"],
         json!({"delayed": 1, "timed": 2, "half": 0})

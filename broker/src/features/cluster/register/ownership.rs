@@ -12,6 +12,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use raftmq_link::adoption::Stage;
+use raftmq_proto::adoption::{OWNERS, RAFTMQ, ROCKETMQ};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PutKVConfigRequestHeader;
@@ -101,6 +103,30 @@ impl Claim<'_> {
             );
         }
         self.owner(address).await
+    }
+
+    /// Tells a nameserver whether this group or the adopted broker gets the routes.
+    pub(super) async fn announce(&self, address: &str, stage: Stage) -> Result<(), Failure> {
+        let owner = if stage >= Stage::Relaying {
+            RAFTMQ
+        } else {
+            ROCKETMQ
+        };
+        let known = kv_value(self.client, address, OWNERS, self.name).await?;
+        if known.as_deref() == Some(owner) {
+            return Ok(());
+        }
+        let header = PutKVConfigRequestHeader {
+            namespace: OWNERS.to_owned(),
+            key: self.name.to_owned(),
+            value: owner.to_owned(),
+        };
+        let put = RemotingCommand::request(request::PUT_KV_CONFIG).with_header(&header);
+        // A nameserver that cannot store it still accepts this group once the old one has stopped.
+        if let Err(error) = call(self.client, address, put).await {
+            log_limited!(warn, nameserver = address, %error, "cannot record an adoption");
+        }
+        Ok(())
     }
 
     /// Explains a conflict to the operator.

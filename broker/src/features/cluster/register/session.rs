@@ -18,7 +18,7 @@ use super::registration::{RegisteredRole, Registration};
 use super::{KnownTopics, progress};
 use crate::base::runtime::spawn_blocking;
 use crate::config::NameserverConfig;
-use crate::features::cluster::permission;
+use crate::features::cluster::{lifecycle, permission};
 
 /// Backoff after a failure. It is short: a restarted nameserver may get a follower's registration
 /// first, and then its route has no leader until the leader registers again.
@@ -181,7 +181,11 @@ impl Session {
         }
         let Some(owner) = owner.filter(|owner| Some(&**owner) != claim.log_id) else {
             *rival.lock() = None;
-            return Ok(());
+            let stage = lifecycle::adoption_stage(&self.group.store().state);
+            return match stage.filter(|it| it.is_routed() && self.group.serves()) {
+                Some(stage) => claim.announce(&self.address, stage).await,
+                None => Ok(()),
+            };
         };
         // A serving leader has applied the ID if the log has one; a follower may be behind.
         if claim.log_id.is_none() && registration.role.broker_id != 0 {

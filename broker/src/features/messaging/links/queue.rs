@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmq_link::{Pull, Reader, Reading, Target};
+use raftmq_link::{Pull, Purpose, Reader, Reading, Target};
 use raftmq_proto::body::perm;
 use raftmq_proto::link::{Cursor, PULL_BYTES_MAX, SourceQueue};
 use raftmq_raft::{Messages, Step, sim};
@@ -224,7 +224,7 @@ impl QueueTask {
                 let target = Target {
                     topic: &topic,
                     queues: queues.max(1),
-                    source_cluster,
+                    purpose: Purpose::Link(source_cluster),
                     store_host: links.addresses.leader(),
                     body_max: settings.body_max,
                     filter: &|properties| link.filter.matches(properties),

@@ -119,6 +119,12 @@ impl Offsets {
         self.fork_after(0).is_some()
     }
 
+    /// Makes a fork count that was recorded in this term.
+    pub(crate) fn note_fork(&self) {
+        self.strangers.forks.lock().0 = u64::MAX;
+        self.strangers.unforked_in.store(u64::MAX, Relaxed);
+    }
+
     /// The first fork at or after a position.
     fn fork_after(&self, position: u64) -> Option<u64> {
         let state = &self.group.store().state;

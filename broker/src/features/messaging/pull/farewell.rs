@@ -24,7 +24,7 @@ pub(crate) fn farewell(request: &RemotingCommand) -> Option<RemotingCommand> {
 }
 
 /// A response without messages, after which a client pulls from `offset` at once.
-pub(super) fn pull_again(offset: i64, remark: &str) -> RemotingCommand {
+pub(crate) fn pull_again(offset: i64, remark: &str) -> RemotingCommand {
     let header = PullMessageResponseHeader {
         suggest_which_broker_id: MASTER_ID,
         next_begin_offset: offset,

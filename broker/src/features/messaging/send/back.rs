@@ -18,6 +18,7 @@ use raftmq_store::pending::with_size;
 use super::SendProcessor;
 use super::checks::{self, Lookup};
 use crate::base::request::{Outcome, Refusal, header};
+use crate::features::cluster::lifecycle::adoption_stage;
 use crate::features::cluster::metadata_writer::{Change, is_forbidden, put_topic, refusal_of};
 use crate::features::messaging::timers::due::Due;
 use crate::queues::MessageCopy;
@@ -63,7 +64,7 @@ impl SendProcessor {
             let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
-        if self.offsets.has_forks() {
+        if self.offsets.has_forks() || adoption_stage(&self.group.store().state).is_some() {
             check_same(&record, header.origin_msg_id.as_deref())?;
         }
         let max = checks::max_reconsume_times(
@@ -133,6 +134,11 @@ impl SendProcessor {
             self.timers.stored(due.at_ms);
         }
         Ok(RemotingCommand::success())
+    }
+
+    /// Whether the message that is sent back is in this log, and not in an adopted broker's.
+    pub(crate) fn has_sent_back(record: &RecordRef<'_>, request: &RemotingCommand) -> bool {
+        check_same(record, request.ext_fields.get("originMsgId")).is_ok()
     }
 
     /// The group's retry topic. It is created if it does not exist, and gets more queues if the group's settings ask for them.

@@ -13,7 +13,7 @@ use crate::config::later::DelayConfig;
 const START_DELIVER_TIME: &str = "__STARTDELIVERTIME";
 
 /// The properties that ask for a delivery time. If a message has several, the first in this order counts.
-pub(super) const TIMES: [&str; 4] = [
+pub const TIMES: [&str; 4] = [
     properties::TIMER_DELAY_SEC,
     properties::TIMER_DELAY_MS,
     properties::TIMER_DELIVER_MS,
@@ -123,7 +123,7 @@ pub(crate) fn row_prefix(at_ms: i64) -> [u8; 8] {
 }
 
 /// When a row is due.
-pub(crate) fn due_of(key: &[u8]) -> Option<i64> {
+pub fn due_of(key: &[u8]) -> Option<i64> {
     key.first_chunk().map(|at| i64::from_be_bytes(*at))
 }
 

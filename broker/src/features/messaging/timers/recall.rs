@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use raftmq_dedup::Identity;
+use raftmq_link::adoption::Stage;
 use raftmq_proto::code::response;
 use raftmq_proto::command::Write;
 use raftmq_proto::frame::RemotingCommand;
@@ -23,6 +24,7 @@ use super::Timers;
 use super::due::{due_of, key_hash, row_prefix};
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::runtime::spawn_blocking;
+use crate::features::cluster::lifecycle::adoption_stage;
 use crate::features::cluster::metadata_writer::refusal_of;
 use crate::queues;
 
@@ -149,6 +151,8 @@ impl Timers {
         {
             // A new leader may have relocated the message during the search.
             return Err(Refusal::not_leader("this member is no longer the leader"));
+        } else if adoption_stage(&self.group.store().state) == Some(Stage::Draining) {
+            return illegal("the message may be pending in the adopted broker, which delivers it");
         } else if may_be_delivered {
             return Err(Refusal::error(
                 "outcome unknown: the message is not pending, and a clock correction may have \

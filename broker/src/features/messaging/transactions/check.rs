@@ -213,7 +213,7 @@ impl Transactions {
     }
 
     /// Asks a producer that is connected to this member; false if there is none.
-    fn ask_here(&self, group: &str, question: &RemotingCommand) -> bool {
+    pub(crate) fn ask_here(&self, group: &str, question: &RemotingCommand) -> bool {
         let mut producers = self.clients.registry().producers(group);
         // Any user can join any producer group, and a check contains the message.
         let topic = question.ext_fields.get("topic").unwrap_or_default();

@@ -329,6 +329,12 @@ findings! {
     link_paused(link, group):
         "link {link} in {group} is paused",
         "resume it with updateLink --paused false";
+    adoption_fails(group, cause):
+        "the adoption of {group}: {cause}",
+        "see adoptBroker";
+    adoption_unfinished(group, stage):
+        "the adoption of {group} is in stage {stage}",
+        "keep the old brokers running until adoptBroker -g {group} --to finish succeeds";
 
     // Scaling
     resize_stuck(topic, group):

@@ -21,7 +21,7 @@ use super::{Call, Command, Running, absent_groups, alternates};
 use crate::command::dedup::Windows;
 use crate::command::findings::{Finding, catalog};
 use crate::command::regions::Absent;
-use crate::command::{archive, concurrently, links, lite, one_line, regions, scaling};
+use crate::command::{adoption, archive, concurrently, links, lite, one_line, regions, scaling};
 use crate::known_groups::Survey;
 use crate::options::Opt;
 use crate::security;
@@ -97,6 +97,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         groups,
         unconsumed,
         windows,
+        adoptions,
         links,
         regions,
         scaling,
@@ -110,6 +111,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         join_all(groups),
         Box::pin(consumers(admin, &gaps)),
         Box::pin(Windows::of_cluster(admin, &info, &gaps)),
+        Box::pin(gaps.within(
+            "adoptions",
+            STATUS_TIMEOUT,
+            adoption::findings(admin, &gaps)
+        )),
         Box::pin(gaps.within(
             "links",
             STATUS_TIMEOUT,
@@ -184,6 +190,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(differing);
     let (of_links, link_advice) = links;
     findings.extend(of_links);
+    let (of_adoptions, adoption_advice) = adoptions;
+    findings.extend(of_adoptions);
     // A server that is down or rejects this tool has its own finding, and explains what is missing.
     let is_silent = |member: &Responses<'_>| member.runtime.is_none();
     let is_explained =
@@ -215,7 +223,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             let found = catalog::no_leader_endpoint(&without_endpoint.join(", "));
             writeln!(call.out, "{}", found.text("advice"))?;
         }
-        let advice = spread.iter().chain(&link_advice).chain(&region_advice);
+        let advice = spread
+            .iter()
+            .chain(&link_advice)
+            .chain(&adoption_advice)
+            .chain(&region_advice);
         let advice = advice.chain(&archive_advice).chain(&gap_advice);
         for found in advice.chain(&scaling_advice).chain(&exposure.advice) {
             writeln!(call.out, "{}", found.text("advice"))?;

@@ -21,15 +21,15 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A broker group.
 #[derive(Clone)]
-pub(super) struct Group<'a> {
+pub(crate) struct Group<'a> {
     admin: &'a Admin,
     pub(super) name: String,
-    pub(super) addresses: Vec<String>,
-    pub(super) patience: Duration,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) patience: Duration,
 }
 
 impl<'a> Group<'a> {
-    pub(super) fn at(admin: &'a Admin, name: &str, addresses: Vec<String>) -> Self {
+    pub(crate) fn at(admin: &'a Admin, name: &str, addresses: Vec<String>) -> Self {
         Group {
             admin,
             name: name.to_owned(),
@@ -65,7 +65,7 @@ impl<'a> Group<'a> {
     }
 
     /// The request must be safe to repeat.
-    pub(super) async fn call(&self, request: RemotingCommand) -> anyhow::Result<Vec<u8>> {
+    pub(crate) async fn call(&self, request: RemotingCommand) -> anyhow::Result<Vec<u8>> {
         let (began, mut addresses) = (Instant::now(), self.addresses.clone());
         let failed =
             |error: Error| Err(error).with_context(|| format!("broker group {}", self.name));

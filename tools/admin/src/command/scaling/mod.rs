@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::message_text::visible;
 use super::{Command, Opt};
 use crate::options::Need;
+pub(super) use cluster::Group;
 pub(super) use findings::{findings, reordering};
 pub(super) use unread::Losses;
 
@@ -39,10 +40,10 @@ const TIMEOUT: Opt = Opt::value(
 
 /// Reports on standard error what a command waits for, at most every few seconds.
 #[derive(Default)]
-struct Progress(Option<(Vec<String>, std::time::Instant)>);
+pub(super) struct Progress(Option<(Vec<String>, std::time::Instant)>);
 
 impl Progress {
-    fn show(&mut self, lines: &[String]) {
+    pub(super) fn show(&mut self, lines: &[String]) {
         const SHOWN_MAX: usize = 20;
         if self
             .0

@@ -1,0 +1,142 @@
+//! Follows the source's master, keeps its brokers from accepting sends after the cut, and passes its
+//! transaction checks to the producers.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftmq_link::adoption::{Issue, SEAL_KEY, SEAL_VALUE, Stage, is_master, setting};
+use raftmq_proto::body::{HeartbeatData, ProducerData};
+use raftmq_proto::code::request;
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::properties::{PGROUP, REAL_TOPIC};
+use raftmq_proto::message::record::RecordRef;
+use raftmq_remoting::{Client, Handler, Responder, log_limited};
+use tokio::time::sleep;
+
+use super::Term;
+use super::source::Broker;
+use crate::features::messaging::transactions::Transactions;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Receives the source's requests.
+struct Checks(Weak<Transactions>);
+
+impl Handler for Checks {
+    fn handle(&self, check: RemotingCommand, _: Responder) {
+        let body = check.body.to_bytes();
+        if check.code == request::CHECK_TRANSACTION_STATE
+            && let Some(transactions) = self.0.upgrade()
+            && let Ok(half) = RecordRef::parse(&body)
+        {
+            // The topic decides which producers may see the message, and RocketMQ 4 omits it.
+            let check = check.with_field(
+                "topic",
+                half.property(REAL_TOPIC).unwrap_or_else(|| half.topic()),
+            );
+            transactions.ask_here(half.property(PGROUP).unwrap_or_default(), &check);
+        }
+    }
+}
+
+impl Term {
+    pub(super) async fn watch(&self) {
+        let checks = Arc::new(Checks(Arc::downgrade(&self.adoption.transactions)));
+        let client = Client::new(self.adoption.options.clone()).with_handler(checks);
+        while self.adoption.sends.lifecycle.adoption().is_some() {
+            let row = self.adoption.row();
+            if row.stage.copies() || row.was_routed {
+                self.visit_all().await;
+                self.represent_producers(&client).await;
+            }
+            sleep(PERIOD).await;
+        }
+    }
+
+    /// The nameservers hide the source, so its brokers are asked for their roles.
+    pub(super) async fn visit_all(&self) {
+        let (row, known) = (self.adoption.row(), self.master.borrow().clone());
+        let visits = Vec::from_iter(row.sources.iter().map(|it| self.visit(it, row.stage)));
+        let (mut masters, mut silent, mut unsettled) = (Vec::new(), None, Vec::new());
+        for (address, (role, problem)) in row.sources.iter().zip(join_all(visits).await) {
+            match role {
+                Some(true) => masters.push(address.clone()),
+                None if known.as_ref() == Some(address) => silent.clone_from(&known),
+                _ => {}
+            }
+            let issue = |why| Issue::new(format!("Broker:{address}"), format!("{address}: {why}"));
+            unsettled.extend(problem.map(issue));
+        }
+        if masters.len() > 1 {
+            unsettled.push(Issue::new(
+                "",
+                format!("{masters:?} all claim to be the master"),
+            ));
+        }
+        // A master that is only slow stays, until another broker claims its role.
+        let master = masters.pop().or(silent).filter(|_| masters.is_empty());
+        if master != known {
+            self.master.send_replace(master);
+        }
+        if row.stage == self.adoption.row().stage {
+            *self.unsettled.lock() = Some(unsettled);
+        }
+    }
+
+    /// Whether a broker is the master, if it responds, and what is wrong with it.
+    async fn visit(&self, address: &str, stage: Stage) -> (Option<bool>, Option<String>) {
+        let broker = Broker {
+            client: &self.adoption.requests,
+            address,
+        };
+        let settings = match broker.settings().await {
+            Ok(settings) => settings,
+            Err(why) => {
+                return (
+                    None,
+                    Some(format!("this old broker cannot be checked: {why}")),
+                );
+            }
+        };
+        let leads = match is_master(&settings, &self.adoption.names.broker) {
+            Ok(leads) => leads,
+            Err(why) => return (Some(false), Some(why)),
+        };
+        if stage.is_before_cut() || setting(&settings, SEAL_KEY) == SEAL_VALUE {
+            return (Some(leads), None);
+        }
+        let seal = RemotingCommand::request(request::UPDATE_BROKER_CONFIG);
+        let sealed = broker.call(seal.with_body(format!("{SEAL_KEY}={SEAL_VALUE}\n").into_bytes()));
+        let problem = |why| format!("it still accepts sends; set {SEAL_KEY}={SEAL_VALUE}: {why}");
+        (Some(leads), sealed.await.err().map(problem))
+    }
+
+    /// Joins the producer groups of this member's clients, as the source asks only connected ones.
+    async fn represent_producers(&self, client: &Client) {
+        let producer_data_set = {
+            let registry = self.adoption.transactions.clients.registry();
+            let groups = registry.producer_groups();
+            Vec::from_iter(groups.map(|it| ProducerData {
+                group_name: it.0.to_owned(),
+            }))
+        };
+        let master = self.master.borrow().clone();
+        let Some(address) = master.as_deref().filter(|_| !producer_data_set.is_empty()) else {
+            return;
+        };
+        let heartbeat = HeartbeatData {
+            client_id: raftmq_link::adoption::CLIENT_ID.to_owned(),
+            producer_data_set,
+            ..HeartbeatData::default()
+        };
+        let request = RemotingCommand::request(request::HEART_BEAT).with_body(heartbeat.to_json());
+        if let Err(cause) = (Broker { client, address }).call(request).await {
+            log_limited!(
+                warn,
+                cause,
+                "the adopted broker cannot check its transactions"
+            );
+        }
+    }
+}

@@ -1,0 +1,154 @@
+"""An adoption with a hurried operator, and with a source that changes, shrinks and dies."""
+
+import json
+import shutil
+import socket
+import urllib.request
+from typing import Any
+
+from .. import remoting
+from ..adoption.site import Single, Site
+from ..clusters import GROUP, MEMBERS
+from ..process import check, wait_until
+from ..registry import JAVA, Context, plain_case
+
+SEND_MESSAGE_V2, DELETE_TOPIC, HEARTBEAT = 310, 215, 34
+AT_ONCE = ("-w", "0", "--timeoutSeconds", "5")
+SEAL = "startAcceptSendRequestTimeStamp"
+
+
+def send(broker: str, topic: str, body: str) -> int | None:
+    """The message's offset, unless it is rejected."""
+    fields = {"a": "g", "b": topic, "c": "TBW102", "i": "TAGS\1t\2"} | dict.fromkeys("defgh", "0")
+    try:
+        response, _ = remoting.exchange(broker, SEND_MESSAGE_V2, fields, body.encode(), 30)
+    except remoting.RemoteError:
+        return None
+    return int(response["queueOffset"])
+
+
+def fill(site: Site, topic: str, *bodies: str) -> None:
+    old = site.master_address()
+    last = [send(old, topic, it) for it in bodies][-1]
+    wait_until(lambda: remoting.stored(old, topic) - 1 == last, 30, f"the messages of {topic}")
+
+
+def rejected(site: Site, text: str, *words: str) -> None:
+    """The command fails, and soon says why."""
+    wait_until(lambda: text in str(site.adopt(*words, succeeds=False)), 60, f"{words}: {text}")
+
+
+def differences(site: Site) -> dict[str, Any]:
+    found = site.adopt("--verify", succeeds=False)
+    return {key: found[key] for key in ("changed", "missing", "extra") if found[key]}
+
+
+def forget_the_setting(site: Site) -> None:
+    site.start_group("adoptBroker=false")
+    log = site.members[site.leader()].log
+    wait_until(lambda: "belongs to running RocketMQ" in log.read_text(), 60, "the rejection")
+    check(len(remoting.members(site.namesrv, GROUP)) == 1, "the empty group has a route")
+    rejected(site, "adoptBroker=true", "--to", "cut")
+    for name in MEMBERS:
+        site.members[name].kill()
+        shutil.rmtree(site.work / name)
+
+
+def compare(site: Site) -> None:
+    """`--verify` finds a missing, a changed and an extra message."""
+    site.adopt("--cancel")
+    fill(site, "kept", "third")
+    check(differences(site) == {"missing": 1}, "a missing message was not found")
+    site.adopt("--to", "shadow")
+    with open(site.old.folder / f"store-n0/commitlog/{0:020}", "r+b", buffering=0) as log:
+        position = log.read().index(b"second")
+        for text in b"sec0nd", b"second":
+            log.seek(position)
+            log.write(text)
+            check(text == b"second" or differences(site) == {"changed": 1}, "a change was missed")
+    remoting.call(site.master_address(), DELETE_TOPIC, {"topic": "rewound"}, seconds=30)
+    check(differences(site) == {"extra": 2}, "the extra messages were not found")
+
+
+def recopy(site: Site) -> None:
+    """A queue that has other messages at the same offsets stops the cut, and keeps its copies."""
+    site.create_topic("rewound", 1)
+    fill(site, "rewound", "x", "y", "z")
+    rejected(site, "no longer has what was copied", "--to", "cut", *AT_ONCE)
+    check("adoption_fails" in site.mqadmin("doctor", "--json", succeeds=False), "doctor is silent")
+    check(site.old.leader() == "n0", "the route has changed")
+    notes = site.adopt("--to", "shadow", "--recopy")["notes"]
+    check("2 copies were discarded" in str(notes), f"the notes are {notes}")
+    check(site.adopt("--verify")["equal"] == 6, "the second copy differs")
+
+
+def cut_past_a_client(site: Site) -> None:
+    """A client that ignores the routes holds the cut. After it, that client cannot send."""
+    old, new = site.master_address(), site.addresses["n0"]
+    header = json.dumps({"code": HEARTBEAT, "language": "JAVA"}).encode()
+    body = json.dumps({"clientID": "stubborn", "producerDataSet": [{"groupName": "g"}]}).encode()
+    frame = len(header).to_bytes(4) + header + body
+    with socket.create_connection(("127.0.0.1", site.old.ports.broker["n0"])) as client:
+        client.sendall(len(frame).to_bytes(4) + frame)
+        client.recv(4)
+        rejected(site, "client stubborn", "--to", "cut", *AT_ONCE)
+        check([send(it, "kept", "both") for it in (old, new)] == [3, 4], "the relay has no effect")
+        forced = ("--to", "cut", "--abandon", "clients", "-w", "0")
+        rejected(site, "--pauseMillis", *forced, "--pauseMillis", "0", "--timeoutSeconds", "0")
+        check(send(new, "kept", "resumed") == 5, "a failed cut has stopped the relay")
+        for _ in range(2):
+            site.adopt(*forced)
+    check([send(it, "kept", "late") for it in (old, new)] == [None, 6], "both sides accept sends")
+    rejected(site, "draining", "--cancel")
+
+    def unseal() -> int | None:
+        site.mqadmin("updateBrokerConfig", "-b", old, "-k", SEAL, "-v", "0")
+        return send(old, "kept", "stray")
+
+    wait_until(unseal, 60, "a send to the old broker")
+    wait_until(lambda: site.adopt()["strays"] == 1, 60, "the stray message to be noticed")
+    check(remoting.stored(new, "kept") == 8, "the stray message was not copied")
+    port = site.ports.metrics[site.leader()]
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=30) as page:
+        check(b'stage="draining"' in page.read(), "the stage has no metric")
+
+
+@plain_case("adopt/faults", JAVA, False, "ours", 40)
+def faults(ctx: Context) -> None:
+    """Each mistake and each difference is named, and none costs a message."""
+    with Site(ctx.work, Single) as site:
+        for topic, bodies in ("kept", ("first", "second")), ("rewound", ("a", "b")):
+            site.create_topic(topic, 1)
+            fill(site, topic, *bodies)
+        rejected(site, "with -b", "--to", "finish")
+        forget_the_setting(site)
+        site.start_group("fileReservedTime=24")
+        rejected(site, "set fileReservedTime=72", "--to", "finish")
+        new = ("-b", site.addresses["n0"])
+        site.mqadmin("updateBrokerConfig", *new, "-k", "fileReservedTime", "-v", "72")
+        site.mqadmin("updateTopic", *new, "-t", "kept", succeeds=False)
+        check(send(new[1], "kept", "early") is None, "the shadow has accepted a send")
+        compare(site)
+        recopy(site)
+        cut_past_a_client(site)
+        lost = f"source,Broker:{site.master_address()}"
+        site.kill_master(restarts=False)
+        rejected(site, "nothing is counted", "--to", "finish", *AT_ONCE)
+        notes = site.adopt("--to", "finish", "--abandon", lost)["notes"]
+        check("abandoned: " in str(notes), f"the notes are {notes}")
+        check("no adoption" in site.mqadmin("adoptBroker"), "a finished adoption is still listed")
+
+
+@plain_case("adopt/lost-source", JAVA, False, "ours", is_long=True)
+def lost_source(ctx: Context) -> None:
+    """The shadow of a source that is gone for good can still serve its copies."""
+    with Site(ctx.work, Single) as site:
+        site.create_topic("kept", 1)
+        fill(site, "kept", "first", "second")
+        site.start_group()
+        site.adopt("--to", "shadow")
+        site.kill_master(restarts=False)
+        rejected(site, "nothing is copied", "--to", "cut", *AT_ONCE)
+        site.adopt("--to", "cut", "--abandon", "source")
+        leader = wait_until(lambda: remoting.members(site.namesrv, GROUP).get(0), 60, "a route")
+        check(send(leader, "kept", "third") == 2, "the queue does not continue")
