@@ -513,7 +513,9 @@ impl Group {
             let metrics = metrics.borrow_watched();
             metrics.local_committed.as_ref().map(store_log_id)
         };
-        let applied = self.inner.store.state.applied();
+        let (applied, last) = (self.inner.store.state.applied(), log.last());
+        // openraft reports a new leader's commit while the truncation and the append still wait.
+        let committed = committed.filter(|id| Some(*id) <= last);
         Watermarks {
             log_start: log.min_position(),
             log_end: log.end_position(),
@@ -521,7 +523,7 @@ impl Group {
             applied,
             // openraft's metrics may report an entry as committed only after the store has applied it.
             committed: committed.max(applied),
-            last: log.last(),
+            last,
         }
     }
 
