@@ -527,7 +527,8 @@ async fn consumers(admin: &Admin, gaps: &Unchecked) -> Vec<Finding> {
     };
     gaps.ok(CONSUMERS, failure.map_or(Ok(()), Err));
     let mut lags = sample.lags(None);
-    lags.retain(|lag| lag.waiting > 0);
+    // RocketMQ's brokers keep their own progress under such names.
+    lags.retain(|lag| lag.waiting > 0 && !lag.group.starts_with("CID_RMQ_SYS_"));
     let mut queries = Vec::new();
     for lag in &lags {
         queries.push(is_offline(admin, &sample.leaders, &lag.group, gaps));
