@@ -352,6 +352,34 @@ mod tests {
         header
     }
 
+    #[test]
+    fn an_old_record_does_not_make_its_step_old() {
+        use raftmq_proto::message::record::{NewRecord, stamp_store_timestamp};
+        let mut record = BytesMut::new();
+        NewRecord::new(([10, 0, 0, 1], 1).into(), "T", b"")
+            .encode(&mut record)
+            .unwrap();
+        stamp_store_timestamp(&mut record, 5);
+        for (time_ms, expected) in [(0, 5), (900, 900)] {
+            let mut command = Command {
+                time_ms,
+                ops: Vec::new(),
+            }
+            .encode();
+            Command::pad(&mut command, 10);
+            let body = [&command, &record[..]].concat();
+            let header = Header {
+                command_len: command.len() as u32,
+                ..header(&body)
+            };
+            let raw = [&header.encode()[..], &body].concat();
+            assert_eq!(
+                StoredEntry::with_header(&header, raw.into()).time_ms(),
+                Some(expected)
+            );
+        }
+    }
+
     proptest! {
         /// A header comes back as it was, and any single changed byte is noticed.
         #[test]

@@ -15,7 +15,9 @@ use super::forward::hold_time;
 use super::requests::{AnsweredBy, Hold, Row};
 use super::{Dispatch, records};
 use crate::base::access::{Action, Resource};
-use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, unless_closed};
+use crate::base::request::{
+    Outcome, PendingRequest, Redirect, Refusal, is_from_front, unless_closed,
+};
 use crate::features::messaging::pull::Role;
 use crate::features::messaging::pull::farewell::farewell;
 use crate::features::messaging::send::SendProcessor;
@@ -24,15 +26,17 @@ use crate::features::messaging::send::SendProcessor;
 enum Way {
     Here,
     Rejected,
+    /// Its client is to try again until the cut.
+    Postponed,
     /// To the source until the cut. After it, only if it names a position in the source's log.
     Relayed,
     /// Here, once the consumers that are still connected to the source are known.
     Merged,
 }
 
-fn way(stage: Stage, code: i32, row: &Row) -> Way {
+fn way(stage: Stage, request: &RemotingCommand, row: &Row) -> Way {
     use Action::{Commit, Create, Delete, Pub, Query, Receive, Sub, Update};
-    match (code, row.access.action) {
+    match (request.code, row.access.action) {
         (code::CONSUMER_SEND_MSG_BACK | code::END_TRANSACTION, _) => Way::Relayed,
         // They wait for the last messages of queues to which the source still adds.
         (code::RAFT_RETIRE | code::RAFT_RESIZE_TOPIC, _) => Way::Rejected,
@@ -49,6 +53,9 @@ fn way(stage: Stage, code: i32, row: &Row) -> Way {
         (code::RAFT_UPDATE_LINK | code::RAFT_SYNC_METADATA, _) | (_, Create | Update | Delete) => {
             Way::Rejected
         }
+        // The gRPC listener relies on this broker's receipts, order by key and dead letters.
+        (_, Receive) if is_from_front(request) => Way::Postponed,
+        (_, Sub) if is_from_front(request) => Way::Here,
         (_, Pub | Sub | Receive | Commit | Query) => Way::Relayed,
         _ => Way::Here,
     }
@@ -63,7 +70,7 @@ impl Dispatch {
         role: Role,
         stage: Stage,
     ) {
-        let way = match way(stage, pending.request.code, &row) {
+        let way = match way(stage, &pending.request, &row) {
             Way::Here => return self.answer_here(pending, row, role),
             Way::Rejected => {
                 let text = format!(
@@ -71,6 +78,10 @@ impl Dispatch {
                      the old master before the cut, or here after adoptBroker has finished"
                 );
                 return pending.refuse(Refusal::new(response::ILLEGAL_OPERATION, text));
+            }
+            Way::Postponed => {
+                let text = "gRPC consumers receive here after the cut of the adoption; try again";
+                return pending.refuse(Refusal::busy(text));
             }
             _ if role == Role::Follower => {
                 return pending.refuse(Refusal::busy("the group has no leader"));

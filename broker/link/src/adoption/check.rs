@@ -5,6 +5,9 @@ use serde::Serialize;
 
 use super::{Issue, SEAL_KEY, SEAL_VALUE, Settings, setting};
 
+/// Half of the largest frame. RocketMQ ignores the limit that a pull names.
+const PULL_BYTES_MAX: u64 = 8 << 20;
+
 /// Features of the source that an adoption cannot follow, each with its consequence.
 const UNSUPPORTED: [(&str, &str); 9] = [
     (
@@ -98,6 +101,20 @@ impl Report {
         for (key, consequence) in UNSUPPORTED.into_iter().filter(|it| is_on(it.0)) {
             issue(key, format!("turn off {key} at the source: {consequence}"));
         }
+        for key in [
+            "maxTransferBytesOnMessageInMemory",
+            "maxTransferBytesOnMessageInDisk",
+        ] {
+            if setting(source, key)
+                .parse()
+                .is_ok_and(|it: u64| it > PULL_BYTES_MAX)
+            {
+                issue(
+                    key,
+                    format!("lower {key} at the source to {PULL_BYTES_MAX}, or pulls may fail"),
+                );
+            }
+        }
         if setting(source, SEAL_KEY) == SEAL_VALUE {
             let text = "another group has adopted the source; if that group is gone for good, set";
             issue(SEAL_KEY, format!("{text} {SEAL_KEY}=0 there"));
@@ -146,8 +163,8 @@ impl Report {
             ),
             (
                 source.contains_key("timerWheelEnable"),
-                "clients of a proxy inside the old broker ignore routes: point its address at the \
-                 new group while it relays",
+                "clients of a proxy inside the old broker ignore routes: move them to a separate \
+                 proxy first",
             ),
         ];
         report.notices = notices

@@ -127,6 +127,8 @@ pub struct Row {
     pub sources: BTreeSet<String>,
     /// The last known master.
     pub master: Option<String>,
+    /// The group's history in which an operator has last run the command.
+    pub history: String,
     /// The limit for copying, if it is not the default.
     pub mib_per_second: Option<u32>,
     /// The topics that are not copied.

@@ -17,6 +17,7 @@ from ..controller import ControllerCluster
 from ..java import TOOLS_LOGBACK
 from ..paths import PROJECT, binaries
 from ..process import Child, check, free_port_base, run, wait_until
+from ..proxy import PROXY, ProxiedCluster
 
 GET_BROKER_CONFIG = 26
 ADMIN = remoting.Login("operator", "secret-of-operator")
@@ -64,10 +65,13 @@ class MasterSlave(StockCluster):
         return config
 
 
-class Single(StockCluster):
-    """RocketMQ 5, without replication."""
+class Single(ProxiedCluster):
+    """RocketMQ 5, without replication. `start` only adds a proxy."""
 
     members = MEMBERS[:1]
+
+    def _start_brokers(self) -> None:
+        """The site has started them."""
 
 
 KINDS = {"4.9": MasterSlave, "dledger": StockCluster, "controller": ControllerCluster}
@@ -128,7 +132,7 @@ class Site(contextlib.ExitStack):
         self.nameserver = self.enter_context(start_namesrv(self.work, self.ports.namesrv))
 
     def _kill_all(self) -> None:
-        for name in ("namesrv", *self.old.members):
+        for name in ("namesrv", PROXY, *self.old.members):
             if self.old.pid(name):
                 self.old.kill(name)
 

@@ -2,6 +2,7 @@
 
 import functools
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from ..adoption.site import KINDS, SHOP, Single, Site
 from ..adoption.workload import Workload
@@ -9,6 +10,9 @@ from ..clusters import GROUP, StockCluster
 from ..paths import binaries
 from ..process import Child, check, wait_until
 from ..registry import JAVA, Context, plain_case
+from ..v5.clients import JAVA_SDK
+from ..v5.driver import Record, bodies
+from ..v5.session import session
 
 PAUSE_MAX_MS = 3000
 EAGER = ("-w", "7")
@@ -100,6 +104,39 @@ def cancel(ctx: Context) -> None:
         workload.wait_for_traffic()
         print(f"      {ctx.work.name}: {workload.check_delivery()}", flush=True)
         check(not workload.failed(), f"sends have failed: {workload.failed()[:3]}")
+
+
+@plain_case("adopt/grpc", JAVA, False, "ours", is_long=True, alone=True)
+def grpc(ctx: Context) -> None:
+    """Clients of the 5.x SDK, at RocketMQ's separate proxy and at the group while it relays."""
+    with Site(ctx.work, Single) as site, ThreadPoolExecutor() as pool:
+        site.old.start()
+        site.start_group()
+        old = Context(site.old, ctx.work, ctx.scale, ctx.jars)
+        s = site.enter_context(session(old, JAVA_SDK, "adopted"))
+        s.create_topic("NORMAL")
+        for kind in s.kinds:
+            s.create_group(kind)
+        producers, consumers = [s.producer()], [s.consumer("push")]
+        sent: list[Record] = []
+        for goal in "relay", "finish":
+            running = pool.submit(site.adopt, "--to", goal, "-w", "35")
+            while not running.done():
+                for producer in producers:
+                    sent.append(producer.send(f"m{len(sent)}"))
+                time.sleep(0.2)
+            running.result()
+            if goal == "relay":
+                ours = f"127.0.0.1:{site.ports.broker['n1'] + 2}"
+                producers.append(s.producer(endpoint=ours))
+                consumers.append(s.consumer("simple", endpoint=ours))
+                # Only the old broker knows that these lack their ack at the cut.
+                holder = s.consumer("simple")
+                held = wait_until(functools.partial(holder.receive, 70), 60, "a message")
+        site.old.kill("n0")
+        sent += [producer.send(f"last{nth}") for nth, producer in enumerate(producers)]
+        repeated = [len(it.consume(sent)) - len(set(bodies(it.got))) for it in consumers]
+        print(f"      adopt-grpc: {len(sent)} sent, {len(held)} held, {repeated} duplicates")
 
 
 plain_case("adopt/plain", JAVA, False, "ours", 60)(functools.partial(smooth, Single, False))

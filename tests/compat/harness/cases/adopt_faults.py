@@ -8,11 +8,11 @@ from typing import Any
 
 from .. import remoting
 from ..adoption.site import Single, Site
-from ..clusters import GROUP, MEMBERS
+from ..clusters import CLUSTER, GROUP, MEMBERS
 from ..process import check, wait_until
 from ..registry import JAVA, Context, plain_case
 
-SEND_MESSAGE_V2, DELETE_TOPIC, HEARTBEAT = 310, 215, 34
+SEND_MESSAGE_V2, DELETE_TOPIC, HEARTBEAT, REGISTER_BROKER = 310, 215, 34, 103
 AT_ONCE = ("-w", "0", "--timeoutSeconds", "5")
 SEAL = "startAcceptSendRequestTimeStamp"
 
@@ -94,7 +94,7 @@ def cut_past_a_client(site: Site) -> None:
         rejected(site, "client stubborn", "--to", "cut", *AT_ONCE)
         check([send(it, "kept", "both") for it in (old, new)] == [3, 4], "the relay has no effect")
         forced = ("--to", "cut", "--abandon", "clients", "-w", "0")
-        rejected(site, "--pauseMillis", *forced, "--pauseMillis", "0", "--timeoutSeconds", "0")
+        rejected(site, "--pauseMillis", *forced, "--pauseMillis", "1", "--timeoutSeconds", "0")
         check(send(new, "kept", "resumed") == 5, "a failed cut has stopped the relay")
         for _ in range(2):
             site.adopt(*forced)
@@ -111,6 +111,17 @@ def cut_past_a_client(site: Site) -> None:
     port = site.ports.metrics[site.leader()]
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=30) as page:
         check(b'stage="draining"' in page.read(), "the stage has no metric")
+
+
+def register_hidden(site: Site) -> None:
+    """The old brokers get no route, but a slave still learns its master."""
+    master, slave = site.master_address(), f"127.0.0.1:{site.old.ports.broker['n1']}"
+    for number, address in enumerate((master, slave)):
+        fields = {"brokerName": GROUP, "clusterName": CLUSTER, "brokerId": str(number)}
+        fields |= {"brokerAddr": address, "haServerAddr": address}
+        response, _ = remoting.exchange(site.namesrv, REGISTER_BROKER, fields, b"", 30)
+        check(address not in remoting.members(site.namesrv, GROUP).values(), "it has a route")
+    check(response.get("masterAddr") == master, f"the slave was told {response}")
 
 
 @plain_case("adopt/faults", JAVA, False, "ours", 40)
@@ -131,6 +142,7 @@ def faults(ctx: Context) -> None:
         compare(site)
         recopy(site)
         cut_past_a_client(site)
+        register_hidden(site)
         lost = f"source,Broker:{site.master_address()}"
         site.kill_master(restarts=False)
         rejected(site, "nothing is counted", "--to", "finish", *AT_ONCE)

@@ -6,10 +6,10 @@ use raftmq_broker::adoption_stage;
 use raftmq_link::adoption::{Change, Stage, pull_request};
 use raftmq_proto::body::TopicConfig;
 use raftmq_proto::code::{request, response};
-use raftmq_proto::command::{Op, PutTopic};
+use raftmq_proto::command::{Op, PutTopic, Step, Write};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::{name, record};
-use raftmq_proto::table::FEATURE_LEVEL_NEWEST;
+use raftmq_proto::table::{self, FEATURE_LEVEL_NEWEST};
 use raftmq_raft::{Group, Leadership, Submission};
 use tokio::time::sleep;
 
@@ -45,7 +45,12 @@ async fn operate(broker: &Broker, group: &Group, term: u64) {
                 // A deployed leader stores this mark together with its system topics.
                 let config_json = TopicConfig::new(name::TRANS_HALF_TOPIC, 1, 6).to_json();
                 let mark = Op::set_kv("lifecycle", "adoptionStage", Some(br#""waiting""#.to_vec()));
-                let ops = vec![mark, Op::PutTopic(PutTopic { config_json })];
+                let writes = vec![Write::put(table::GROUP, table::LOG_ID, "1")];
+                let ops = vec![
+                    Op::Step(Step { records: 0, writes }),
+                    mark,
+                    Op::PutTopic(PutTopic { config_json }),
+                ];
                 drop(
                     group
                         .propose(Submission::OpsInTerm(term, ops), Duration::MAX)
@@ -56,7 +61,9 @@ async fn operate(broker: &Broker, group: &Group, term: u64) {
             Some(Stage::Waiting) => Stage::Shadow,
             Some(Stage::Shadow) => Stage::Relaying,
             Some(Stage::Relaying) if SOURCE.lock().sends.0 > SENDS => Stage::Draining,
-            _ => continue,
+            // A loss of entries begins a history, which the operator has to confirm.
+            Some(stage) => stage,
+            None => continue,
         };
         let sources = ["127.0.0.1:1".to_owned()].into();
         let change = Change {

@@ -7,9 +7,8 @@ use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, MessageRequestModeSerializeWrapper, SubscriptionGroupWrapper,
     TopicConfig, TopicConfigSerializeWrapper,
 };
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::request;
 use raftmq_proto::command::{OffsetRow, Op, SaveOffsets, Step, Write};
-use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::table::POP_MODES;
 
 use super::Term;
@@ -29,6 +28,8 @@ pub(super) struct Metadata {
     pub(super) offsets: Vec<OffsetRow>,
     /// The topics that cannot be copied.
     pub(super) issues: Vec<Issue>,
+    /// Whether it is RocketMQ 5. Up to 4.9.0, an unknown request gets no response at all.
+    has_modes: bool,
 }
 
 pub(super) fn rows(writes: Vec<Write>) -> Op {
@@ -42,6 +43,7 @@ impl Metadata {
             master.get::<ConsumerOffsetSerializeWrapper>(request::GET_ALL_CONSUMER_OFFSET),
         )?;
         let (names, mut issues) = (&term.adoption.names, Vec::new());
+        let has_modes = all.topic_queue_mapping_detail_map.is_some();
         let statics = all.topic_queue_mapping_detail_map.unwrap_or_default();
         let mut topics = all.topic_config_table;
         topics.retain(|topic, config| {
@@ -71,6 +73,7 @@ impl Metadata {
             }
         }
         Ok(Metadata {
+            has_modes,
             topics,
             offsets,
             issues,
@@ -83,11 +86,13 @@ impl Metadata {
         term: &Term,
         master: Broker<'_>,
     ) -> Result<(), String> {
-        let modes = RemotingCommand::request(request::GET_ALL_MESSAGE_REQUEST_MODE);
-        let (groups, modes): (SubscriptionGroupWrapper, MessageRequestModeSerializeWrapper) = tokio::try_join!(
-            master.get(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG),
-            master.get_unless(modes, response::REQUEST_CODE_NOT_SUPPORTED),
-        )?;
+        let groups: SubscriptionGroupWrapper = master
+            .get(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)
+            .await?;
+        let modes = match self.has_modes {
+            true => master.get(request::GET_ALL_MESSAGE_REQUEST_MODE).await?,
+            false => MessageRequestModeSerializeWrapper::default(),
+        };
         let (state, mut ops) = (term.adoption.state(), Vec::new());
         for group in groups.subscription_group_table.values() {
             if !group.group_name.is_empty()

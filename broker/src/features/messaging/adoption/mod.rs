@@ -24,13 +24,14 @@ use raftmq_link::adoption::{Issue, Row, Stage, Status, TOPIC_FIELD};
 use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
-use raftmq_raft::Step;
+use raftmq_raft::{Step, era_of};
 use raftmq_remoting::{Client, ClientOptions, log_limited};
 use raftmq_store::State;
 use tokio::time::sleep;
 
 use crate::base::names::Names;
 use crate::base::request::{Outcome, Refusal};
+use crate::features::cluster::leader::broker_name::log_id;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{Change, put_topic, refusal_of};
@@ -95,6 +96,12 @@ impl Adoption {
         lifecycle::adoption_row(self.state()).unwrap_or_default()
     }
 
+    /// A restore changes the log's ID. A takeover, a file copy and a loss of entries begin an era.
+    fn history(&self, leadership: &Leadership) -> String {
+        let id = log_id(&self.sends.group).unwrap_or_default();
+        format!("{id}/{}", era_of(leadership.term()))
+    }
+
     fn term(&self) -> Result<Arc<Term>, Refusal> {
         if !self.sends.lifecycle.is_new() && lifecycle::adoption_stage(self.state()).is_none() {
             return Err(Refusal::invalid(
@@ -137,6 +144,10 @@ impl Adoption {
             .await
             .map_err(|it| refusal_of(&it))?;
         let copier = Copier::load(&self.sends.group).await?;
+        let Row {
+            master, history, ..
+        } = self.row();
+        let master = master.filter(|_| history == self.history(leadership));
         Ok(Term {
             adoption: Arc::clone(self),
             leadership: leadership.clone(),
@@ -145,7 +156,7 @@ impl Adoption {
             gate: Gate::default(),
             copies: Client::new(self.options.clone()),
             polls: Client::new(self.options.clone()),
-            master: tokio::sync::watch::Sender::new(self.row().master),
+            master: tokio::sync::watch::Sender::new(master),
             unsettled: Mutex::default(),
         })
     }
@@ -217,7 +228,9 @@ impl Drop for Running {
 impl LeaderService for Adoption {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while self.sends.lifecycle.is_about_to_adopt() {
+            let lacks_id =
+                || self.sends.lifecycle.adoption().is_some() && log_id(&self.sends.group).is_none();
+            while self.sends.lifecycle.is_about_to_adopt() || lacks_id() {
                 sleep(PAUSE).await;
             }
             while lifecycle::adoption_stage(self.state()).is_some() {

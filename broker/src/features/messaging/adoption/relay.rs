@@ -163,7 +163,10 @@ impl Term {
                 .iter()
                 .flatten()
                 .map(|it| format!("; {}", it.text));
-            format!("the source has no master{}", String::from_iter(causes))
+            format!(
+                "no master of the source is known{}",
+                String::from_iter(causes)
+            )
         })
     }
 

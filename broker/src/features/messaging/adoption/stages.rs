@@ -30,7 +30,8 @@ impl Term {
         )?;
         let copier = &mut *self.copier.lock().await;
         let before = self.adoption.row();
-        let row = before.with(change).map_err(Refusal::invalid)?;
+        let mut row = before.with(change).map_err(Refusal::invalid)?;
+        row.history = self.adoption.history(&self.leadership);
         if row != before {
             self.store(&row).await?;
             self.visit_all().await;

@@ -57,6 +57,14 @@ impl Term {
     /// The nameservers hide the source, so its brokers are asked for their roles.
     pub(super) async fn visit_all(&self) {
         let (row, known) = (self.adoption.row(), self.master.borrow().clone());
+        if row.history != self.adoption.history(&self.leadership) {
+            // A copy for a rehearsal must not send to the source, or end its transactions.
+            let text = "this group was restored, copied or taken over; unless it is only a copy, \
+                        repeat adoptBroker --to";
+            *self.unsettled.lock() = Some(vec![Issue::new("", text)]);
+            self.master.send_replace(None);
+            return;
+        }
         let visits = Vec::from_iter(row.sources.iter().map(|it| self.visit(it, row.stage)));
         let (mut masters, mut silent, mut unsettled) = (Vec::new(), None, Vec::new());
         for (address, (role, problem)) in row.sources.iter().zip(join_all(visits).await) {

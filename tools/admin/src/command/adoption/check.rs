@@ -12,6 +12,8 @@ use raftmq_proto::frame::RemotingCommand;
 use super::sides::{Sides, WITHIN, group_at};
 use crate::command::scaling::Group;
 
+const VERSION_4_9_4: i32 = 401;
+
 /// Leaves out the abandoned issues.
 pub(super) async fn check(sides: &Sides<'_>, change: &Change) -> anyhow::Result<Report> {
     let (admin, (master, settings)) = (sides.admin, sides.master().await?);
@@ -147,15 +149,12 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) async fn of(admin: &Admin, address: &str) -> anyhow::Result<Clients> {
         let mut clients = Clients::default();
-        match admin.all_producers(address).await {
-            Ok(all) => {
-                clients
-                    .ids
-                    .extend(all.data.into_values().flatten().map(|it| it.client_id));
-                clients.has_producers = true;
-            }
-            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {}
-            Err(error) => return Err(error.into()),
+        // An earlier version may not respond to an unknown request at all.
+        let probe = RemotingCommand::request(request::GET_BROKER_CONFIG);
+        if admin.invoke(address, probe, WITHIN).await?.version >= VERSION_4_9_4 {
+            let all = admin.all_producers(address).await?.data.into_values();
+            clients.ids.extend(all.flatten().map(|it| it.client_id));
+            clients.has_producers = true;
         }
         for group in admin
             .group_table(address)

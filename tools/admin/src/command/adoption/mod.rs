@@ -132,6 +132,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         ensure!(is_listing, "name the broker with -g");
         return status::list(call).await;
     };
+    let pause_ms = given
+        .has("pauseMillis")
+        .then(|| given.count("pauseMillis", 1, 60_000));
     let change = Change {
         stage: None,
         sources: list(given.value("f")),
@@ -139,10 +142,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .has("rate")
             .then(|| given.number("rate", 0))
             .transpose()?,
-        pause_ms: given
-            .has("pauseMillis")
-            .then(|| given.number("pauseMillis", 0))
-            .transpose()?,
+        pause_ms: pause_ms.transpose()?.map(u16::try_from).transpose()?,
         abandoned: list(given.value("abandon")),
         recopy: given.has("recopy"),
     };
