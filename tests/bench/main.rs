@@ -303,7 +303,10 @@ fn command() -> Command {
                 .value_parser(value_parser!(u64).range(1..=100)),
         )
         .arg(
-            Arg::new("adopt").long("adopt").action(clap::ArgAction::SetTrue).help("Last measures how fast a shadow copies 200 topics of RocketMQ"),
+            Arg::new("adopt")
+                .long("adopt")
+                .action(clap::ArgAction::SetTrue)
+                .help("Last measures how fast a shadow copies 200 topics of RocketMQ"),
         )
         .arg(
             Arg::new("link")

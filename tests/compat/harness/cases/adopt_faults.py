@@ -17,9 +17,9 @@ AT_ONCE = ("-w", "0", "--timeoutSeconds", "5")
 SEAL = "startAcceptSendRequestTimeStamp"
 
 
-def send(broker: str, topic: str, body: str) -> int | None:
+def send(broker: str, topic: str, body: str, properties: str = "TAGS\1t\2") -> int | None:
     """The message's offset, unless it is rejected."""
-    fields = {"a": "g", "b": topic, "c": "TBW102", "i": "TAGS\1t\2"} | dict.fromkeys("defgh", "0")
+    fields = {"a": "g", "b": topic, "c": "TBW102", "i": properties} | dict.fromkeys("defgh", "0")
     try:
         response, _ = remoting.exchange(broker, SEND_MESSAGE_V2, fields, body.encode(), 30)
     except remoting.RemoteError:
@@ -164,3 +164,19 @@ def lost_source(ctx: Context) -> None:
         site.adopt("--to", "cut", "--abandon", "source")
         leader = wait_until(lambda: remoting.members(site.namesrv, GROUP).get(0), 60, "a route")
         check(send(leader, "kept", "third") == 2, "the queue does not continue")
+
+
+@plain_case("adopt/lost-topic", JAVA, False, "ours", is_long=True)
+def lost_topic(ctx: Context) -> None:
+    """The finish waits for a delayed message whose topic the source has lost."""
+    with Site(ctx.work, Single) as site:
+        old = site.master_address()
+        site.create_topic("late", 1)
+        site.start_group()
+        site.adopt("--to", "relay", "-w", "0")
+        check(send(old, "late", "delayed", "DELAY\0012\2") is not None, "the send has failed")
+        remoting.call(old, DELETE_TOPIC, {"topic": "late"}, seconds=30)
+        rejected(site, "has its messages only", "--to", "finish", *AT_ONCE)
+        site.create_topic("late", 1)
+        site.adopt("--to", "finish")
+        check(remoting.stored(site.addresses["n0"], "late") == 1, "the message was not copied")

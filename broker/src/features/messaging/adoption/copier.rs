@@ -111,6 +111,12 @@ impl Copier {
         queues.map(|(id, it)| (*id, it.progress.cut)).collect()
     }
 
+    /// The source's offset of the next message to copy.
+    pub(super) fn next(&self, topic: &str, id: i32) -> u64 {
+        let queue = self.queues.get(topic).and_then(|it| it.get(&id));
+        queue.map_or(0, |it| it.progress.cursor.next)
+    }
+
     /// Runs a round, and publishes its outcome. Returns the pause until the next one. The round of
     /// the cut names its master, and has no rate limit.
     pub(super) async fn round(&mut self, term: &Term, of_cut: Option<&str>) -> Duration {

@@ -1,15 +1,19 @@
 //! Takes an adoption from one stage to the next, at an operator's request.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use raftmq_link::adoption::{CLIENTS, Change, Issue, Row, SOURCE, Stage, setting};
+use raftmq_link::adoption::{CLIENTS, Change, Issue, Row, SOURCE, Stage, is_carried, setting};
+use raftmq_proto::code::request::GET_MAX_OFFSET;
+use raftmq_proto::message::name;
 use raftmq_proto::table::FEATURE_LEVEL_SAFEGUARDS;
 use tokio::time::{Instant, timeout};
 
 use super::Term;
 use super::copier::Copier;
-use super::source::Broker;
+use super::mirror::Metadata;
+use super::source::{Broker, about};
 use crate::base::request::Refusal;
 use crate::features::cluster::forks;
 use crate::features::cluster::metadata_writer::require_level;
@@ -237,7 +241,10 @@ impl Term {
             let quiet = quiet
                 .filter(|it| it.0 == end)
                 .unwrap_or_else(|| (end.to_owned(), Instant::now()));
-            if copier.quiet.insert(quiet).1.elapsed() < QUIET {
+            if copier.quiet.insert(quiet).1.elapsed() >= QUIET {
+                let found = self.unlisted(copier).await;
+                issues.extend(found.unwrap_or_else(|why| vec![Issue::new(SOURCE, why)]));
+            } else {
                 issues.push(Issue::new(
                     "",
                     format!("{} s without a write at the source", QUIET.as_secs()),
@@ -245,6 +252,48 @@ impl Term {
             }
         }
         issues
+    }
+
+    /// Finds messages in topics that the source does not list. RocketMQ replicates a new topic
+    /// later than its messages, so a failover can lose only the topic.
+    async fn unlisted(&self, copier: &Copier) -> Result<Vec<Issue>, String> {
+        let (state, names, row) = (
+            self.adoption.state(),
+            &self.adoption.names,
+            self.adoption.row(),
+        );
+        let master = Broker {
+            client: &self.copies,
+            address: &self.master()?,
+        };
+        let listed = Metadata::of(self, master, &row).await?.topics;
+        let mut topics = BTreeMap::new();
+        for group in state.groups() {
+            let group = &group.group_name;
+            topics.extend([(name::retry_topic(group), 1), (name::dlq_topic(group), 1)]);
+        }
+        topics.extend(
+            state
+                .topics()
+                .iter()
+                .map(|it| (it.topic_name.clone(), it.read_queue_nums)),
+        );
+        topics.retain(|topic, _| {
+            let is_handled = listed.contains_key(topic) || row.abandoned_topics.contains(topic);
+            is_carried(topic, &names.cluster, &names.broker) && !is_handled
+        });
+        let mut issues = Vec::new();
+        for (topic, count) in topics {
+            for id in 0..count {
+                if master.offset(about(GET_MAX_OFFSET, &topic, id)).await? > copier.next(&topic, id)
+                {
+                    let text = "the source has its messages only; create it there with updateTopic";
+                    issues.push(Issue::of_topic(&topic, text));
+                    break;
+                }
+            }
+        }
+        Ok(issues)
     }
 
     /// Records the master, for the next leader and for the operator. Returns the row.

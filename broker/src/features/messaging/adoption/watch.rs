@@ -1,5 +1,5 @@
-//! Follows the source's master, keeps its brokers from accepting sends after the cut, and passes its
-//! transaction checks to the producers.
+//! Follows the source's master, keeps its brokers from accepting sends after the cut, and passes
+//! its transaction checks to the producers.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
