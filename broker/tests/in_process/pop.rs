@@ -351,6 +351,8 @@ async fn pop_continues_after_pull_and_takes_its_pending_retries() {
 async fn pop_takes_the_retries_that_rocketmq_has_made() {
     let member = single(&[]).await;
     put_group(&member, |_| {}).await;
+    // Only a group of this name lets a client fill the topic.
+    put_group(&member, |it| it.group_name = "g_T".to_owned()).await;
     send_with(&member, "%RETRY%g_T", "foreign", &[("ORIGIN_GROUP", "h")]).await;
     send_with(&member, "%RETRY%g_T", "retry", &[("1ST_POP_TIME", "1")]).await;
     let delete = RemotingCommand::request(request::DELETE_SUBSCRIPTIONGROUP);

@@ -288,7 +288,10 @@ const FINDINGS = {
     "{group} 中的链路 {link}：{queues} 个队列的源已回退",
     "查看 linkStatus -l {link}，并用 resetLink 指定继续的位置",
   ],
-  adoption_fails: ["{group} 的接管：{cause}", "查看 adoptBroker"],
+  adoption_fails: [
+    "{group} 的接管：{cause}",
+    "查看 adoptBroker",
+  ],
   link_fails: [
     "{group} 中的链路 {link}：{cause}",
     "查看 linkStatus -l {link}；原因消除后链路会自动继续",

@@ -97,7 +97,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[UPDATE_AND_CREATE_TOPIC_LIST], create_topics(["X", "Y"], 1),
         Each(&[(T, "Create"), ("Topic:Y", "Create")]));
     add(&[RAFT_DETACH_ARCHIVE], with(&[]), Each(&[(C, "Delete")]));
-    add(&[RAFT_ADOPTION_STATUS], with(&[]), Each(&[(C, "List")]));
+    add(&[RAFT_ADOPTION_STATUS], with(&[]), Each(&[(C, "Get,List")]));
     add(&[DELETE_TOPIC_IN_BROKER, RAFT_PURGE_TOPIC], topic, Each(&[(T, "Delete")]));
     add(&[DELETE_TOPIC_IN_BROKER_LIST], json(r#"{"topicList":["X","Y"]}"#),
         Each(&[(T, "Delete"), ("Topic:Y", "Delete")]));

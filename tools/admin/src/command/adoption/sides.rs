@@ -39,7 +39,7 @@ pub(super) async fn adopters(admin: &Admin) -> anyhow::Result<BTreeMap<String, S
         asked.push(admin.invoke(
             address,
             query.clone().with_field("namespace", ADOPTERS),
-            WITHIN / 4,
+            WITHIN / 2,
         ));
     }
     let mut all = None::<BTreeMap<_, _>>;
@@ -47,6 +47,10 @@ pub(super) async fn adopters(admin: &Admin) -> anyhow::Result<BTreeMap<String, S
         let table = match outcome {
             Ok(it) => KvTable::from_json(&it.body.to_bytes())?.table,
             Err(error) if error.code() == Some(response::QUERY_NOT_FOUND) => BTreeMap::new(),
+            // A nameserver without a KV config has recorded none.
+            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+                BTreeMap::new()
+            }
             Err(_) => continue,
         };
         all.get_or_insert_default().extend(table);
