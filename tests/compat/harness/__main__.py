@@ -174,6 +174,11 @@ class Run:
             work.mkdir(parents=True)
             scale = LONG_SCALE if self.options.long else 1
             case.action(Context(self.cluster, work, scale, case.jars, self.options.short, self.options.record))
+            if not self.options.keep:
+                # Preallocated segments of all cases together would fill the disk, which `doctor` reports.
+                for segments in list(work.rglob("commitlog")):
+                    shutil.rmtree(segments, ignore_errors=True)
+                    segments.with_name("reserve").unlink(missing_ok=True)
 
         self.judge(case.name, action)
 

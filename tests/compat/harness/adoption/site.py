@@ -94,6 +94,8 @@ class Site(contextlib.ExitStack):
         plain = ("enableDLegerCommitLog=false",) if kind is Single else ()
         self.old = kind(work / "old", settings=(*UNHURRIED, *self.settings, *plain))
         self.old.namesrv = self.namesrv
+        # DLedger allocates several MiB for each thread that appends, and pops append too.
+        self.old.broker_memory.append("-Xmx1g")
         self.is_modern = kind is not MasterSlave
         self.addresses = {name: f"127.0.0.1:{port}" for name, port in self.ports.broker.items()}
         self.members: dict[str, Child] = {}
