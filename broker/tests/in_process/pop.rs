@@ -353,10 +353,22 @@ async fn pop_takes_the_retries_that_rocketmq_has_made() {
     put_group(&member, |_| {}).await;
     // Only a group of this name lets a client fill the topic.
     put_group(&member, |it| it.group_name = "g_T".to_owned()).await;
-    send_with(&member, "%RETRY%g_T", "foreign", &[("ORIGIN_GROUP", "h")]).await;
-    send_with(&member, "%RETRY%g_T", "retry", &[("1ST_POP_TIME", "1")]).await;
-    let delete = RemotingCommand::request(request::DELETE_SUBSCRIPTIONGROUP);
-    succeeds(&member, delete.with_field("groupName", "g_T")).await;
+    let popped = ("1ST_POP_TIME", "1");
+    send_with(
+        &member,
+        "%RETRY%g_T",
+        "foreign",
+        &[popped, ("ORIGIN_GROUP", "h")],
+    )
+    .await;
+    send_with(
+        &member,
+        "%RETRY%g_T",
+        "of g_T",
+        &[(properties::RETRY_TOPIC, "T")],
+    )
+    .await;
+    send_with(&member, "%RETRY%g_T", "retry", &[popped]).await;
     assert_eq!(bodies(&pop(&member, 32, 60_000, 0).await), ["retry"]);
 }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use raftmq_pop::rows::{self, RETRY_QUEUES};
 use raftmq_pop::{Now, Source, Subscription};
 use raftmq_proto::body::{PopLag, TopicConfig};
-use raftmq_proto::message::name;
 use raftmq_proto::table;
 use raftmq_remoting::log_limited;
 
@@ -72,12 +71,8 @@ impl Owner {
     fn retry_queues(&self, is_from_front: bool) -> Vec<i32> {
         let (state, mut ids) = (self.pops.state(), Vec::new());
         for (nth, topic) in (1..).zip(rows::retry_topics(&self.group, &self.topic)) {
-            // The retries of group `a` on topic `b` and those of group `a_b` have the same name.
-            let owner = name::group_of(&topic).filter(|group| **group != *self.group);
-            let is_foreign = owner.is_some_and(|group| state.group(group).is_some());
             if let Some(config) = state.topic(&topic)
                 && (nth > 1 || is_from_front)
-                && !is_foreign
                 && topic != *self.topic
             {
                 ids.extend((0..config.read_queue_nums).map(|id| nth * RETRY_QUEUES + id));

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use raftmq_archive::pack::Chunk;
 use raftmq_pop::rows::{self, RETRY_QUEUES};
 use raftmq_pop::{Message, Scan, Source};
-use raftmq_proto::message::properties;
 use raftmq_proto::message::record::RecordRef;
+use raftmq_proto::message::{name, properties};
 use raftmq_remoting::log_limited;
 use raftmq_store::State;
 use raftmq_store::state::Unit;
@@ -21,6 +21,8 @@ use crate::queues::{self, History, Place};
 const EXAMINED_MAX: usize = 1024;
 /// Bytes of properties that an SQL92 expression reads in one scan.
 const WORK_MAX: usize = 4 * 1024 * 1024;
+/// The property that each of RocketMQ's retries of a pop has.
+const FIRST_POP_TIME: &str = "1ST_POP_TIME";
 
 pub(crate) struct Stored<'a> {
     pub(super) state: &'a State,
@@ -111,6 +113,14 @@ impl<'a> Stored<'a> {
         }
     }
 
+    /// The retries of group `a` on topic `b` and those of group `a_b` are in the same topic.
+    fn is_shared(&self, queue: i32) -> bool {
+        self.with(queue, |topic, _| {
+            name::group_of(topic)
+                .is_some_and(|it| it != self.group && self.state.group(it).is_some())
+        })
+    }
+
     /// The key and record of a message, if it is wanted. `next` are the units after it.
     fn select(
         &self,
@@ -146,6 +156,7 @@ impl<'a> Stored<'a> {
                     || tags.matches_tag(record.property(properties::TAGS).unwrap_or_default())
             }
             None if queue < RETRY_QUEUES => true,
+            None if self.is_shared(queue) && record.property(FIRST_POP_TIME).is_none() => false,
             None => match record.property(properties::RETRY_TOPIC) {
                 Some(topic) => topic == self.topic,
                 // RocketMQ's retries of pops name their topic only in that of their queue.

@@ -62,26 +62,6 @@ pub(super) async fn check(sides: &Sides<'_>, change: &Change) -> anyhow::Result<
             report.issues.push(Issue::new(user, text));
         }
     }
-    // RocketMQ 5 keeps the retries of two such groups in one topic, which only one gets here.
-    let groups = admin.group_table(master).await?.subscription_group_table;
-    for other in groups
-        .keys()
-        .filter(|_| settings.contains_key("timerWheelEnable"))
-    {
-        for (at, _) in other.match_indices('_') {
-            let (group, rest) = other.split_at(at);
-            let topic = rest.strip_prefix('_').unwrap_or_default();
-            if groups.contains_key(group) && topics.topic_config_table.contains_key(topic) {
-                let text = format!(
-                    "if consumer group {group} pops {topic}, its retries would be taken for those \
-                     of {other}; rename one group"
-                );
-                report
-                    .issues
-                    .push(Issue::new(format!("Group:{group}"), text));
-            }
-        }
-    }
     let clients = Clients::of(admin, master).await?;
     let popping =
         |group| format!("consumer group {group} pops: what is in flight at the cut comes twice");
