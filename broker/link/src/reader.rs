@@ -7,7 +7,11 @@
 use std::hash::Hasher;
 
 use bytes::{Bytes, BytesMut};
-use raftmq_proto::code::response::PULL_OFFSET_MOVED;
+use raftmq_proto::code::response::{
+    PULL_NOT_FOUND, PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY, SUCCESS,
+};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::{Header as _, PullMessageResponseHeader};
 use raftmq_proto::link::Cursor;
 use raftmq_proto::message::properties::{LINK_SOURCE, UNIQ_KEY};
 use raftmq_proto::message::record::RecordRef;
@@ -37,6 +41,51 @@ pub struct Pulled {
     pub max: u64,
     /// The body.
     pub records: Bytes,
+}
+
+impl Pulled {
+    /// Whether a pull with this response code was served.
+    pub fn is_served(code: i32) -> bool {
+        [
+            SUCCESS,
+            PULL_NOT_FOUND,
+            PULL_RETRY_IMMEDIATELY,
+            PULL_OFFSET_MOVED,
+        ]
+        .contains(&code)
+    }
+
+    /// Reads the response to a pull.
+    ///
+    /// # Errors
+    /// It is a rejection, or malformed.
+    pub fn of(response: RemotingCommand) -> Result<Pulled, String> {
+        let RemotingCommand {
+            code,
+            remark,
+            ext_fields,
+            body,
+            ..
+        } = response;
+        let header = PullMessageResponseHeader::decode(&ext_fields).ok();
+        let Some(header) = header.filter(|_| Pulled::is_served(code)) else {
+            let remark = remark.unwrap_or_default();
+            return Err(format!(
+                "the source responded with code {code}: {remark:.300}"
+            ));
+        };
+        let offset = |it: i64| {
+            u64::try_from(it)
+                .map_err(|_negative| format!("the source responded with the invalid offset {it}"))
+        };
+        Ok(Pulled {
+            code,
+            next: offset(header.next_begin_offset)?,
+            min: offset(header.min_offset)?,
+            max: offset(header.max_offset)?,
+            records: body.into_bytes(),
+        })
+    }
 }
 
 /// What to do with a response.

@@ -1,5 +1,6 @@
 //! Decides whether this group or the broker that it adopts responds to a request. The request is
-//! authorized by now, so the rules of this group hold on both ways.
+//! authorized by now, so the rules of this group hold on both ways. Only a stored message that it
+//! names is left to check.
 
 use std::sync::Arc;
 
@@ -100,7 +101,7 @@ impl Dispatch {
         self.runtime.spawn(async move {
             let session = pending.session().filter(|_| row.hold != Hold::No).cloned();
             let revoked = (row.hold != Hold::No).then(|| dispatch.guard.revoked(&pending));
-            let relayed = dispatch.ask_source(&pending.request, row, way);
+            let relayed = dispatch.ask_source(&mut pending, row, way);
             let outcome = tokio::select! {
                 outcome = unless_closed(session, relayed) => outcome,
                 Some(refusal) = OptionFuture::from(revoked) => Some(Err(refusal)),
@@ -118,15 +119,21 @@ impl Dispatch {
     /// The source's response; `None` if this member is to respond.
     async fn ask_source(
         &self,
-        request: &RemotingCommand,
+        pending: &mut PendingRequest,
         row: Row,
         way: Way,
     ) -> Result<Option<RemotingCommand>, Refusal> {
-        let Some(pass) = self.adoption.enter().await? else {
-            return match self.names_foreign_record(request, row).await? {
-                true => self.adoption.relay_late(request).await.map(Some),
-                false => Ok(None),
-            };
+        let (request, pass) = (&pending.request, self.adoption.enter().await?);
+        if pass.is_none() && !self.names_foreign_record(request, row).await? {
+            return Ok(None);
+        }
+        // The source checks nothing, as it sees a super user.
+        if let Some((action, _)) = row.record.filter(|_| self.guard.is_on()) {
+            let found = self.adoption.named_record(request).await;
+            self.check_found(pending, action, found)?;
+        }
+        let Some(pass) = pass else {
+            return self.adoption.relay_late(request).await.map(Some);
         };
         if way == Way::Merged {
             for resource in (row.access.resources)(request) {

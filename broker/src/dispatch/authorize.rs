@@ -1,5 +1,6 @@
 //! The checks that a request passes before any handler sees it.
 
+use bytes::Bytes;
 use raftmq_proto::body::SecurityStatus;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::record::RecordRef;
@@ -54,7 +55,17 @@ impl Dispatch {
         let Some((action, find)) = record.filter(|_| self.guard.is_on()) else {
             return Ok(());
         };
-        let checked = find(self, &pending.request).and_then(|bytes| {
+        self.check_found(pending, action, find(self, &pending.request))
+    }
+
+    /// Checks a request for the outcome of looking up its message.
+    pub(super) fn check_found(
+        &self,
+        pending: &PendingRequest,
+        action: Action,
+        found: Result<Bytes, Refusal>,
+    ) -> Result<(), Refusal> {
+        let checked = found.and_then(|bytes| {
             let record = RecordRef::parse(&bytes)?;
             self.guard.check_record(pending, action, &record)
         });

@@ -27,7 +27,7 @@ use raftmq_proto::properties_file;
 use serde::{Deserialize, Serialize};
 
 pub use drain::{Pending, REVIVE_GROUP};
-pub use queue::{Bounds, Copying, Progress, difference, pull_request, pulled};
+pub use queue::{Bounds, Copying, Progress, difference, pull_request};
 
 /// Field of `RAFT_ADOPTION_STATUS` that asks for the [`Status::cuts`] of a topic.
 pub const TOPIC_FIELD: &str = "topic";
@@ -190,6 +190,8 @@ pub struct Status {
     pub issues: Vec<Issue>,
     /// What the requested stage waits for, apart from the issues.
     pub awaited: Vec<Issue>,
+    /// Whether the requested change has no outcome yet. Repeating the request waits for it.
+    pub is_changing: bool,
     /// By queue of the requested topic, the offset up to which both sides are equal.
     pub cuts: Vec<(i32, u64)>,
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use raftmq_proto::body::EXPRESSION_TAG;
-use raftmq_proto::code::{request, response};
+use raftmq_proto::code::request;
 use raftmq_proto::command::Write;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{Header, PullMessageRequestHeader, PullMessageResponseHeader};
+use raftmq_proto::header::PullMessageRequestHeader;
 use raftmq_proto::link::{Cursor, SourceQueue};
 use raftmq_proto::message::record::{RecordRef, records};
 use raftmq_proto::message::{name, properties as p, pull_sys_flag, sys_flag};
@@ -187,44 +187,6 @@ pub fn pull_request(topic: &str, queue_id: i32, offset: u64, tags: &str) -> Remo
         subscription: Some(tags.to_owned()),
         expression_type: Some(EXPRESSION_TAG.to_owned()),
         ..PullMessageRequestHeader::default()
-    })
-}
-
-/// Reads the response to a pull.
-///
-/// # Errors
-/// It is a rejection, or malformed.
-pub fn pulled(response: RemotingCommand) -> Result<Pulled, String> {
-    let RemotingCommand {
-        code,
-        remark,
-        ext_fields,
-        body,
-        ..
-    } = response;
-    let served = [
-        response::SUCCESS,
-        response::PULL_NOT_FOUND,
-        response::PULL_RETRY_IMMEDIATELY,
-        response::PULL_OFFSET_MOVED,
-    ];
-    let header = PullMessageResponseHeader::decode(&ext_fields).ok();
-    let pulled = header
-        .filter(|_| served.contains(&code))
-        .and_then(|header| {
-            Some(Pulled {
-                code,
-                next: header.next_begin_offset.try_into().ok()?,
-                min: header.min_offset.try_into().ok()?,
-                max: header.max_offset.try_into().ok()?,
-                records: body.into_bytes(),
-            })
-        });
-    pulled.ok_or_else(|| {
-        format!(
-            "a pull got code {code}: {:.300}",
-            remark.unwrap_or_default()
-        )
     })
 }
 

@@ -7,12 +7,13 @@ import urllib.request
 from typing import Any
 
 from .. import remoting
-from ..adoption.site import Single, Site
+from ..adoption.site import ADMIN, SHOP, Single, Site
 from ..clusters import CLUSTER, GROUP, MEMBERS
 from ..process import check, wait_until
 from ..registry import JAVA, Context, plain_case
 
 SEND_MESSAGE_V2, DELETE_TOPIC, HEARTBEAT, REGISTER_BROKER = 310, 215, 34, 103
+PULL_MESSAGE, SEND_BACK, NO_PERMISSION = 11, 36, 16
 AT_ONCE = ("-w", "0", "--timeoutSeconds", "5")
 SEAL = "startAcceptSendRequestTimeStamp"
 
@@ -25,6 +26,23 @@ def send(broker: str, topic: str, body: str, properties: str = "TAGS\1t\2") -> i
     except remoting.RemoteError:
         return None
     return int(response["queueOffset"])
+
+
+def code_of(
+    broker: str, code: int, fields: dict[str, str], login: remoting.Login | None = None
+) -> int:
+    try:
+        remoting.call(broker, code, fields, seconds=30, login=login)
+    except remoting.RemoteError as error:
+        return int(str(error).split(":")[0])
+    return 0
+
+
+def pull(broker: str) -> int:
+    """A consumer without heartbeats and commits."""
+    fields = {"consumerGroup": "quiet", "topic": "kept", "subscription": "*", "sysFlag": "4"}
+    zeros = ("queueId", "queueOffset", "commitOffset", "suspendTimeoutMillis", "subVersion")
+    return code_of(broker, PULL_MESSAGE, fields | dict.fromkeys(zeros, "0") | {"maxMsgNums": "1"})
 
 
 def fill(site: Site, topic: str, *bodies: str) -> None:
@@ -96,8 +114,10 @@ def cut_past_a_client(site: Site) -> None:
         forced = ("--to", "cut", "--abandon", "clients", "-w", "0")
         rejected(site, "--pauseMillis", *forced, "--pauseMillis", "1", "--timeoutSeconds", "0")
         check(send(new, "kept", "resumed") == 5, "a failed cut has stopped the relay")
+        check(pull(old) == 0, "the old broker rejects consumers before the cut")
         for _ in range(2):
             site.adopt(*forced)
+    check([pull(old), pull(new)] == [NO_PERMISSION, 0], "the wrong side serves consumers")
     check([send(it, "kept", "late") for it in (old, new)] == [None, 6], "both sides accept sends")
     rejected(site, "draining", "--cancel")
 
@@ -180,3 +200,24 @@ def lost_topic(ctx: Context) -> None:
         site.create_topic("late", 1)
         site.adopt("--to", "finish")
         check(remoting.stored(site.addresses["n0"], "late") == 1, "the message was not copied")
+
+
+@plain_case("adopt/send-back", JAVA, False, "ours", is_long=True)
+def send_back(ctx: Context) -> None:
+    """A consumer can send back only those of the source's messages that it may read."""
+    with Site(ctx.work, Single, is_secure=True) as site:
+        old, new, requests = site.master_address(), site.addresses["n0"], []
+        for topic in "public", "private":
+            site.create_topic(topic, 1)
+            fields = {"a": "g", "b": topic, "c": "TBW102"} | dict.fromkeys("defgh", "0")
+            sent = remoting.exchange(old, SEND_MESSAGE_V2, fields, b"text", 30, ADMIN)[0]["msgId"]
+            named = {"offset": str(int(sent[-16:], 16)), "originMsgId": sent}
+            requests.append(named | {"group": "g", "delayLevel": "1", "originTopic": "public"})
+        site.start_group()
+        site.mqadmin("createUser", "-b", new, "-u", SHOP.user, "-p", SHOP.password)
+        rights = ("-r", "Topic:public,Group:g", "-a", "Sub", "-d", "Allow")
+        site.mqadmin("createAcl", "-b", new, "-s", f"User:{SHOP.user}", *rights)
+        for stage in "relay", "cut":
+            site.adopt("--to", stage, "-w", "0")
+            codes = [code_of(new, SEND_BACK, it, SHOP) for it in requests]
+            check(codes == [0, NO_PERMISSION], f"after the {stage}, the codes are {codes}")

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use raftmq_proto::command::Write;
 use raftmq_proto::random::random;
 use raftmq_proto::table;
-use raftmq_raft::{Group, Step};
+use raftmq_raft::{Group, Step, era_of};
 
 use super::{LeaderService, Leadership};
 
@@ -71,4 +71,10 @@ pub(crate) fn of_group(group: &Group) -> Option<String> {
 pub(crate) fn log_id(group: &Group) -> Option<String> {
     let row = group.store().state.row(table::GROUP, LOG_ID);
     String::from_utf8(row.ok()??).ok()
+}
+
+/// The name of a leader's history, once the log has its ID. A restore changes that ID. A takeover,
+/// a file copy and a loss of entries begin an era.
+pub(crate) fn history(group: &Group, leadership: &Leadership) -> Option<String> {
+    Some(format!("{}/{}", log_id(group)?, era_of(leadership.term())))
 }

@@ -498,7 +498,7 @@ impl Round<'_> {
             .await;
         let response = response.inspect_err(|why| drop(self.failure.set(why.clone())))?;
         self.bytes.fetch_add(response.body.len() as u64, Relaxed);
-        adoption::pulled(response)
+        raftmq_link::Pulled::of(response)
     }
 
     async fn store(

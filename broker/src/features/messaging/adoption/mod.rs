@@ -6,8 +6,9 @@
 //! ```
 //!
 //! Invariant: whoever holds the [`Copier`] is the only writer of the adoption's rows. That is the
-//! leader's loop for one round, or an operator's request for one change.
+//! leader's loop for one round, or an attempt at one change that an operator has requested.
 
+mod attempt;
 mod copier;
 mod mirror;
 mod relay;
@@ -24,19 +25,20 @@ use raftmq_link::adoption::{Issue, Row, Stage, Status, TOPIC_FIELD};
 use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
-use raftmq_raft::{Step, era_of};
+use raftmq_raft::Step;
 use raftmq_remoting::{Client, ClientOptions, log_limited};
 use raftmq_store::State;
 use tokio::time::sleep;
 
 use crate::base::names::Names;
 use crate::base::request::{Outcome, Refusal};
-use crate::features::cluster::leader::broker_name::log_id;
+use crate::features::cluster::leader::broker_name::{history, log_id};
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{Change, put_topic, refusal_of};
 use crate::features::messaging::send::SendProcessor;
 use crate::features::messaging::transactions::Transactions;
+use attempt::Attempts;
 use copier::Copier;
 use relay::Gate;
 
@@ -59,6 +61,7 @@ struct Term {
     adoption: Arc<Adoption>,
     leadership: Leadership,
     copier: tokio::sync::Mutex<Copier>,
+    attempts: Attempts,
     gate: Gate,
     /// Connections of their own, so that large responses do not delay the sends.
     copies: Client,
@@ -96,10 +99,8 @@ impl Adoption {
         lifecycle::adoption_row(self.state()).unwrap_or_default()
     }
 
-    /// A restore changes the log's ID. A takeover, a file copy and a loss of entries begin an era.
     fn history(&self, leadership: &Leadership) -> String {
-        let id = log_id(&self.sends.group).unwrap_or_default();
-        format!("{id}/{}", era_of(leadership.term()))
+        history(&self.sends.group, leadership).unwrap_or_default()
     }
 
     fn term(&self) -> Result<Arc<Term>, Refusal> {
@@ -130,9 +131,10 @@ impl Adoption {
         let change = serde_json::from_slice(&request.body.to_bytes());
         let change = change.map_err(|it| Refusal::invalid(format!("malformed body: {it}")))?;
         let term = self.term()?;
-        let awaited = term.change(&change).await?;
+        let awaited = term.attempts.request(change).await?;
         respond(&Status {
-            awaited,
+            is_changing: awaited.is_none(),
+            awaited: awaited.unwrap_or_default(),
             ..term.status()
         })
     }
@@ -153,6 +155,7 @@ impl Adoption {
             leadership: leadership.clone(),
             last: Mutex::new(copier.totals()),
             copier: copier.into(),
+            attempts: Attempts::default(),
             gate: Gate::default(),
             copies: Client::new(self.options.clone()),
             polls: Client::new(self.options.clone()),
@@ -238,9 +241,12 @@ impl LeaderService for Adoption {
                     Ok(term) => {
                         let running = Running(Arc::new(term));
                         *self.term.lock() = Arc::downgrade(&running.0);
-                        tokio::join!(running.0.copy(), running.0.watch());
-                        // A finished adoption still reports its status.
-                        return std::future::pending().await;
+                        let term = &*running.0;
+                        let changes = term
+                            .attempts
+                            .run(|it| async move { term.change(&it).await });
+                        // The changes never end, so a finished adoption still reports its status.
+                        tokio::join!(term.copy(), term.watch(), changes);
                     }
                     Err(it) => log_limited!(warn, cause = it.remark, "cannot resume the adoption"),
                 }

@@ -7,10 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raftmq_link::adoption::Stage;
 use raftmq_proto::body::ConsumerListBody;
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
 use raftmq_proto::signature::ACCESS_KEY;
 use raftmq_remoting::Client;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
@@ -113,6 +115,24 @@ impl Adoption {
         self.term()?
             .relay(&self.requests, request, Duration::ZERO)
             .await
+    }
+
+    /// The source's message that a send-back or the end of a transaction refers to.
+    pub(crate) async fn named_record(&self, request: &RemotingCommand) -> Result<Bytes, Refusal> {
+        let position = request.ext_fields.get(match request.code {
+            request::END_TRANSACTION => "commitLogOffset",
+            _ => "offset",
+        });
+        let view = RemotingCommand::request(request::VIEW_MESSAGE_BY_ID)
+            // RocketMQ 5 needs a topic, but only to authorize the request.
+            .with_field("topic", name::BENCHMARK_TOPIC)
+            .with_field("offset", position.unwrap_or_default());
+        let (client, address) = (
+            &self.requests,
+            &self.term()?.master().map_err(Refusal::busy)?,
+        );
+        let found = Broker { client, address }.call(view).await;
+        Ok(found.map_err(Refusal::error)?.body.into_bytes())
     }
 
     /// Whether the source has delivered a reply to a requester that has not moved yet.

@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use raftmq_link::Pulled;
-use raftmq_link::adoption::{self, Bounds, Pending, REVIVE_GROUP, Settings, setting};
-use raftmq_proto::body::{ConsumerOffsetSerializeWrapper, KvTable, TopicStatsTable, from_json};
+use raftmq_link::adoption::{
+    self, Bounds, Pending, REVIVE_GROUP, SEAL_KEY, SEAL_VALUE, Settings, setting,
+};
+use raftmq_proto::body::{
+    ConsumerOffsetSerializeWrapper, KvTable, SubscriptionGroupWrapper, TopicStatsTable, from_json,
+};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
@@ -147,7 +151,7 @@ impl Broker<'_> {
     }
 
     async fn pull(self, topic: &str, id: i32, offset: u64, tags: &str) -> Result<Pulled, String> {
-        adoption::pulled(
+        Pulled::of(
             self.ask(adoption::pull_request(topic, id, offset, tags))
                 .await?,
         )
@@ -186,6 +190,46 @@ impl Broker<'_> {
             "{} does not add new messages to its queues",
             self.address
         ))
+    }
+
+    pub(super) async fn reject_sends(self, settings: &Settings) -> Result<(), String> {
+        if setting(settings, SEAL_KEY) != SEAL_VALUE {
+            let seal = format!("{SEAL_KEY}={SEAL_VALUE}");
+            let update = RemotingCommand::request(request::UPDATE_BROKER_CONFIG);
+            let updated = self.call(update.with_body(seal.clone().into_bytes())).await;
+            updated.map_err(|why| format!("it still accepts sends; set {seal}: {why}"))?;
+        }
+        Ok(())
+    }
+
+    /// A consumer that read on at the source would skip the messages at those offsets here. One that
+    /// sends no heartbeats and stores its own offsets would leave no trace of that.
+    pub(super) async fn reject_consumers(self) -> Result<(), String> {
+        let problem = |why| format!("it still serves consumers: {why}");
+        let all = self.get::<SubscriptionGroupWrapper>(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
+        let groups = all
+            .await
+            .map_err(problem)?
+            .subscription_group_table
+            .into_values();
+        let began = Instant::now();
+        for mut group in
+            groups.filter(|it| it.consume_enable && !name::is_system_group(&it.group_name))
+        {
+            if began.elapsed() > RESPONSE_WITHIN {
+                return Err(problem(
+                    "more consumer groups are to be disabled".to_owned(),
+                ));
+            }
+            group.consume_enable = false;
+            // In a request, attributes are changes.
+            group.attributes.clear();
+            let update = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
+            self.call(update.with_body(group.to_json()))
+                .await
+                .map_err(problem)?;
+        }
+        Ok(())
     }
 
     pub(super) async fn pending(self) -> Result<Pending, String> {

@@ -1,11 +1,11 @@
-//! Follows the source's master, keeps its brokers from accepting sends after the cut, and passes
+//! Follows the source's master, keeps its brokers from serving clients after the cut, and passes
 //! its transaction checks to the producers.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmq_link::adoption::{Issue, SEAL_KEY, SEAL_VALUE, Stage, is_master, setting};
+use raftmq_link::adoption::{Issue, Stage, is_master};
 use raftmq_proto::body::{HeartbeatData, ProducerData};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -111,13 +111,17 @@ impl Term {
             Ok(leads) => leads,
             Err(why) => return (Some(false), Some(why)),
         };
-        if stage.is_before_cut() || setting(&settings, SEAL_KEY) == SEAL_VALUE {
+        if stage.is_before_cut() {
             return (Some(leads), None);
         }
-        let seal = RemotingCommand::request(request::UPDATE_BROKER_CONFIG);
-        let sealed = broker.call(seal.with_body(format!("{SEAL_KEY}={SEAL_VALUE}\n").into_bytes()));
-        let problem = |why| format!("it still accepts sends; set {SEAL_KEY}={SEAL_VALUE}: {why}");
-        (Some(leads), sealed.await.err().map(problem))
+        let sealed = async {
+            broker.reject_sends(&settings).await?;
+            match leads {
+                true => broker.reject_consumers().await,
+                false => Ok(()),
+            }
+        };
+        (Some(leads), sealed.await.err())
     }
 
     /// Joins the producer groups of this member's clients, as the source asks only connected ones.

@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 use raftmq_proto::random::random;
-use raftmq_raft::{Step, era_of};
+use raftmq_raft::Step;
 use tokio::time::sleep;
 
 use super::rows::StoredLink;
 use super::{Links, Term};
 use crate::base::request::Refusal;
-use crate::features::cluster::leader::broker_name::log_id;
+use crate::features::cluster::leader::broker_name::history;
 use crate::features::cluster::metadata_writer::refusal_of;
 
 /// How often the log's ID is looked up until a new leader has stored it.
@@ -26,7 +26,12 @@ impl Links {
         if link.config.id.is_empty() {
             return Ok(());
         }
-        let history = self.history(term).await;
+        let history = loop {
+            match history(&self.group, &term.leadership) {
+                Some(history) => break history,
+                None => sleep(LOOK_PERIOD).await,
+            }
+        };
         if link.history == history {
             return Ok(());
         }
@@ -50,15 +55,5 @@ impl Links {
             );
         }
         Ok(())
-    }
-
-    /// A restore changes the log's ID. A takeover, a file copy and a loss of entries begin an era.
-    async fn history(&self, term: &Term) -> String {
-        loop {
-            match log_id(&self.group) {
-                Some(id) => return format!("{id}/{}", era_of(term.leadership.term())),
-                None => sleep(LOOK_PERIOD).await,
-            }
-        }
     }
 }

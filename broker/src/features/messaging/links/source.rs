@@ -11,8 +11,7 @@ use raftmq_proto::body::{
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
-    Header, PullMessageRequestHeader, PullMessageResponseHeader, SearchOffsetRequestHeader,
-    SearchOffsetResponseHeader,
+    Header, PullMessageRequestHeader, SearchOffsetRequestHeader, SearchOffsetResponseHeader,
 };
 use raftmq_proto::link::{PULL_FIELD, PULL_MESSAGES_MAX, SourceQueue};
 use raftmq_proto::message::pull_sys_flag::{COMMIT_OFFSET, SUBSCRIPTION, SUSPEND};
@@ -89,16 +88,6 @@ fn pull_request(
         ..PullMessageRequestHeader::default()
     };
     RemotingCommand::request(request::PULL_MESSAGE).with_header(&header)
-}
-
-fn is_served(code: i32) -> bool {
-    matches!(
-        code,
-        response::SUCCESS
-            | response::PULL_NOT_FOUND
-            | response::PULL_RETRY_IMMEDIATELY
-            | response::PULL_OFFSET_MOVED
-    )
 }
 
 impl Source {
@@ -294,7 +283,7 @@ impl Source {
         let asked = self.ask_leader(&queue.broker_name, request, RESPONSE_WITHIN);
         let (leader, it) = asked.await?;
         match it.code {
-            code if is_served(code) => Ok(Ok(())),
+            code if Pulled::is_served(code) => Ok(Ok(())),
             response::NO_PERMISSION | response::SUBSCRIPTION_GROUP_NOT_EXIST => {
                 Ok(Err(rejection(&leader.address, &it)))
             }
@@ -319,16 +308,7 @@ impl Source {
         let (leader, it) = self
             .ask_leader(&queue.broker_name, request, PULL_WITHIN)
             .await?;
-        let header = PullMessageResponseHeader::decode(&it.ext_fields).ok();
-        let header = header.filter(|_| is_served(it.code));
-        let header = header.ok_or_else(|| rejection(&leader.address, &it))?;
-        let pulled = Pulled {
-            code: it.code,
-            next: offset(header.next_begin_offset)?,
-            min: offset(header.min_offset)?,
-            max: offset(header.max_offset)?,
-            records: it.body.into_bytes(),
-        };
+        let pulled = Pulled::of(it).map_err(|why| format!("{}: {why}", leader.address))?;
         Ok((pulled, leader.cluster))
     }
 }

@@ -24,6 +24,8 @@ const FOLLOW_SECONDS: u64 = 65;
 const PAUSE: Duration = Duration::from_millis(500);
 /// A cut that fails has held the clients, and counting timers is expensive for the source.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(4);
+/// The outcome of an attempt is awaited for this long, even if the command's timeout is shorter.
+const ATTEMPT_WITHIN: Duration = Duration::from_secs(60);
 /// A consumer that has moved can still have a long poll at the old broker, for up to 25 s. If that
 /// returned a message from after the cut, the consumer would skip the one at that offset here.
 /// Queue locks are renewed within this time too.
@@ -166,12 +168,18 @@ impl<'s, 'a> Driver<'s, 'a> {
             stage,
             ..self.change.clone()
         })?;
-        let response = self
-            .sides
-            .target()?
-            .call(RemotingCommand::request(RAFT_ADOPT).with_body(body));
-        self.sides.status = serde_json::from_slice(&response.await?)?;
-        Ok(())
+        let (request, began) = (
+            RemotingCommand::request(RAFT_ADOPT).with_body(body),
+            Instant::now(),
+        );
+        while began.elapsed() < self.timeout.max(ATTEMPT_WITHIN) {
+            let response = self.sides.target()?.call(request.clone()).await?;
+            self.sides.status = serde_json::from_slice(&response)?;
+            if !self.sides.status.is_changing {
+                return Ok(());
+            }
+        }
+        bail!("the new group is still working on this change")
     }
 
     /// What is left until all clients use the new group, or else the old brokers.
