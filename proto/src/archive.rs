@@ -345,6 +345,8 @@ pub struct ArchiveStatus {
     pub url: String,
     /// See [`Settings::prefix`]; empty if the group has no archive.
     pub prefix: String,
+    /// Whether the bucket keeps deleted objects as versions, as of this member's last upload.
+    pub is_versioned: bool,
     /// Why this member cannot use the bucket, if its last check failed.
     pub bucket_error: Option<String>,
     /// Why the leader's last upload, deletion or listing failed. Only the leader reports it.

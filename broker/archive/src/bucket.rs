@@ -51,6 +51,10 @@ pub trait Objects: Send + Sync + 'static {
     }
     /// The names of the directories at the top.
     fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>>;
+    /// Whether the last upload got a version ID. A deletion then only hides its object.
+    fn is_versioned(&self) -> bool {
+        false
+    }
 }
 
 /// The kinds of requests, as they are counted.
@@ -218,6 +222,11 @@ impl Bucket {
             counts.errors.fetch_add(listed.is_err().into(), Relaxed);
         };
         list(objects).inspect(count).boxed()
+    }
+
+    /// See [`Objects::is_versioned`].
+    pub fn is_versioned(&self) -> bool {
+        self.objects.as_ref().is_some_and(|it| it.is_versioned())
     }
 
     /// See [`Objects::directories`].

@@ -13,6 +13,7 @@ pub fn status(reader: &Reader, now_ms: i64, with_topics: bool) -> Result<Archive
     } = reader.storage();
     let mut status = ArchiveStatus {
         url: bucket.url().to_owned(),
+        is_versioned: bucket.is_versioned(),
         cache_bytes: reader.cache_bytes() as u64,
         ..ArchiveStatus::default()
     };

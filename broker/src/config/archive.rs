@@ -111,6 +111,7 @@ pub(super) fn connection(values: &mut Values) -> Result<(Option<Location>, Bucke
         secret_key: text("archiveSecretKey"),
         security_token: text("archiveSecurityToken"),
         key_path: text("archiveKeyPath"),
+        patience: Duration::ZERO,
     };
     let bucket = location.open().map_err(|text| ConfigError {
         key: (SERVER_KEYS.into_iter().chain([URL])).find(|key| text.starts_with(key)),

@@ -109,6 +109,11 @@ pub(super) fn target(url: &str) -> Result<Target, String> {
     }))
 }
 
+pub(super) fn aws_endpoint(service: &str, region: &str) -> String {
+    let china = if region.starts_with("cn-") { ".cn" } else { "" };
+    format!("https://{service}.{region}.amazonaws.com{china}")
+}
+
 pub(super) fn server(location: &Location, place: &Place) -> Result<Server, String> {
     let region = location.region.trim();
     if !is_plain(region, "") {
@@ -121,7 +126,8 @@ pub(super) fn server(location: &Location, place: &Place) -> Result<Server, Strin
     let given = location.endpoint.trim();
     let endpoint = match given {
         "" if place.is_oss => {
-            let example = "https://oss-cn-hangzhou.aliyuncs.com";
+            let example = "oss-cn-hangzhou-internal.aliyuncs.com, or the bucket's own domain with \
+                           archiveAddressing=domain";
             return Err(format!(
                 "an oss:// URL needs archiveEndpoint, such as {example}"
             ));
@@ -131,8 +137,7 @@ pub(super) fn server(location: &Location, place: &Place) -> Result<Server, Strin
                         server";
             return Err(text.to_owned());
         }
-        "" if region.starts_with("cn-") => format!("https://s3.{region}.amazonaws.com.cn"),
-        "" => format!("https://s3.{region}.amazonaws.com"),
+        "" => aws_endpoint("s3", region),
         _ if given.contains("://") => given.to_owned(),
         _ => format!("https://{given}"),
     };
@@ -157,7 +162,7 @@ pub(super) fn server(location: &Location, place: &Place) -> Result<Server, Strin
         Addressing::Virtual if is_ip => {
             return Err(reject("a host name, as archiveAddressing is virtual"));
         }
-        Addressing::Virtual => true,
+        Addressing::Virtual | Addressing::Domain => true,
         // A wildcard certificate does not cover a bucket name with dots.
         Addressing::Auto => {
             let is_known = VIRTUAL_HOSTED.iter().any(|it| host.ends_with(it));
@@ -168,7 +173,9 @@ pub(super) fn server(location: &Location, place: &Place) -> Result<Server, Strin
     if url.path().trim_matches('/') == bucket {
         url.set_path("");
     }
-    if is_virtual && !host.starts_with(&format!("{bucket}.")) {
+    let names_bucket =
+        location.addressing == Addressing::Domain || host.starts_with(&format!("{bucket}."));
+    if is_virtual && !names_bucket {
         let named = url.set_host(Some(&format!("{bucket}.{host}")));
         named.ok().ok_or_else(invalid)?;
     }

@@ -6,6 +6,7 @@
 use std::error::Error as _;
 use std::time::Duration;
 
+use super::Auth;
 use crate::Error;
 
 /// How `object_store` introduces a response. Its error types are private.
@@ -59,11 +60,41 @@ impl Failure {
         }
     }
 
+    /// Whether an upload may have been rejected for its lack of a checksum.
+    pub(super) fn wants_checksum(&self) -> bool {
+        matches!(self, Failure::Response { status: 400, code } if ["InvalidRequest", "MissingContentMD5"].contains(&&**code))
+    }
+
+    /// For a request to the source of the credentials, which says nothing about the bucket.
+    pub(super) fn of_credentials(self, object: &str, auth: Auth) -> Error {
+        let source = match auth {
+            Auth::Keys => "the configured keys",
+            Auth::Instance => "the metadata service (archiveAuth=instance)",
+            Auth::WebIdentity => "the token service (archiveAuth=webIdentity)",
+            Auth::Container => "the container's agent (archiveAuth=container)",
+        };
+        let why = match self {
+            Failure::Response { status, code } => format!("HTTP {status} {code}"),
+            Failure::Other(cause) => cause,
+        };
+        Error::Bucket {
+            object: object.to_owned(),
+            cause: format!("no credentials from {source}: {}", why.trim_end()),
+        }
+    }
+
     /// `server` is the endpoint's URL.
     pub(super) fn about(self, object: &str, server: &str) -> Error {
         let cause = match self {
             Failure::Other(cause) if cause.contains("UnknownIssuer") => {
                 format!("the certificate of {server} is not trusted; set archiveTrustCertPath")
+            }
+            Failure::Other(cause) if cause.contains("CaUsedAsEndEntity") => format!(
+                "the certificate of {server} is marked as a CA; give the server one with \
+                 basicConstraints=CA:FALSE, and name it or its issuer in archiveTrustCertPath"
+            ),
+            Failure::Other(cause) if cause.contains("InvalidContentType") => {
+                format!("{server} does not use TLS; begin archiveEndpoint with http://")
             }
             Failure::Other(cause) => format!("{server}: {cause}"),
             Failure::Response { status, code } => {
@@ -75,10 +106,16 @@ impl Failure {
                     (_, "NoSuchBucket") => "the bucket of archiveUrl does not exist",
                     (_, "RequestTimeTooSkewed") => "this machine's clock is wrong",
                     (_, "SecondLevelDomainForbidden") => "set archiveAddressing=virtual",
+                    (_, "PublicEndpointForbidden") => {
+                        "set archiveEndpoint to the region's internal endpoint, or to the bucket's \
+                         own domain with archiveAddressing=domain"
+                    }
                     (301 | 307, _) | (_, "AuthorizationHeaderMalformed") => {
                         "the bucket is in another region; check archiveRegion"
                     }
-                    (_, "AccessDenied") => "the credentials lack a permission for the bucket",
+                    (_, "AccessDenied") => {
+                        "the credentials lack a permission for the bucket or its KMS key"
+                    }
                     (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => {
                         "the credentials were rejected"
                     }

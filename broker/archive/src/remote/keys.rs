@@ -11,7 +11,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential
 use parking_lot::Mutex;
 use raftmq_proto::properties_file;
 
-use super::{Auth, Location};
+use super::{Auth, Environment, Location, address};
 
 /// The names in `archiveKeyPath`, in any letter case in a file.
 const NAMES: [&str; 3] = [
@@ -32,6 +32,7 @@ const FILE_MAX: u64 = 64 * 1024;
 pub(super) fn configure(
     builder: AmazonS3Builder,
     location: &Location,
+    environment: Environment<'_>,
 ) -> Result<AmazonS3Builder, String> {
     let given = [
         &location.access_key,
@@ -49,8 +50,8 @@ pub(super) fn configure(
         );
     }
     let from_environment = |builder: AmazonS3Builder, key: Key, name: &str| {
-        let value = std::env::var(name).ok().filter(|it| !it.is_empty());
-        let value = value.ok_or_else(|| format!("archiveAuth needs ${name}, which is not set"))?;
+        let value = environment(name)
+            .ok_or_else(|| format!("archiveAuth needs ${name}, which is not set"))?;
         Ok::<_, String>(builder.with_config(key, value))
     };
     match location.auth {
@@ -64,13 +65,17 @@ pub(super) fn configure(
         }
         Auth::Instance => Ok(builder),
         Auth::WebIdentity => {
+            let region = builder.get_config_value(&Key::Region).unwrap_or_default();
+            let sts = environment("AWS_ENDPOINT_URL_STS");
+            let sts = sts.unwrap_or_else(|| address::aws_endpoint("sts", &region));
+            let builder = builder.with_config(Key::StsEndpoint, sts);
             let builder = from_environment(builder, Key::RoleArn, "AWS_ROLE_ARN")?;
             let name = "AWS_WEB_IDENTITY_TOKEN_FILE";
             from_environment(builder, Key::WebIdentityTokenFile, name)
         }
         Auth::Container => {
             let name = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
-            if std::env::var_os(name).is_some() {
+            if environment(name).is_some() {
                 return from_environment(builder, Key::ContainerCredentialsRelativeUri, name);
             }
             let name = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -192,6 +197,44 @@ impl CredentialProvider for Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn web_identity_uses_the_token_service_of_its_partition() {
+        let location = Location {
+            auth: Auth::WebIdentity,
+            ..Location::default()
+        };
+        for (region, given, expected) in [
+            ("eu-west-1", None, "https://sts.eu-west-1.amazonaws.com"),
+            (
+                "cn-north-1",
+                None,
+                "https://sts.cn-north-1.amazonaws.com.cn",
+            ),
+            (
+                "cn-north-1",
+                Some("https://sts.example"),
+                "https://sts.example",
+            ),
+        ] {
+            let environment = |name: &str| match name {
+                "AWS_ENDPOINT_URL_STS" => given.map(str::to_owned),
+                _ => Some(name.to_owned()),
+            };
+            let builder = configure(
+                AmazonS3Builder::new().with_region(region),
+                &location,
+                &environment,
+            );
+            assert_eq!(
+                builder
+                    .unwrap()
+                    .get_config_value(&Key::StsEndpoint)
+                    .unwrap(),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn keys_are_read_as_tools_write_them() {

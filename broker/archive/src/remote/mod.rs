@@ -16,6 +16,9 @@ use crate::Bucket;
 use address::Target;
 pub use address::without_credentials;
 
+/// Looks up an environment variable.
+type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
 /// The slowest transfer that still succeeds, in bytes per second.
 const RATE_MIN: u64 = 64 * 1024;
 
@@ -49,6 +52,9 @@ pub struct Location {
     /// perhaps `AWS_SESSION_TOKEN=…`, or a directory with files of those names. It is read again
     /// while the bucket is in use, so keys can be rotated.
     pub key_path: String,
+    /// No config key: for how long a request is repeated while the server throttles or fails. A
+    /// member leaves it zero, because it reports the failure and tries again later.
+    pub patience: Duration,
 }
 
 /// Where a request names its bucket.
@@ -61,6 +67,8 @@ pub enum Addressing {
     Path,
     /// `https://bucket.endpoint/object`
     Virtual,
+    /// `https://endpoint/object`, for a domain that is bound to one bucket.
+    Domain,
 }
 
 impl FromStr for Addressing {
@@ -71,7 +79,8 @@ impl FromStr for Addressing {
             "" | "auto" => Ok(Addressing::Auto),
             "path" => Ok(Addressing::Path),
             "virtual" => Ok(Addressing::Virtual),
-            _ => Err("auto, path or virtual"),
+            "domain" => Ok(Addressing::Domain),
+            _ => Err("auto, path, virtual or domain"),
         }
     }
 }
@@ -111,10 +120,16 @@ impl Location {
     /// # Errors
     /// The config key that is wrong, and what is allowed. The text has no credentials.
     pub fn open(&self) -> Result<Bucket, String> {
+        self.open_in(&|name| std::env::var(name).ok().filter(|it| !it.is_empty()))
+    }
+
+    fn open_in(&self, environment: Environment<'_>) -> Result<Bucket, String> {
         let url = self.url.trim();
         Ok(match address::target(url)? {
             Target::Directory(root) => Bucket::new(url, Arc::new(directory::Directory::new(root))),
-            Target::Bucket(place) => Bucket::new(url, Arc::new(s3::S3::new(self, &place)?)),
+            Target::Bucket(place) => {
+                Bucket::new(url, Arc::new(s3::S3::new(self, &place, environment)?))
+            }
         })
     }
 

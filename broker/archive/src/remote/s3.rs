@@ -4,22 +4,24 @@
 //! and logs each retry.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::list::{PaginatedListOptions as Cursor, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
     Certificate, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
 };
+use raftmq_proto::random::random;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::address::{self, Place};
 use super::failure::Failure;
-use super::{Auth, Location, keys, time_limit};
+use super::{Auth, Environment, Location, keys, time_limit};
 use crate::{Error, Listed, Objects};
 
 type Result<T, E = Error> = std::result::Result<T, E>;
@@ -31,6 +33,8 @@ const SERVER_WORK_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(400)];
 /// No retry begins later than this after the first attempt.
 const RETRY_WITHIN: Duration = Duration::from_secs(15);
+/// With [`Location::patience`], further pauses grow up to this.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Bounds a download's buffer before its bytes arrive.
 const RESERVE_MAX: u64 = 64 << 20;
 
@@ -38,6 +42,14 @@ pub(super) struct S3 {
     client: AmazonS3,
     server: String,
     prefix: String,
+    auth: Auth,
+    patience: Duration,
+    /// A bucket with Object Lock needs a checksum of each upload, which other servers may reject.
+    with_checksum: AmazonS3,
+    needs_checksum: AtomicBool,
+    /// Until the server has responded once, a failure more likely means a wrong address.
+    has_responded: AtomicBool,
+    is_versioned: AtomicBool,
 }
 
 async fn within<T>(
@@ -85,7 +97,11 @@ fn client_options(location: &Location, is_plaintext: bool) -> Result<ClientOptio
 }
 
 impl S3 {
-    pub(super) fn new(location: &Location, place: &Place) -> Result<S3, String> {
+    pub(super) fn new(
+        location: &Location,
+        place: &Place,
+        environment: Environment<'_>,
+    ) -> Result<S3, String> {
         let server = address::server(location, place)?;
         let is_plaintext = server.url.starts_with("http://");
         install_tls_provider();
@@ -102,15 +118,27 @@ impl S3 {
                 max_retries: 0,
                 ..RetryConfig::default()
             });
-        let client = keys::configure(builder, location)?.build().map_err(|error| {
+        let builder = keys::configure(builder, location, environment)?;
+        let failed = |error: object_store::Error| {
             let (Failure::Other(cause) | Failure::Response { code: cause, .. }) = error.into();
             format!(
                 "cannot create a client for {}: {cause}; install the system's CA certificates, or \
                  set archiveTrustCertPath",
                 server.url
             )
-        })?;
+        };
+        let client = builder.clone().build().map_err(failed)?;
+        let builder = builder.with_credentials(client.credentials().clone());
         Ok(S3 {
+            with_checksum: builder
+                .with_checksum_algorithm(Checksum::SHA256)
+                .build()
+                .map_err(failed)?,
+            needs_checksum: false.into(),
+            has_responded: false.into(),
+            is_versioned: false.into(),
+            auth: location.auth,
+            patience: location.patience,
             client,
             server: server.url,
             prefix: place.prefix.clone(),
@@ -132,15 +160,57 @@ impl S3 {
     {
         let (started, mut pauses) = (Instant::now(), RETRY_PAUSES.into_iter());
         loop {
-            let failure = match attempt().await {
-                Ok(done) => return Ok(done),
-                Err(failure) => failure,
-            };
-            match pauses.next() {
-                Some(pause) if failure.is_transient() && started.elapsed() < RETRY_WITHIN => {
-                    sleep(pause).await;
+            // The request would fetch them too, but its error does not tell which server failed.
+            let (is_transient, error) =
+                match within(STALL_MAX, self.client.credentials().get_credential()).await {
+                    Err(failure) => (
+                        failure.is_transient(),
+                        failure.of_credentials(name, self.auth),
+                    ),
+                    Ok(_) => {
+                        let outcome = attempt().await;
+                        self.has_responded
+                            .fetch_or(!matches!(outcome, Err(Failure::Other(_))), Relaxed);
+                        match outcome {
+                            Ok(done) => return Ok(done),
+                            Err(failure) => {
+                                (failure.is_transient(), failure.about(name, &self.server))
+                            }
+                        }
+                    }
+                };
+            let elapsed = started.elapsed();
+            let pause = match pauses.next() {
+                _ if !is_transient => return Err(error),
+                Some(pause) if elapsed < RETRY_WITHIN => pause,
+                _ if elapsed < self.patience && self.has_responded.load(Relaxed) => {
+                    eprintln!("warning: {error}; trying again");
+                    // Requests that were throttled together must not return together.
+                    elapsed.min(BACKOFF_MAX) / 100 * (50 + (random() % 50) as u32)
                 }
-                _ => return Err(failure.about(name, &self.server)),
+                _ => return Err(error),
+            };
+            sleep(pause).await;
+        }
+    }
+
+    async fn upload(&self, path: &Path, payload: &PutPayload) -> Result<(), Failure> {
+        let limit = time_limit(payload.content_length() as u64);
+        let mut has_checksum = self.needs_checksum.load(Relaxed);
+        loop {
+            let client = if has_checksum {
+                &self.with_checksum
+            } else {
+                &self.client
+            };
+            match within(limit, client.put(path, payload.clone())).await {
+                Err(failure) if failure.wants_checksum() && !has_checksum => has_checksum = true,
+                outcome => {
+                    self.is_versioned
+                        .store(outcome?.version.is_some_and(|it| it != "null"), Relaxed);
+                    self.needs_checksum.fetch_or(has_checksum, Relaxed);
+                    return Ok(());
+                }
             }
         }
     }
@@ -151,9 +221,13 @@ impl S3 {
     /// after its first page without an error. A restore would then miss the newest messages.
     async fn page(&self, directory: &str, at: Cursor) -> Result<(Vec<Listed>, Option<Cursor>)> {
         let prefix = format!("{}/", self.path(directory));
-        let request = self.client.list_paginated(Some(&prefix), at.clone());
-        let failed = |failure: Failure| failure.about(directory, &self.server);
-        let page = within(SERVER_WORK_MAX, request).await.map_err(failed)?;
+        let request = || {
+            within(
+                SERVER_WORK_MAX,
+                self.client.list_paginated(Some(&prefix), at.clone()),
+            )
+        };
+        let page = self.retrying(directory, request).await?;
         let objects = page.result.objects;
         let last = objects.last().map(|it| it.location.to_string());
         let next = page.page_token.map(|token| Cursor {
@@ -166,7 +240,7 @@ impl S3 {
             && (&next.offset, &next.page_token) == (&at.offset, &at.page_token)
         {
             let why = "the server repeats a page of the listing; it must support start-after";
-            return Err(failed(Failure::Other(why.to_owned())));
+            return Err(Failure::Other(why.to_owned()).about(directory, &self.server));
         }
         let listed = objects.iter().filter_map(|it| {
             Some(Listed {
@@ -232,9 +306,7 @@ impl Objects for S3 {
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let (path, payload) = (self.path(name), PutPayload::from_iter(parts));
-            let limit = time_limit(payload.content_length() as u64);
-            let put = || within(limit, self.client.put(&path, payload.clone()));
-            self.retrying(name, put).await.map(drop)
+            self.retrying(name, || self.upload(&path, &payload)).await
         })
     }
 
@@ -300,6 +372,10 @@ impl Objects for S3 {
         let listed = listed.try_filter(move |it| std::future::ready(it.name >= start));
         let is_within = move |it: &Listed| std::future::ready(Ok(it.name < end));
         listed.try_take_while(is_within).boxed()
+    }
+
+    fn is_versioned(&self) -> bool {
+        self.is_versioned.load(Relaxed)
     }
 
     fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>> {

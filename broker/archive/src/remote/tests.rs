@@ -1,10 +1,11 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::sync::mpsc;
 use std::time::SystemTime;
 
 use futures::TryStreamExt;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
@@ -85,6 +86,11 @@ async fn a_listing_deletes_the_remains_of_a_crash() {
 
 /// A bucket whose server sends these responses in turn.
 async fn scripted(responses: Vec<String>) -> Bucket {
+    server(responses).await.0.open().unwrap()
+}
+
+/// The same, and the requests that arrive. They must have no body.
+async fn server(responses: Vec<String>) -> (Location, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let location = Location {
         url: "s3://b/p".into(),
@@ -93,18 +99,22 @@ async fn scripted(responses: Vec<String>) -> Bucket {
         secret_key: "hunter2".into(),
         ..Location::default()
     };
+    let (arrived, requests) = mpsc::channel();
     tokio::spawn(async move {
         for response in responses {
-            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
-            while !lines.next_line().await.unwrap().unwrap().is_empty() {}
-            lines
-                .get_mut()
-                .write_all(response.as_bytes())
-                .await
-                .unwrap();
+            let (mut socket, mut request) = (
+                listener.accept().await.unwrap().0,
+                Vec::with_capacity(1 << 16),
+            );
+            // A TLS handshake is not text.
+            while request.is_ascii() && !request.ends_with(b"\r\n\r\n") {
+                assert_ne!(socket.read_buf(&mut request).await.unwrap(), 0);
+            }
+            drop(arrived.send(String::from_utf8_lossy(&request).into_owned()));
+            socket.write_all(response.as_bytes()).await.unwrap();
         }
     });
-    location.open().unwrap()
+    (location, requests)
 }
 
 fn response(status: u16, length: usize, body: &str) -> String {
@@ -128,6 +138,7 @@ async fn only_a_missing_key_is_missing_and_no_error_has_the_body() {
         (404, "", "check archiveEndpoint"),
         (403, "SignatureDoesNotMatch", "credentials were rejected"),
         (301, "PermanentRedirect", "check archiveRegion"),
+        (400, "PublicEndpointForbidden", "archiveAddressing=domain"),
         (416, "InvalidRange", "id/x is corrupt"),
     ] {
         let bucket = scripted(vec![rejection(status, code)]).await;
@@ -188,4 +199,87 @@ async fn a_listing_passes_an_empty_page_and_rejects_a_repeated_one() {
     let bucket = scripted(vec![first; 2]).await;
     let repeated = bucket.list("id").try_collect::<Vec<_>>().await;
     assert!(repeated.unwrap_err().to_string().contains("start-after"));
+}
+
+#[tokio::test]
+async fn a_listing_is_repeated_and_a_command_outlasts_throttling() {
+    let (busy, last) = (rejection(503, "SlowDown"), page(&["b"], false));
+    let bucket = scripted(vec![page(&["a"], true), busy.clone(), last.clone()]).await;
+    assert_eq!(names(&bucket, "id").await, ["id/a", "id/b"]);
+    let (mut location, _) = server([vec![busy; 4], vec![last]].concat()).await;
+    location.patience = Duration::MAX;
+    assert_eq!(names(&location.open().unwrap(), "id").await, ["id/b"]);
+    // The server is gone, and has never responded to this client.
+    location.open().unwrap().delete("id/x").await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_locked_bucket_gets_checksums_and_shows_as_versioned() {
+    let stored = response(200, 0, "").replace("ETag", "x-amz-version-id: 7\r\nETag");
+    let (location, requests) = server(vec![
+        rejection(400, "InvalidRequest"),
+        stored.clone(),
+        stored,
+    ])
+    .await;
+    let bucket = location.open().unwrap();
+    for is_versioned in [false, true] {
+        assert_eq!(bucket.is_versioned(), is_versioned);
+        bucket.put("id/x", Vec::new()).await.unwrap();
+    }
+    let checksums = requests
+        .try_iter()
+        .map(|it| it.contains("x-amz-checksum-sha256:"));
+    assert_eq!(Vec::from_iter(checksums), [false, true, true]);
+}
+
+#[tokio::test]
+async fn a_domain_stands_for_its_bucket() {
+    let (mut location, requests) = server(vec![response(200, 1, "a")]).await;
+    location.addressing = "domain".parse().unwrap();
+    assert_eq!(
+        location.open().unwrap().get("id/x", None).await.unwrap(),
+        "a"
+    );
+    assert!(requests.try_recv().unwrap().starts_with("GET /p/id/x "));
+}
+
+#[tokio::test]
+async fn tls_failures_name_their_remedy() {
+    let (mut location, _) = server(vec![response(400, 0, ""); 3]).await;
+    location.endpoint = location.endpoint.replace("http://", "");
+    let error = location.open().unwrap().delete("id/x").await.unwrap_err();
+    assert!(
+        error.to_string().contains("archiveEndpoint with http://"),
+        "{error}"
+    );
+    let cause = "invalid peer certificate: Other(OtherError(CaUsedAsEndEntity))";
+    let error = failure::Failure::Other(cause.into()).about("id/x", "https://minio");
+    assert!(error.to_string().contains("CA:FALSE"), "{error}");
+}
+
+#[tokio::test]
+async fn a_failing_credential_agent_is_not_taken_for_the_bucket() {
+    let (Location { url, endpoint, .. }, _) = server(vec![response(404, 0, "")]).await;
+    let location = Location {
+        url,
+        endpoint,
+        auth: Auth::Container,
+        ..Location::default()
+    };
+    let token = tempfile::NamedTempFile::new().unwrap();
+    let bucket = location.open_in(&|name| match name {
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI" => Some(location.endpoint.clone()),
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE" => Some(token.path().display().to_string()),
+        _ => None,
+    });
+    for cause in ["HTTP 404", "Connection refused"] {
+        let error = bucket.as_ref().unwrap().delete("id/x").await.unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains(&format!("(archiveAuth=container): {cause}")),
+            "{error}"
+        );
+    }
 }

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::output::Output;
 use crate::progress::Progress;
-pub(crate) use bucket::list;
+pub(crate) use bucket::{list, patient};
 pub(crate) use create::create;
 use manifest::Manifest;
 

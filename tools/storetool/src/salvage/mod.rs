@@ -79,7 +79,7 @@ fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     let (sends, skips) = (given.get_flag("send"), given.get_flag("skip-damaged"));
     let from = given.get_one::<u64>("from").copied().unwrap_or(0);
     let purged = log.purged().filter(|purged| !has(*purged));
-    let bucket = &conf.node.archive.bucket;
+    let bucket = &crate::backup::patient(&conf)?;
     let settings = purged.map(|_| usable_archive(&store, bucket, skips));
     let settings = settings.transpose()?.flatten();
     let primary = (sends || settings.is_some()).then(|| {

@@ -29,7 +29,10 @@ pub(crate) async fn findings(
     gaps.ok("archives", outcome);
     (
         problems.collect(),
-        groups.iter().filter_map(advice).collect(),
+        groups
+            .iter()
+            .flat_map(|it| advice(it).into_iter().chain(versions(it)))
+            .collect(),
     )
 }
 
@@ -109,6 +112,14 @@ fn unusable(name: &str, Member { address, status }: &Member) -> Option<Finding> 
 fn advice(group: &Group) -> Option<Finding> {
     let (name, count) = (&group.name, group.status.dropped_messages);
     (count > 0).then(|| catalog::archive_dropped(name, &count))
+}
+
+/// The bucket's lifecycle rules cannot be read, so this is advice too.
+fn versions(group: &Group) -> Option<Finding> {
+    group
+        .status
+        .is_versioned
+        .then(|| catalog::archive_versioned(&group.name))
 }
 
 #[cfg(test)]

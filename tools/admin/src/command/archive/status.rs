@@ -122,6 +122,12 @@ fn lines(group: &Group) -> Vec<String> {
         "stored",
         format!("{} in {} pack(s)", size(status.bytes), status.packs),
     );
+    if status.is_versioned {
+        add(
+            "versioned",
+            "deleted objects take space until a lifecycle rule expires them".to_owned(),
+        );
+    }
     if status.inherited_packs > 0 {
         let count = status.inherited_packs;
         add(

@@ -267,6 +267,9 @@ findings! {
         "the member of {group} at {address} cannot use the archive: {cause}",
         "check the bucket, and the member's archive keys; if the archive is permanently lost: \
          mqadmin detachArchive";
+    archive_versioned(group):
+        "the bucket of {group} is versioned, so deleted messages and passwords stay in it",
+        "unless it has one, add a lifecycle rule for noncurrent versions and expired delete markers";
     archive_dropped(group, count):
         "{group} has dropped {count} message(s) before they were archived",
         "enlarge the disks to outlast an outage of the bucket, or turn off archiveDropWhenFull";

@@ -52,13 +52,34 @@ struct Group {
     catalog: Catalog,
 }
 
+/// The bucket for a command, which would have to start again after a failed request.
+pub(crate) fn patient(conf: &raftmq_broker::config::Config) -> anyhow::Result<Bucket> {
+    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(300);
+    let open = |it: &Location| {
+        Location {
+            patience: PATIENCE,
+            ..it.clone()
+        }
+        .open()
+    };
+    Ok(conf
+        .node
+        .archive
+        .location
+        .as_ref()
+        .map(open)
+        .transpose()
+        .map_err(anyhow::Error::msg)?
+        .unwrap_or_default())
+}
+
 impl Remote {
     /// The config file has the endpoint and the credentials; its own `archiveUrl` is replaced.
     fn open(url: &str, given: &ArgMatches) -> anyhow::Result<Remote> {
         let bucket = match given.get_one::<PathBuf>("conf") {
             Some(conf) => {
                 let settings = [("raftTlsMode", "disabled"), ("archiveUrl", url)];
-                read_conf_with(conf, &settings)?.node.archive.bucket
+                patient(&read_conf_with(conf, &settings)?)?
             }
             None => {
                 let location = Location {

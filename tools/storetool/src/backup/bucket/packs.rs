@@ -14,15 +14,20 @@ use crate::warn;
 /// For a backup in a directory, whose packs are in the new group's bucket. That may be unreachable
 /// from here.
 pub(crate) fn check_in(bucket: &Bucket, state: &State, skip_damaged: bool) -> anyhow::Result<()> {
-    let packs = rows::totals(state)?.packs;
-    if packs == 0 {
+    if rows::totals(state)?.packs == 0 {
         return Ok(());
     }
     let remote = Remote {
         runtime: raftmq_admin::runtime()?,
         bucket: bucket.clone(),
     };
-    match check(&remote, state, skip_damaged) {
+    check(&remote, state, skip_damaged)
+}
+
+/// An unreachable bucket is only a warning: it must not undo a restore that has all of its data.
+pub(super) fn check(remote: &Remote, state: &State, skip_damaged: bool) -> anyhow::Result<()> {
+    let packs = rows::totals(state)?.packs;
+    match require(remote, state, skip_damaged) {
         Err(error)
             if matches!(
                 error.downcast_ref(),
@@ -39,7 +44,7 @@ pub(crate) fn check_in(bucket: &Bucket, state: &State, skip_damaged: bool) -> an
 }
 
 /// Fails if messages are in neither the log nor the bucket, unless they have expired by now.
-pub(super) fn check(remote: &Remote, state: &State, skip_damaged: bool) -> anyhow::Result<()> {
+fn require(remote: &Remote, state: &State, skip_damaged: bool) -> anyhow::Result<()> {
     let Some(settings) = rows::settings(state)? else {
         return Ok(());
     };
