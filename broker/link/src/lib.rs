@@ -15,6 +15,7 @@
 
 pub mod adoption;
 mod copy;
+mod inner_batch;
 mod reader;
 mod rules;
 

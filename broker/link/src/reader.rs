@@ -18,6 +18,7 @@ use raftmq_proto::message::record::RecordRef;
 use siphasher::sip::SipHasher13;
 
 use crate::copy::{Marked, Target};
+use crate::inner_batch;
 
 /// The next request to the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -281,12 +282,8 @@ impl Reader {
     }
 
     fn fetched(&mut self, asked: u64, pulled: Pulled) -> Result<Reading, String> {
-        let Pulled {
-            min,
-            max,
-            mut records,
-            ..
-        } = pulled;
+        let Pulled { min, max, .. } = pulled;
+        let mut records = inner_batch::unpacked(pulled.records, asked, pulled.next)?;
         let mut cursor = self.cursor.clone();
         let first = (!records.is_empty()).then(|| parse(&records)).transpose()?;
         match first.filter(|first| first.queue_offset() < cursor.next) {

@@ -97,7 +97,12 @@ impl Rules {
 
     /// Whether a rule does not rename.
     pub fn keeps_a_name(&self) -> bool {
-        self.0.iter().any(|rule| rule.from == rule.to)
+        self.kept_name().is_some()
+    }
+
+    /// The first topic or prefix that has the same name in the destination.
+    pub fn kept_name(&self) -> Option<&str> {
+        Some(&self.0.iter().find(|rule| rule.from == rule.to)?.from)
     }
 
     /// Whether the source's list of topics is needed.

@@ -31,6 +31,9 @@ pub(crate) const THROTTLE: Duration = Duration::from_secs(1);
 /// Bounds the rejections that wait for that time without their requests, of about 1 KiB each.
 static THROTTLED: Semaphore = Semaphore::const_new(32 * 1024);
 
+/// The protocol version of RocketMQ 5.0.0.
+pub(crate) const V5_0_0: i32 = 413;
+
 /// Why a request is not done: the wire code and the text that goes with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {

@@ -291,7 +291,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         GET_MAX_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.offsets.note_lookup(r.client(), &r.request, bounds::max_offset(&d.group, r)))),
         GET_MIN_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| bounds::min_offset(&d.group, r))),
+            Now(|d, r| d.links.identify(&r.request, bounds::min_offset(&d.group, r)))),
         SEARCH_OFFSET_BY_TIMESTAMP          => row(Query, topic, ConfirmedLeader(Reads),
             For(|d, r, by| Box::pin(async move {
                 let found = bounds::search_offset(&d.pulls.history, r).await;

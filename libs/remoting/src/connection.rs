@@ -676,7 +676,13 @@ impl Connection {
             let (frame, reserved) = match input.next(limits.frame_max) {
                 Ok((Next::Frame(frame), reserved)) => (frame, reserved),
                 Ok((Next::Missing(missing), _)) => return Ok(missing),
-                Err(bad) => return Err(End::Malformed(bad.to_string())),
+                Err(error) => {
+                    // The callers only learn that the connection is closed.
+                    if self.shared.pending.len() > 0 {
+                        crate::log_limited!(warn, peer = %self.peer(), %error, "unreadable response");
+                    }
+                    return Err(End::Malformed(error.to_string()));
+                }
             };
             let frame_len = frame.len();
             let mut command = RemotingCommand::decode(frame)

@@ -112,6 +112,7 @@ impl Links {
             ))),
             (Change::Update(change, secret), stored) => {
                 let new = self.updated(name, stored, change, secret)?;
+                self.check_source(&new).await?;
                 Ok((vec![new.write()], to_json(&new.config)))
             }
             (_, None) => Err(self.unknown(name)),
@@ -200,7 +201,7 @@ impl Links {
         } else if config.tls && self.tls.is_none() && !config.paused {
             super::source::NO_TLS.to_owned()
         } else if rules.keeps_a_name() && config.source.iter().any(|it| own.contains(it)) {
-            "the source is this cluster, so each topic needs a new name: TOPIC=NEW".to_owned()
+            super::own_cluster::NEEDS_NEW_NAME.to_owned()
         } else {
             return Ok(StoredLink {
                 config,

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::{StreamExt as _, stream};
 use raftmq_link::owner;
@@ -16,6 +17,7 @@ use tracing::Instrument as _;
 
 use super::destination::Destination;
 use super::link::{Link, Presence, Progress};
+use super::own_cluster::NEEDS_NEW_NAME;
 use super::queue::QueueTask;
 use super::rows::QUEUES_MAX;
 use super::source::no_leader;
@@ -59,6 +61,13 @@ impl Link {
         }
         topics.retain(|topic| self.rules.target(topic).is_some());
         found.topics = topics.len();
+        let keeps_name = |it: &&String| self.rules.target(it) == Some(Ok((*it).clone()));
+        if let Some(topic) = topics.iter().find(keeps_name)
+            && self.links.is_reached_by(&self.source, topic).await
+        {
+            self.is_own_cluster.store(true, Ordering::Relaxed);
+            found.problem = Some(NEEDS_NEW_NAME.to_owned());
+        }
         let route = |topic: String| async move { (self.source.route(&topic).await, topic) };
         let mut routes = stream::iter(topics).map(route).buffered(REQUESTS_AT_ONCE);
         while let Some((listing, topic)) = routes.next().await {

@@ -121,6 +121,8 @@ pub(super) struct Link {
     pub(super) error: Mutex<Option<String>>,
     /// Whether the source's queues were looked up at least once.
     pub(super) has_looked: AtomicBool,
+    /// Whether the source has turned out to be this cluster.
+    pub(super) is_own_cluster: AtomicBool,
     /// When and why the source last rejected the link's own consumer group.
     pub(super) unreported: Mutex<Option<(Instant, String)>>,
     /// Of the source topics from which messages were copied; at most one for each queue.
@@ -172,6 +174,7 @@ impl Running {
             queues: Mutex::new(cursors.into_iter().map(progress).collect()),
             error: Mutex::default(),
             has_looked: AtomicBool::new(false),
+            is_own_cluster: AtomicBool::new(false),
             unreported: Mutex::default(),
             safeguards: Mutex::default(),
         });

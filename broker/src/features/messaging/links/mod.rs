@@ -12,6 +12,7 @@ mod destination;
 mod discovery;
 mod identity;
 mod link;
+mod own_cluster;
 mod queue;
 mod report;
 mod rows;
@@ -65,6 +66,8 @@ pub(crate) struct Links {
 /// The links of one leadership. Dropping it stops them.
 pub(crate) struct Term {
     leadership: Leadership,
+    /// See [`own_cluster`].
+    token: String,
     /// Read while a link's step is in flight, written during an operator's change.
     gate: Arc<RwLock<()>>,
     in_flight: Arc<Semaphore>,
@@ -114,6 +117,7 @@ impl LeaderService for Links {
         Box::pin(async move {
             let term = Arc::new(Term {
                 leadership,
+                token: raftmq_proto::random::random().to_string(),
                 gate: Arc::default(),
                 in_flight: Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)),
                 running: Mutex::default(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftmq_link::{Pull, Purpose, Reader, Reading, Target};
 use raftmq_proto::body::perm;
-use raftmq_proto::link::{Cursor, PULL_BYTES_MAX, SourceQueue};
+use raftmq_proto::link::{Cursor, PULL_BYTES_MAX, PULL_MESSAGES_MAX, SourceQueue};
 use raftmq_raft::{Messages, Step, sim};
 use raftmq_remoting::log_limited;
 use tokio::time::{Instant, sleep};
@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::IN_FLIGHT_BYTES_MAX;
 use super::destination::Destination;
 use super::link::{Link, Presence, Progress};
+use super::own_cluster::NEEDS_NEW_NAME;
 use super::report::Report;
 use super::source::HOLD;
 use crate::queues;
@@ -45,6 +46,9 @@ pub(super) struct QueueTask {
     contact: Option<Instant>,
     has_safeguards: bool,
     fetch_bytes: u32,
+    /// RocketMQ ignores the limit in bytes, and a response above the frame limit closes the
+    /// connection. So a failed fetch is repeated with fewer messages, until one makes progress.
+    fetch_count: i32,
 }
 
 impl QueueTask {
@@ -63,6 +67,7 @@ impl QueueTask {
             contact: None,
             has_safeguards: false,
             fetch_bytes: FETCH_BYTES_MIN,
+            fetch_count: PULL_MESSAGES_MAX as i32,
         }
     }
 
@@ -150,20 +155,26 @@ impl QueueTask {
         };
         let _memory = link.memory.acquire_many(bytes).await;
         let copied_to = Some(cursor.next).filter(|_| !cursor.diverged);
-        let pulled = link
-            .source
-            .pull(&self.queue, pull, (copied_to, self.fetch_bytes));
+        let pulled = link.source.pull(
+            &self.queue,
+            (pull, self.fetch_count),
+            (copied_to, self.fetch_bytes),
+        );
         let pulled = self
             .own_offset
             .during((&link, &self.queue), copied_to, pulled);
-        let (pulled, cluster) = pulled.await?;
+        let (pulled, cluster) = pulled.await.inspect_err(|_| {
+            if bytes > 0 {
+                self.fetch_count = (self.fetch_count / 8).max(1);
+            }
+        })?;
         self.contact = Some(Instant::now());
         let mut excess = 0;
         if bytes > 0 {
             self.adapt(pulled.records.len(), pulled.max.saturating_sub(pulled.next));
             excess = (pulled.records.len().min(PULL_BYTES_MAX) as u32).saturating_sub(bytes);
         }
-        // A source always sends one message, and RocketMQ 4 ignores the limit. Without memory for
+        // A source always sends one message, and RocketMQ ignores the limit. Without memory for
         // the excess, the response is dropped, and the next fetch reserves enough.
         let Ok(_excess) = link.memory.try_acquire_many(excess) else {
             return Ok(());
@@ -174,7 +185,12 @@ impl QueueTask {
         {
             Reading::Nothing => Ok(()),
             Reading::Moved(cursor) => self.store(cursor, None).await,
-            Reading::Records(records) => self.copy(records, &cluster).await,
+            Reading::Records(records) => {
+                if records.len() < PULL_BYTES_MAX / 2 {
+                    self.fetch_count = (self.fetch_count * 2).min(PULL_MESSAGES_MAX as i32);
+                }
+                self.copy(records, &cluster).await
+            }
         }
     }
 
@@ -212,6 +228,9 @@ impl QueueTask {
         let link = Arc::clone(&self.link);
         let to = self.to.clone().ok_or("the source has deleted the topic")?;
         let (links, topic) = (&link.links, Arc::clone(&to.topic));
+        if *topic == self.queue.topic && link.is_own_cluster.load(Ordering::Relaxed) {
+            return Err(NEEDS_NEW_NAME.to_owned());
+        }
         if !std::mem::replace(&mut self.has_safeguards, true) {
             link.note_safeguards(&self.queue).await;
         }

@@ -13,7 +13,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     Header, PullMessageRequestHeader, SearchOffsetRequestHeader, SearchOffsetResponseHeader,
 };
-use raftmq_proto::link::{PULL_FIELD, PULL_MESSAGES_MAX, SourceQueue};
+use raftmq_proto::link::{PULL_FIELD, SourceQueue};
 use raftmq_proto::message::pull_sys_flag::{COMMIT_OFFSET, SUBSCRIPTION, SUSPEND};
 use raftmq_proto::signature::Credentials;
 use raftmq_raft::sim;
@@ -22,8 +22,9 @@ use raftmq_tls::Connector;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::own_cluster::LEADER_FIELD;
 use super::rows::StoredLink;
-use crate::base::request::wire;
+use crate::base::request::{V5_0_0, wire};
 
 pub(super) const NO_TLS: &str = "the link uses TLS, which needs tls.enable = true and the \
     tls.client.* keys on every member";
@@ -208,8 +209,31 @@ impl Source {
         Ok((leader, response.map_err(|error| error.to_string())?))
     }
 
+    /// The response to a request that every version serves, and that every link may send.
+    pub(super) async fn identify(
+        &self,
+        broker: &str,
+        topic: &str,
+    ) -> Result<RemotingCommand, String> {
+        let request = RemotingCommand::request(request::GET_MIN_OFFSET)
+            .with_field("topic", topic)
+            .with_field("queueId", "0")
+            .with_field(LEADER_FIELD, "true");
+        Ok(self.ask_leader(broker, request, RESPONSE_WITHIN).await?.1)
+    }
+
     /// A topic's settings; `None` if the source does not tell them, as RocketMQ 4 does not.
     pub(super) async fn topic(&self, queue: &SourceQueue) -> Result<Option<TopicConfig>, String> {
+        // Up to 4.9.0, an unknown request gets no response at all. An embedded broker reports no
+        // version.
+        if (1..V5_0_0).contains(
+            &self
+                .identify(&queue.broker_name, &queue.topic)
+                .await?
+                .version,
+        ) {
+            return Ok(None);
+        }
         let request = RemotingCommand::request(request::GET_TOPIC_CONFIG);
         let request = request.with_field("topic", &queue.topic);
         let (leader, it) = self
@@ -296,11 +320,11 @@ impl Source {
     pub(super) async fn pull(
         &self,
         queue: &SourceQueue,
-        pull: Pull,
+        (pull, count_max): (Pull, i32),
         (copied_to, bytes_max): (Option<u64>, u32),
     ) -> Result<(Pulled, String), String> {
         let range = match pull {
-            Pull::Fetch(from) => (from, PULL_MESSAGES_MAX as i32, 0),
+            Pull::Fetch(from) => (from, count_max, 0),
             Pull::Poll(from) => (from, 1, SUSPEND),
         };
         let request = pull_request(&self.consumer_group, queue, range, (copied_to, bytes_max));

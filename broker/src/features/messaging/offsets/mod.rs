@@ -36,7 +36,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::base::limits::Usage;
-use crate::base::request::{Outcome, Refusal, header};
+use crate::base::request::{Outcome, Refusal, V5_0_0, header};
 use crate::base::runtime::spawn;
 use crate::base::time::next_tick;
 use crate::queues;
@@ -59,8 +59,6 @@ const FOREIGN_FIELD: &str = "raftmqForeign";
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
 /// How long an answer may take. Without a quorum an offset may never be saved.
 const SAVED_WITHIN: Duration = Duration::from_secs(3);
-/// Java clients from this version on ask again when an offset query is refused.
-const V5_0_0: i32 = 413;
 /// Maximum number of offsets in one entry: with the longest names they fit the smallest segment.
 const BATCH_MAX: usize = 2048;
 /// Maximum number of pending offsets: enough for every queue of every group of a large installation.
