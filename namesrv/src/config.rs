@@ -256,9 +256,13 @@ impl Config {
                 *field(&mut self.settings) = properties_file::boolean(value);
                 Warning::of_flag(name, value)
             }
-            Kind::Number(field, min, max) => {
+            Kind::Number(field, unit, min, max) => {
                 let field = field(&mut self.settings);
-                match properties_file::integer::<u64>(value).filter(|n| (min..=max).contains(&n)) {
+                match unit
+                    .parse(value)
+                    .and_then(|it| u64::try_from(it).ok())
+                    .filter(|n| (min..=max).contains(&n))
+                {
                     Some(number) => {
                         *field = number;
                         None

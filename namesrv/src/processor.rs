@@ -30,7 +30,7 @@ use admin::Admin;
 const WRITES_MAX: usize = 128;
 
 /// The KV namespace that every leader updates as often as it registers. That is not logged.
-const LOG_PROGRESS: &str = "BROKER_LOG_PROGRESS";
+const LOG_PROGRESS: &str = raftmq_proto::adoption::LOG_PROGRESS;
 
 /// The route table, the configurations and the connections, on which all requests work.
 pub(crate) struct Processor {

@@ -38,3 +38,4 @@ pub mod retention;
 pub mod signature;
 pub mod table;
 pub mod trace;
+pub mod units;

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::message::name;
+use crate::units::Unit;
 
 /// Field of `RAFT_UPDATE_QUOTA`: the [`Subject`].
 pub const SUBJECT_FIELD: &str = "subject";
@@ -130,31 +131,19 @@ fn parse_rate(field: &str, text: &str) -> Result<Option<u64>, String> {
     if text.eq_ignore_ascii_case(UNLIMITED) {
         return Ok(None);
     }
-    let (number, is_bytes) = (
-        text.trim_end_matches(char::is_alphabetic),
-        field.ends_with("Bytes"),
-    );
-    let unit = match &text[number.len()..] {
-        "" => Some(1),
-        "KiB" if is_bytes => Some(1 << 10),
-        "MiB" if is_bytes => Some(1 << 20),
-        "GiB" if is_bytes => Some(1 << 30),
-        _ => None,
-    };
-    let rate = unit.and_then(|unit| number.trim_end().parse::<u64>().ok()?.checked_mul(unit));
-    let units = if is_bytes {
-        ", also in KiB, MiB or GiB"
+    let unit = if field.ends_with("Bytes") {
+        Unit::Bytes
     } else {
-        ""
+        Unit::Count
     };
-    rate.filter(|rate| *rate <= RATE_MAX)
-        .map(Some)
-        .ok_or_else(|| {
-            format!(
-                "{field} = '{text:.32}' is not allowed: a whole number per second from 0 to \
-             {RATE_MAX}{units}, or {UNLIMITED}"
-            )
-        })
+    match unit.parse(text).map(u64::try_from) {
+        Some(Ok(rate @ ..=RATE_MAX)) => Ok(Some(rate)),
+        _ => Err(format!(
+            "{field} = '{text:.32}' is not allowed: {}, per second, from 0 to {RATE_MAX}; or \
+             {UNLIMITED}",
+            unit.allowed()
+        )),
+    }
 }
 
 /// An item of the response to `RAFT_LIST_QUOTAS`. The counts are those of the responding member.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::body::TopicConfig;
+use crate::units::{Unit, has_suffix};
 
 /// The topic attribute with the retention time; see [`parse`].
 pub const RESERVE_TIME: &str = "reserve.time";
@@ -29,19 +30,17 @@ pub fn parse(text: &str) -> Result<Option<Duration>, &'static str> {
     if text == "-1" {
         return Ok(None);
     }
-    let number = text.trim_end_matches(char::is_alphabetic);
-    // Not `M`, which could mean months.
-    let unit = match &text[number.len()..] {
-        "s" | "S" => 1,
-        "m" => 60,
-        "" | "h" | "H" => 3600,
-        "d" | "D" => 86_400,
+    // The text is stored as it is, so it must be one that earlier versions read too.
+    let number = text
+        .trim_end_matches(char::is_alphabetic)
+        .trim_end()
+        .parse::<u32>();
+    let seconds = match number {
+        Ok(1..) if has_suffix(text) => Unit::Seconds.parse(text).ok_or(ALLOWED)?.unsigned_abs(),
+        Ok(hours @ 1..) => u64::from(hours) * 3600,
         _ => return Err(ALLOWED),
     };
-    match number.trim_end().parse::<u32>() {
-        Ok(count @ 1..) => Ok(Some(Duration::from_secs(u64::from(count) * unit))),
-        _ => Err(ALLOWED),
-    }
+    Ok(Some(Duration::from_secs(seconds)))
 }
 
 /// After how long a topic's messages expire; `None` if they stay as long as the log has them.

@@ -101,19 +101,19 @@ pub(crate) fn updated(
 ) -> Result<SubscriptionGroupConfig, Refusal> {
     let mut attributes = known.map_or_else(BTreeMap::new, |it| it.attributes.clone());
     for (change, value) in &wanted.attributes {
-        let name = change.trim_start_matches(['+', '-']);
+        let name = change.trim().trim_start_matches(['+', '-']);
         // Earlier versions kept any attribute. Tools send the settings that they have read.
         if attributes.get(change) == Some(value) {
             continue;
         }
         let is_known = name == PRIORITY_FACTOR || LITE_ATTRIBUTES.contains(&name);
-        if change.starts_with('-') && (attributes.remove(name).is_some() || is_known) {
+        if change.trim().starts_with('-') && (attributes.remove(name).is_some() || is_known) {
             continue;
         }
         if !is_known {
             return Err(Refusal::error(format!("unsupported key: {name}")));
         }
-        attributes.insert(name.to_owned(), checked(name, value)?);
+        attributes.insert(name.to_owned(), checked(name, value.trim())?);
     }
     let mut config = wanted.clone();
     config.attributes = attributes;

@@ -58,7 +58,7 @@ pub fn differences(members: &[MemberSettings]) -> BTreeMap<&'static str, String>
 
 fn is_same(kind: Kind, one: &str, other: &str) -> bool {
     let number = properties_file::integer::<i64>;
-    one == other || (kind == Kind::Int && number(one).is_some() && number(one) == number(other))
+    one == other || (kind.unit().is_some() && number(one).is_some() && number(one) == number(other))
 }
 
 #[cfg(test)]

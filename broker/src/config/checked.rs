@@ -102,6 +102,7 @@ fn check(
     let grpc = grpc(values, &listen, &taken)?;
     let access = super::access::access(values, environment)?;
     let tls = super::tls::tls(values, environment, grpc.is_on())?;
+    super::suffixes::reconcile(values)?;
     let changeable = changeable(values)?;
     let group = GroupConfig {
         cluster: values.text("brokerClusterName").to_owned(),

@@ -55,10 +55,28 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Options, c
     };
     let mut settings = Vec::new();
     let mut ignored = Vec::new();
-    for word in matches.get_many::<String>("settings").unwrap_or_default() {
+    let mut words = matches
+        .get_many::<String>("settings")
+        .unwrap_or_default()
+        .peekable();
+    while let Some(word) = words.next() {
+        // A shell splits `key = value` into three words.
+        let mut word = word.clone();
+        word.extend(
+            words
+                .next_if(|it| it.starts_with('=') && !word.contains('='))
+                .cloned(),
+        );
+        word.extend(
+            words
+                .next_if(|it| {
+                    !it.contains('=') && word.split_once('=').is_some_and(|it| it.1.is_empty())
+                })
+                .cloned(),
+        );
         match word.split_once('=') {
             Some((key, value)) => settings.push((key.to_owned(), value.to_owned())),
-            None => ignored.push(word.clone()),
+            None => ignored.push(word),
         }
     }
     if let Some(addresses) = matches.get_one::<String>("namesrv") {

@@ -2,8 +2,9 @@
 //!
 //! The Java names live here and in [`super::checked`] only.
 
-use Kind::{Flag, Folder, Int, Text};
+use Kind::{Flag, Folder, In, Int, Text};
 use Use::{Applied, Changeable, Later, NotApplicable, Silent};
+use raftmq_proto::units::Unit::{self, Bytes, Hours, Millis, Seconds};
 pub use raftmq_server::config::Use;
 use raftmq_server::config::{Table, key};
 
@@ -12,12 +13,25 @@ use raftmq_server::config::{Table, key};
 pub enum Kind {
     /// A whole number.
     Int,
+    /// A size or a duration. Its effective value has no suffix.
+    In(Unit),
     /// `true` or `false`; as in Java everything that is not `true` (any case) is false, except in [`DECISIVE`] keys.
     Flag,
     /// The path of a folder of the store.
     Folder,
     /// Anything.
     Text,
+}
+
+impl Kind {
+    /// `None` unless the value is a number.
+    pub(super) fn unit(self) -> Option<Unit> {
+        match self {
+            Int => Some(Unit::Count),
+            In(unit) => Some(unit),
+            Flag | Folder | Text => None,
+        }
+    }
 }
 
 /// One row of the table.
@@ -58,6 +72,15 @@ pub const DECISIVE: &[&str] = &[
     "authorizationEnabled",
     "accessAuditOnly",
     "migrateAuthFromV1Enabled",
+];
+
+/// Numbers whose default or minimum would delete what a mistyped value was meant to keep. An
+/// invalid or negative one stops the start.
+pub(super) const KEEPING: [&str; 4] = [
+    "fileReservedTime",
+    "archiveDeleteDelaySeconds",
+    "minLiteTTl",
+    "transactionCheckMax",
 ];
 
 /// Keys in which the members of a group may differ. In all others that are obeyed they should agree.
@@ -174,7 +197,7 @@ pub const KEYS: &[Key] = &[
     key("sendThreadPoolQueueCapacity", Int, "10000", Applied),
     key("pullThreadPoolQueueCapacity", Int, "100000", Applied),
     key("longPollingEnable", Flag, "true", Changeable),
-    key("shortPollingTimeMills", Int, "1000", Changeable),
+    key("shortPollingTimeMills", In(Millis), "1000", Changeable),
     key("notifyConsumerIdsChangedEnable", Flag, "true", Applied),
     key("regionId", Text, "DefaultRegion", Changeable),
     key("slaveReadEnable", Flag, "false", Changeable),
@@ -190,7 +213,7 @@ pub const KEYS: &[Key] = &[
     key("enablePropertyFilter", Flag, "false", Applied),
     key("compressedRegister", Flag, "false", Applied),
     key("forceRegister", Flag, "true", Silent),
-    key("registerNameServerPeriod", Int, "30000", Applied),
+    key("registerNameServerPeriod", In(Millis), "30000", Applied),
     key("updateNameServerAddrPeriod", Int, "120000", Silent),
     key("enableBroadcastOffsetStore", Flag, "true", Silent),
     key("popPollingSize", Int, "1024", Silent),
@@ -204,12 +227,12 @@ pub const KEYS: &[Key] = &[
     key("priorityOrderAsc", Flag, "true", Changeable),
     key("popFromRetryProbabilityForPriority", Int, "0", Changeable),
     key("useSeparateRetryQueue", Flag, "false", Changeable),
-    key("transactionTimeOut", Int, "6000", Changeable),
+    key("transactionTimeOut", In(Millis), "6000", Changeable),
     key("transactionCheckMax", Int, "15", Changeable),
-    key("transactionCheckInterval", Int, "30000", Changeable),
+    key("transactionCheckInterval", In(Millis), "30000", Changeable),
     key("aclEnable", Flag, "false", Applied),
     key("accessAuditOnly", Flag, "false", Applied),
-    key("accessRulesMaxAgeMillis", Int, "1000", Applied),
+    key("accessRulesMaxAgeMillis", In(Millis), "1000", Applied),
     key("storeReplyMessageEnable", Flag, "true", Applied),
     key("useServerSideResetOffset", Flag, "true", NotApplicable),
     key("lockInStrictMode", Flag, "false", NotApplicable),
@@ -226,7 +249,7 @@ pub const KEYS: &[Key] = &[
     key("enableStatsMetrics", Flag, "true", Applied),
     key("enableRequestMetrics", Flag, "true", Applied),
     key("enableLagAndDlqMetrics", Flag, "true", Applied),
-    key("channelExpiredTimeout", Int, "120000", Applied),
+    key("channelExpiredTimeout", In(Millis), "120000", Applied),
     key("subscriptionExpiredTimeout", Int, "600000", Silent),
     key("enableMixedMessageType", Flag, "false", Changeable),
     key("configBlackList", Text, "configBlackList;brokerConfigPath", Applied),
@@ -374,25 +397,25 @@ pub const KEYS: &[Key] = &[
     key("storePathRootDir", Folder, "", Applied),
     key("storePathCommitLog", Folder, "", Applied),
     key("storePathDLedgerCommitLog", Folder, "", Applied),
-    key("mappedFileSizeCommitLog", Int, "1073741824", Applied),
+    key("mappedFileSizeCommitLog", In(Bytes), "1073741824", Applied),
     key("timerPrecisionMs", Int, "1000", Silent),
     key("timerRollWindowSlot", Int, "172800", Silent),
-    key("timerMaxDelaySec", Int, "259200", Applied),
+    key("timerMaxDelaySec", In(Seconds), "259200", Applied),
     key("timerWheelEnable", Flag, "true", Applied),
     key("mappedFileSizeConsumeQueue", Int, "6000000", Silent),
-    key("flushIntervalCommitLog", Int, "500", Applied),
+    key("flushIntervalCommitLog", In(Millis), "500", Applied),
     key("diskSpaceWarningLevelRatio", Int, "90", Changeable),
     key("diskSpaceCleanForciblyRatio", Int, "85", Changeable),
-    key("cleanResourceInterval", Int, "10000", Changeable),
-    key("deleteCommitLogFilesInterval", Int, "100", Changeable),
+    key("cleanResourceInterval", In(Millis), "10000", Changeable),
+    key("deleteCommitLogFilesInterval", In(Millis), "100", Changeable),
     key("deleteWhen", Text, "04", Changeable),
     key("diskMaxUsedSpaceRatio", Int, "75", Changeable),
-    key("fileReservedTime", Int, "72", Changeable),
+    key("fileReservedTime", In(Hours), "72", Changeable),
     key("deleteFileBatchMax", Int, "10", Changeable),
-    key("maxMessageSize", Int, "4194304", Changeable),
-    key("maxFilterMessageSize", Int, "16000", Changeable),
+    key("maxMessageSize", In(Bytes), "4194304", Changeable),
+    key("maxFilterMessageSize", In(Bytes), "16000", Changeable),
     key("checkCRCOnRecover", Flag, "true", NotApplicable),
-    key("maxTransferBytesOnMessageInMemory", Int, "262144", Changeable),
+    key("maxTransferBytesOnMessageInMemory", In(Bytes), "262144", Changeable),
     key("maxTransferCountOnMessageInMemory", Int, "32", Changeable),
     key("maxTransferBytesOnMessageInDisk", Int, "65536", Silent),
     key("maxTransferCountOnMessageInDisk", Int, "8", Silent),
@@ -499,9 +522,9 @@ pub const KEYS: &[Key] = &[
     key("enableLmqQuota", Flag, "false", Applied),
     key("maxLmqConsumeQueueNum", Int, "20000", Applied),
     key("maxLiteSubscriptionCount", Int, "1000000", Applied),
-    key("minLiteTTl", Int, "900000", Changeable),
-    key("liteTtlCheckInterval", Int, "120000", Applied),
-    key("liteSubscriptionCheckTimeoutMills", Int, "180000", Applied),
+    key("minLiteTTl", In(Millis), "900000", Changeable),
+    key("liteTtlCheckInterval", In(Millis), "120000", Applied),
+    key("liteSubscriptionCheckTimeoutMills", In(Millis), "180000", Applied),
     key("liteActiveMax", Int, "200000", Applied),
     key("liteSubscriptionCheckInterval", Int, "120000", Silent),
     key("enableLiteEventMode", Flag, "true", Silent),
@@ -581,14 +604,14 @@ pub const KEYS: &[Key] = &[
     key("kubernetesPods", Text, "", Applied),
     key("grpcServerPort", Int, "8081", Applied),
     key("leaderEndpointGrpcPort", Int, "0", Applied),
-    key("minInvisibleTimeMillsForRecv", Int, "10000", Applied),
-    key("defaultInvisibleTimeMills", Int, "60000", Applied),
+    key("minInvisibleTimeMillsForRecv", In(Millis), "10000", Applied),
+    key("defaultInvisibleTimeMills", In(Millis), "60000", Applied),
     key("enableTopicMessageTypeCheck", Flag, "true", Applied),
     key("grpcTlsCertPath", Text, "", Applied),
     key("grpcTlsKeyPath", Text, "", Applied),
     key("grpcTlsKeyPassword", Text, "", Applied),
     key("grpcTlsClientAuth", Text, "none", Applied),
-    key("serverChannelMaxIdleTimeSeconds", Int, "120", Applied),
+    key("serverChannelMaxIdleTimeSeconds", In(Seconds), "120", Applied),
     key("serverSocketBacklog", Int, "1024", Silent),
     key("serverWorkerThreads", Int, "8", Silent),
     key("serverCallbackExecutorThreads", Int, "0", Silent),
@@ -630,11 +653,11 @@ pub const KEYS: &[Key] = &[
     key("statefulAuthenticationCacheExpiredSecond", Int, "60", Silent),
     key("statefulAuthorizationCacheMaxNum", Int, "10000", Silent),
     key("statefulAuthorizationCacheExpiredSecond", Int, "60", Silent),
-    key("raftHeartbeatIntervalMs", Int, "60", Applied),
-    key("raftElectionTimeoutMinMs", Int, "200", Applied),
-    key("raftElectionTimeoutMaxMs", Int, "350", Applied),
+    key("raftHeartbeatIntervalMs", In(Millis), "60", Applied),
+    key("raftElectionTimeoutMinMs", In(Millis), "200", Applied),
+    key("raftElectionTimeoutMaxMs", In(Millis), "350", Applied),
     key("raftQueueCountMax", Int, "10000", Applied),
-    key("raftQueueBytesMax", Int, "67108864", Applied),
+    key("raftQueueBytesMax", In(Bytes), "67108864", Applied),
     key("raftPaddingMaxPercent", Int, "0", Applied),
     key("raftForwardMax", Int, "4096", Applied),
     key("raftVoteDespiteLoss", Flag, "false", Applied),
@@ -666,7 +689,7 @@ pub const KEYS: &[Key] = &[
     key("tls.client.trustCertPath", Text, "", Applied),
     key("tls.client.authServer", Text, "", Applied),
     key("tls.client.verifyHost", Text, "", Applied),
-    key("dedupMemoryMax", Int, "134217728", Changeable),
+    key("dedupMemoryMax", In(Bytes), "134217728", Changeable),
     key("archiveUrl", Text, "", Applied),
     key("archiveEndpoint", Text, "", Applied),
     key("archiveRegion", Text, "", Applied),
@@ -677,17 +700,17 @@ pub const KEYS: &[Key] = &[
     key("archiveSecretKey", Text, "", Applied),
     key("archiveSecurityToken", Text, "", Applied),
     key("archiveKeyPath", Text, "", Applied),
-    key("archiveCacheBytes", Int, "268435456", Applied),
-    key("archiveRateMax", Int, "0", Changeable),
+    key("archiveCacheBytes", In(Bytes), "268435456", Applied),
+    key("archiveRateMax", In(Bytes), "0", Changeable),
     key("archiveDropWhenFull", Flag, "false", Changeable),
-    key("archiveDeleteDelaySeconds", Int, "3600", Changeable),
+    key("archiveDeleteDelaySeconds", In(Seconds), "3600", Changeable),
     key("tieredStoreFileReservedTime", Text, "", Changeable),
     key("backupWindowHours", Text, "0", Changeable),
-    key("storeScrubRate", Int, "20971520", Applied),
-    key("seedRateMax", Int, "104857600", Applied),
-    key("standbyLagMax", Int, "0", Applied),
-    key("flushStallMax", Int, "5000", Applied),
-    key("shutdownForwardMs", Int, "31000", Applied),
+    key("storeScrubRate", In(Bytes), "20971520", Applied),
+    key("seedRateMax", In(Bytes), "104857600", Applied),
+    key("standbyLagMax", In(Millis), "0", Applied),
+    key("flushStallMax", In(Millis), "5000", Applied),
+    key("shutdownForwardMs", In(Millis), "31000", Applied),
     key("lostPullRemedy", Text, "both", Applied),
     key("logDir", Text, "", Applied),
     key("logKeepFiles", Int, "10", Applied),

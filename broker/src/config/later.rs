@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use raftmq_proto::units::{Unit, has_suffix};
+
 use super::checked::millis;
 use super::values::Values;
 use super::{ConfigError, refused};
@@ -71,16 +73,10 @@ pub(super) fn delays(values: &mut Values) -> Result<DelayConfig, ConfigError> {
 }
 
 fn delay(text: &str) -> Option<Duration> {
-    let (at, unit) = text.char_indices().next_back()?;
-    let unit = match unit.to_ascii_lowercase() {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 24 * 3600,
-        _ => return None,
-    };
-    let count: u64 = text.get(..at)?.parse().ok()?;
-    let delay = Duration::from_secs(count.checked_mul(unit)?);
+    let seconds = Unit::Seconds
+        .parse(&text.to_ascii_lowercase())
+        .filter(|_| has_suffix(text))?;
+    let delay = Duration::from_secs(seconds.unsigned_abs());
     (delay <= DELAY_MAX).then_some(delay)
 }
 

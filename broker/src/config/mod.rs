@@ -27,6 +27,7 @@ mod reference;
 pub mod retention;
 pub mod rocketmq_metrics;
 pub mod running;
+mod suffixes;
 pub mod tls;
 pub mod together;
 pub mod values;

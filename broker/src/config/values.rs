@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use raftmq_proto::properties_file::{self, Parsed};
+use raftmq_proto::units::{Unit, has_suffix};
 use raftmq_remoting::mentions_secret;
 use raftmq_server::config::{HIDDEN, Warning};
 
@@ -18,6 +19,8 @@ pub struct Values {
     origins: BTreeMap<String, String>,
     /// Keys that the command line names: its values override those of the file.
     on_command_line: BTreeSet<String>,
+    /// The numbers that have a suffix, as they were written.
+    pub(super) with_suffix: BTreeMap<&'static str, String>,
     /// One line for each setting that does not do what its author may expect.
     pub warnings: Vec<String>,
     /// The warnings about values that cannot be used as they are, without the part that says what is done instead.
@@ -40,7 +43,7 @@ impl Values {
     /// Takes what a parsed file says.
     ///
     /// # Errors
-    /// A flag of [`keys::DECISIVE`] that is neither true nor false.
+    /// A flag of [`keys::DECISIVE`] that is neither true nor false, or an invalid retention.
     pub fn from_file(parsed: &Parsed) -> Result<Values, ConfigError> {
         let mut values = Values::default();
         Warning::of_syntax(parsed).for_each(|warning| values.warn(warning));
@@ -64,7 +67,7 @@ impl Values {
     /// Takes a setting of the command line.
     ///
     /// # Errors
-    /// A flag of [`keys::DECISIVE`] that is neither true nor false.
+    /// A flag of [`keys::DECISIVE`] that is neither true nor false, or an invalid retention.
     pub fn take_from_command_line(
         &mut self,
         written: &str,
@@ -99,7 +102,7 @@ impl Values {
     /// Takes a setting as it is written in the conf.
     ///
     /// # Errors
-    /// A flag of [`keys::DECISIVE`] that is neither true nor false.
+    /// A flag of [`keys::DECISIVE`] that is neither true nor false, or an invalid retention.
     pub fn take(&mut self, written: &str, value: &str) -> Result<(), ConfigError> {
         let written = properties_file::trim_blanks(written);
         let (name, is_guessed) = keys::resolve(written);
@@ -123,18 +126,10 @@ impl Values {
         };
         let text = properties_file::clean_value(value);
         let value = match key.kind {
-            Kind::Int if properties_file::integer::<i64>(text).is_none() => {
-                let default = if key.default.is_empty() {
-                    "computed"
-                } else {
-                    key.default
-                };
-                self.mistake(
-                    format!("configuration key {name} = '{text}' is not a whole number"),
-                    &format!("using the default: {default}"),
-                );
-                return Ok(());
-            }
+            Kind::Int | Kind::In(_) => match self.checked_number(key, text)? {
+                Some(number) => number,
+                None => return Ok(()),
+            },
             Kind::Flag => {
                 if let Some(warning) = Warning::of_flag(name, text) {
                     if keys::DECISIVE.contains(&key.name) {
@@ -144,7 +139,7 @@ impl Values {
                 }
                 properties_file::boolean(text).to_string()
             }
-            Kind::Int | Kind::Text => text.to_owned(),
+            Kind::Text => text.to_owned(),
             Kind::Folder => self.folder(name, properties_file::trim_blanks(value), text),
         };
         let shown = if is_secret(name, &value) {
@@ -165,6 +160,41 @@ impl Values {
         }
         self.given.insert(name.to_owned(), value);
         Ok(())
+    }
+
+    /// A number without its suffix; `None` if the default applies instead.
+    fn checked_number(
+        &mut self,
+        key: &keys::Key,
+        text: &str,
+    ) -> Result<Option<String>, ConfigError> {
+        let (name, unit) = (key.name, key.kind.unit().unwrap_or(Unit::Count));
+        self.with_suffix.remove(name);
+        match unit.parse(text) {
+            None | Some(..0) if keys::KEEPING.contains(&name) => {
+                Err(refused(name, text, unit.allowed()))
+            }
+            None => {
+                let default = if key.default.is_empty() {
+                    "computed"
+                } else {
+                    key.default
+                };
+                self.mistake(
+                    format!(
+                        "configuration key {name} = '{text}' is not {}",
+                        unit.allowed()
+                    ),
+                    &format!("using the default: {default}"),
+                );
+                Ok(None)
+            }
+            Some(number) if has_suffix(text) => {
+                self.with_suffix.insert(name, text.to_owned());
+                Ok(Some(number.to_string()))
+            }
+            Some(_) => Ok(Some(text.to_owned())),
+        }
     }
 
     /// The folder that a path means. The member's store may have been created under another reading of the same text: with quotes
@@ -285,14 +315,30 @@ mod tests {
     }
 
     #[test]
+    fn suffixes_are_read_and_a_mistyped_retention_is_fatal() {
+        let values = values("fileReservedTime = 30d\nmaxMessageSize=10MB\nflushStallMax=2m");
+        let texts =
+            ["fileReservedTime", "maxMessageSize", "flushStallMax"].map(|it| values.text(it));
+        assert_eq!(texts, ["720", "10485760", "120000"]);
+        assert_eq!(values.warnings, [""; 0]);
+        for key in keys::KEEPING {
+            for text in ["", "-1", "1w", "72O", "1.5"] {
+                let error = Values::default().take(key, text).unwrap_err().to_string();
+                assert!(error.contains(&format!("{key} = '{text}'")), "{error}");
+            }
+        }
+    }
+
+    #[test]
     fn names_unknown_keys_bad_numbers_and_features_that_do_not_exist() {
         let values = values(
-            "listenprt=1\nmaxMessageSize=4M\nmaxTopicLength=200\nbrokerRole=SLAVE\nslaveReadEnable=yes\n",
+            "listenprt=1\nmaxMessageSize=4X\nmaxTopicLength=200\nbrokerRole=SLAVE\nslaveReadEnable=yes\n",
         );
         let text = values.warnings.join("\n");
         for part in [
             "listenprt is not known",
-            "maxMessageSize = '4M' is not a whole number; using the default: 4194304",
+            "maxMessageSize = '4X' is not a whole number of bytes",
+            "10MB; using the default: 4194304",
             "maxTopicLength = '200': this version does not support the feature",
             "brokerRole = 'SLAVE' does not apply",
             "slaveReadEnable = 'yes' is not true or false",

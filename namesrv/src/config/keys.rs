@@ -1,6 +1,7 @@
 //! The keys of a nameserver's configuration.
 
 use Kind::{Flag, Number, Text, Unused};
+use raftmq_proto::units::Unit::{self, Count, Millis, Seconds};
 use raftmq_server::config::Use::{Applied, Changeable, NotApplicable, Silent};
 use raftmq_server::config::{Key, Table, key};
 
@@ -10,8 +11,8 @@ use super::Settings;
 pub(super) enum Kind {
     Text(fn(&mut Settings) -> &mut String),
     Flag(fn(&mut Settings) -> &mut bool),
-    /// With its minimum and maximum.
-    Number(fn(&mut Settings) -> &mut u64, u64, u64),
+    /// With its unit, minimum and maximum.
+    Number(fn(&mut Settings) -> &mut u64, Unit, u64, u64),
     /// Only remembered and shown.
     Unused,
 }
@@ -42,7 +43,7 @@ pub(super) const KEYS: &[Key<Kind>] = &[
     key("defaultThreadPoolNums", Unused, "16", Silent),
     key("clientRequestThreadPoolQueueCapacity", Unused, "50000", Silent),
     key("defaultThreadPoolQueueCapacity", Unused, "10000", Silent),
-    key("scanNotActiveBrokerInterval", Number(|s| &mut s.scan_interval_ms, 10, DAY_MS), "", Changeable),
+    key("scanNotActiveBrokerInterval", Number(|s| &mut s.scan_interval_ms, Millis, 10, DAY_MS), "", Changeable),
     // Unregistrations are applied as they come: there is no queue to bound.
     key("unRegisterBrokerQueueCapacity", Unused, "3000", Silent),
     key("supportActingMaster", Flag(|s| &mut s.support_acting_master), "", Changeable),
@@ -51,13 +52,13 @@ pub(super) const KEYS: &[Key<Kind>] = &[
     key("notifyMinBrokerIdChanged", Unused, "false", NotApplicable),
     key("enableControllerInNamesrv", Unused, "false", NotApplicable),
     key("needWaitForService", Flag(|s| &mut s.wait_for_service), "", Changeable),
-    key("waitSecondsForService", Number(|s| &mut s.wait_seconds, 0, DAY_MS / 1000), "", Changeable),
+    key("waitSecondsForService", Number(|s| &mut s.wait_seconds, Seconds, 0, DAY_MS / 1000), "", Changeable),
     key("deleteTopicWithBrokerRegistration", Flag(|s| &mut s.forget_missing_topics), "", Changeable),
     key("configBlackList", Text(|s| &mut s.config_black_list), "", Applied),
     key("bindAddress", Text(|s| &mut s.bind_address), "", Applied),
-    key("listenPort", Number(|s| &mut s.listen_port, 0, 65_535), "", Applied),
-    key("serverChannelMaxIdleTimeSeconds", Number(|s| &mut s.idle_seconds, 1, DAY_MS / 1000), "", Applied),
-    key("serverSocketBacklog", Number(|s| &mut s.backlog, 1, 1_000_000), "", Applied),
+    key("listenPort", Number(|s| &mut s.listen_port, Count, 0, 65_535), "", Applied),
+    key("serverChannelMaxIdleTimeSeconds", Number(|s| &mut s.idle_seconds, Seconds, 1, DAY_MS / 1000), "", Applied),
+    key("serverSocketBacklog", Number(|s| &mut s.backlog, Count, 1, 1_000_000), "", Applied),
     key("serverWorkerThreads", Unused, "8", Silent),
     key("serverCallbackExecutorThreads", Unused, "0", Silent),
     key("serverSelectorThreads", Unused, "3", Silent),
@@ -73,12 +74,12 @@ pub(super) const KEYS: &[Key<Kind>] = &[
     key("shutdownWaitTimeSeconds", Unused, "30", Silent),
     key("useEpollNativeSelector", Unused, "false", Silent),
     key("metricsPromExporterHost", Text(|s| &mut s.metrics_host), "", Applied),
-    key("metricsPromExporterPort", Number(|s| &mut s.metrics_port, 0, 65_535), "", Applied),
-    key("alternateListenPort", Number(|s| &mut s.alternate_port, 0, 65_535), "", Applied),
+    key("metricsPromExporterPort", Number(|s| &mut s.metrics_port, Count, 0, 65_535), "", Applied),
+    key("alternateListenPort", Number(|s| &mut s.alternate_port, Count, 0, 65_535), "", Applied),
     key("namesrvAclFile", Text(|s| &mut s.acl_file), "", Applied),
     key("accessAuditOnly", Text(|s| &mut s.access_audit_only), "", Applied),
     key("trustedProxies", Text(|s| &mut s.trusted_proxies), "", Applied),
     key("logDir", Text(|s| &mut s.log_dir), "", Applied),
     key("logLevel", Text(|s| &mut s.log_level), "", Applied),
-    key("logFilesMax", Number(|s| &mut s.log_files_max, 1, 10_000), "", Applied),
+    key("logFilesMax", Number(|s| &mut s.log_files_max, Count, 1, 10_000), "", Applied),
 ];

@@ -13,8 +13,9 @@ const MISTAKEN: [Range<i64>; 2] = [
     20_000_000_000_000..21_000_000_000_000,
 ];
 
-/// Reads `now`, milliseconds since 1970, or `yyyy-MM-dd#HH:mm:ss:SSS` by this machine's clock; in the latter a blank may stand for
-/// the `#`, and what is missing at the end is zero.
+/// Reads `now`, milliseconds since 1970, or `yyyy-MM-dd#HH:mm:ss:SSS` by this machine's clock. A
+/// space or a `T` may stand for the `#`, and what is missing at the end is zero. A time in ISO 8601
+/// may also end with `Z` or an offset.
 #[must_use]
 pub fn parse(text: &str, now_ms: i64) -> Option<i64> {
     if text == "now" {
@@ -22,6 +23,9 @@ pub fn parse(text: &str, now_ms: i64) -> Option<i64> {
     }
     if let Ok(ms) = text.parse() {
         return Some(ms).filter(|ms| !MISTAKEN.iter().any(|range| range.contains(ms)));
+    }
+    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+        return Some(time.as_millisecond()).filter(|ms| *ms >= 0);
     }
     epoch_ms(civil(text)?, &TimeZone::system())
 }
@@ -54,7 +58,7 @@ pub fn of_option(key: &str, text: &str) -> anyhow::Result<i64> {
 }
 
 fn civil(text: &str) -> Option<DateTime> {
-    let (date, clock) = text.split_once(['#', ' ']).unwrap_or((text, ""));
+    let (date, clock) = text.split_once(['#', ' ', 'T', 't']).unwrap_or((text, ""));
     let clock = clock.split([':', '.', ',']).filter(|part| !part.is_empty());
     let parts: Vec<&str> = date.split('-').chain(clock).collect();
     if date.split('-').count() != 3 || parts.len() > 7 {
@@ -116,6 +120,10 @@ mod tests {
             parse("2026-01-31#08:30:00:000", 0)
         );
         assert!(parse("2026-01-31", 0).is_some());
+        assert_eq!(parse("2026-01-31T08:30", 0), parse("2026-01-31 08:30", 0));
+        for text in ["2026-01-31T08:00:00Z", "2026-01-31t16:00+08:00"] {
+            assert_eq!(parse(text, 0), Some(1_769_846_400_000));
+        }
         for (end, ms) in [(".2", 200), (",25", 250), (".123456", 123), (":2", 2)] {
             let moment = parse(&format!("2026-01-31 08:30:58{end}"), 0);
             assert_eq!(moment.map(|it| it % 1000), Some(ms), "{end}");

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use raftmq_proto::units::{Unit, has_suffix};
+
 use crate::nearest::nearest;
 
 /// Widest line of a help text.
@@ -132,12 +134,57 @@ impl Given {
         }
     }
 
+    /// The value read as a size or a duration, `default` when the option was not given.
+    ///
+    /// # Errors
+    /// When the value is no such number; the text names the option.
+    pub fn amount<N: std::str::FromStr>(
+        &self,
+        key: &str,
+        unit: Unit,
+        default: N,
+    ) -> anyhow::Result<N> {
+        let Some(text) = self.value(key).filter(|it| has_suffix(it)) else {
+            return self.number(key, default);
+        };
+        match unit.parse(text).map(|it| it.to_string().parse()) {
+            Some(Ok(number)) => Ok(number),
+            _ => anyhow::bail!(
+                "option -{key} {text} is not a valid number: use {}",
+                unit.allowed()
+            ),
+        }
+    }
+
+    /// The value read as a time in ms since 1970, `default` when the option was not given.
+    ///
+    /// # Errors
+    /// When the value is neither a number nor a time.
+    pub fn time(&self, key: &str, default: i64) -> anyhow::Result<i64> {
+        self.number(key, default)
+            .or_else(|_| crate::moment::of_option(key, self.required(key)))
+    }
+
     /// The value read as a number from 1 to `max`, `default` when the option was not given.
     ///
     /// # Errors
     /// When the value is no such number.
     pub fn count(&self, key: &str, default: usize, max: usize) -> anyhow::Result<usize> {
-        let number = self.number(key, i64::try_from(default)?)?;
+        self.count_of(key, Unit::Count, default, max)
+    }
+
+    /// The same for a size or a duration.
+    ///
+    /// # Errors
+    /// When the value is no such number.
+    pub fn count_of(
+        &self,
+        key: &str,
+        unit: Unit,
+        default: usize,
+        max: usize,
+    ) -> anyhow::Result<usize> {
+        let number = self.amount(key, unit, i64::try_from(default)?)?;
         match usize::try_from(number) {
             Ok(count) if (1..=max).contains(&count) => Ok(count),
             _ => anyhow::bail!("option -{key} {number} is out of range: 1 to {max}"),

@@ -15,6 +15,7 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::name;
 use raftmq_proto::retention::{self, ENFORCED, RESERVE_TIME};
+use raftmq_proto::units::Unit;
 use raftmq_proto::{dedup, lite, table, trace};
 use raftmq_remoting::log_limited;
 use raftmq_scaling::layout::{self, Layout};
@@ -369,7 +370,7 @@ fn explicit(change: &str) -> Vec<String> {
         .trim()
         .split('=')
         .next()
-        .and_then(|it| it.strip_suffix(RESERVE_TIME))
+        .and_then(|it| it.trim_end().strip_suffix(RESERVE_TIME))
     {
         Some("+") => Some(format!("+{ENFORCED}=true")),
         Some("-") => Some(format!("-{ENFORCED}")),
@@ -397,7 +398,7 @@ fn changed_attributes(
         let pair = change
             .strip_prefix('+')
             .and_then(|change| change.split_once('='));
-        let Some((key, value)) = pair else {
+        let Some((key, value)) = pair.map(|it| (it.0.trim_end(), it.1.trim_start())) else {
             return Err(Refusal::error(format!(
                 "attribute '{change}' is not allowed: write +key=value or -key"
             )));
@@ -433,7 +434,7 @@ fn changed_attributes(
 
 fn expiration_minutes(value: &str) -> Result<i32, Refusal> {
     let (key, max) = (lite::EXPIRATION, lite::EXPIRATION_MAX);
-    let minutes = value.trim().parse().ok();
+    let minutes = Unit::Minutes.parse(value).and_then(|it| it.try_into().ok());
     minutes.filter(|it| (-1..=max).contains(it)).ok_or_else(|| {
         Refusal::error(format!(
             "value is not in range(-1, {max}): {key} = '{value}' must be a number of minutes, or \
@@ -444,11 +445,14 @@ fn expiration_minutes(value: &str) -> Result<i32, Refusal> {
 
 fn window_seconds(value: &str) -> Result<u32, Refusal> {
     let (key, max) = (dedup::WINDOW, dedup::WINDOW_MAX);
-    let seconds = value.trim().parse().ok().filter(|seconds| *seconds <= max);
+    let seconds = Unit::Seconds
+        .parse(value)
+        .and_then(|it| it.try_into().ok())
+        .filter(|seconds| *seconds <= max);
     seconds.ok_or_else(|| {
         Refusal::invalid(format!(
             "attribute {key} = '{value}' is not allowed: a number of seconds up to {max}, such as \
-             120, or 0 for none"
+             120 or 2m, or 0 for none"
         ))
     })
 }
@@ -460,6 +464,21 @@ mod tests {
     fn attributes(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         pairs.iter().map(owned).collect()
+    }
+
+    #[test]
+    fn attributes_may_have_suffixes_and_whitespace() {
+        let changes = "+dedup.window = 2m, +lite.topic.expiration=1d,+reserve.time =2d".split(',');
+        let expected = [
+            (dedup::WINDOW, "120"),
+            (lite::EXPIRATION, "1440"),
+            (RESERVE_TIME, "2d"),
+            (ENFORCED, "true"),
+        ];
+        assert_eq!(
+            changed_attributes(BTreeMap::new(), changes.flat_map(explicit)),
+            Ok(attributes(&expected))
+        );
     }
 
     #[test]

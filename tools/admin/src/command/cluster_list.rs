@@ -6,6 +6,7 @@ use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_client::local_time::now_ms;
 use raftmq_proto::body::{ClusterInfo, KvTable};
+use raftmq_proto::units::Unit;
 use serde_json::{Value, json};
 
 use super::{Call, Command, Running, one_line};
@@ -38,7 +39,7 @@ struct Member {
 }
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
-    let interval = Duration::from_secs(call.given.number("i", 0)?);
+    let interval = Duration::from_secs(call.given.amount("i", Unit::Seconds, 0)?);
     loop {
         let only = call.given.value("c").filter(|cluster| !cluster.is_empty());
         let members = members(call.admin, only).await?;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use raftmq_proto::body::{GroupMember, GroupMembers};
 use raftmq_proto::header::RaftChangeMembersRequestHeader;
+use raftmq_proto::units::Unit;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters, member_id, regions};
@@ -142,7 +143,7 @@ async fn change(call: Call<'_>, change: &str) -> anyhow::Result<()> {
 async fn replace(call: Call<'_>) -> anyhow::Result<()> {
     let asked = clusters::any_member(call.admin, call.given).await?;
     let (dead, new) = (id(&call, "i")?, id(&call, "r")?);
-    let patience = Duration::from_secs(call.given.number("t", 600)?);
+    let patience = Duration::from_secs(call.given.amount("t", Unit::Seconds, 600)?);
     let mut members = call.admin.member_status(&asked).await?;
     let find = |members: &GroupMembers| {
         let mut all = members.members.iter();

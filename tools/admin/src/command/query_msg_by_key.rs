@@ -57,8 +57,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         key: given.value("k").unwrap_or_default().to_owned(),
         is_unique: false,
         max: given.number("m", 64)?,
-        begin_ms: given.number("b", 0)?,
-        end_ms: given.number("e", i64::MAX)?,
+        begin_ms: given.time("b", 0)?,
+        end_ms: given.time("e", i64::MAX)?,
         cluster: given.value("c").map(ToOwned::to_owned),
     };
     let messages = call.admin.messages_by_key(&query).await?;

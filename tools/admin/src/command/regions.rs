@@ -13,6 +13,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::region::{
     GroupRegions, MemberRegion, REGION_FIELD, WAIT_FIELD, WAIT_SECONDS_DEFAULT, WAIT_SECONDS_MAX,
 };
+use raftmq_proto::units::Unit;
 use serde_json::json;
 
 use super::live::unchecked::Unchecked;
@@ -175,12 +176,17 @@ pub(super) async fn require_primary(
 
 async fn switch(mut call: Call<'_>) -> anyhow::Result<()> {
     let (admin, region) = (call.admin, call.given.required("r").trim());
-    let wait = call.given.number("w", WAIT_SECONDS_DEFAULT)?;
+    let wait = call
+        .given
+        .amount("w", Unit::Seconds, WAIT_SECONDS_DEFAULT)?;
     ensure!(
         wait <= WAIT_SECONDS_MAX,
         "option -w {wait} is not allowed: 0 to {WAIT_SECONDS_MAX}"
     );
-    let patience = call.given.number("t", 600_u64)?.saturating_add(2 * wait);
+    let patience = call
+        .given
+        .amount("t", Unit::Seconds, 600_u64)?
+        .saturating_add(2 * wait);
     let info = admin.cluster_info().await?;
     let groups = chosen(&info, call.given)?;
     // Nothing changes unless every broker group can switch.

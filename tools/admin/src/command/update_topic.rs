@@ -202,7 +202,7 @@ pub(super) fn attributes(text: &str) -> anyhow::Result<BTreeMap<String, String>>
                 (part, "")
             }
         };
-        let old = attributes.insert(key.to_owned(), value.to_owned());
+        let old = attributes.insert(key.trim().to_owned(), value.trim().to_owned());
         anyhow::ensure!(old.is_none(), "key duplication: {key}");
     }
     Ok(attributes)

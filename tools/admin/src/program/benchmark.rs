@@ -15,6 +15,7 @@ use raftmq_client::{
 };
 use raftmq_proto::frame::SerializeType;
 use raftmq_proto::signature::Credentials;
+use raftmq_proto::units::Unit;
 
 use crate::command::one_line;
 use crate::explain::explain;
@@ -243,11 +244,11 @@ impl Totals {
 async fn produce(given: &Given) -> anyhow::Result<()> {
     let topic = given.value("t").unwrap_or("BenchmarkTest").to_owned();
     let senders: usize = given.number("w", 64)?;
-    let size: usize = given.number("s", 128)?;
+    let size: usize = given.amount("s", Unit::Bytes, 128)?;
     let keys = given.truth("k");
     let quantity: u64 = given.number("q", 0)?;
-    let duration: u64 = given.number("duration", 0)?;
-    let interval = Duration::from_millis(given.number("ri", 10_000)?);
+    let duration: u64 = given.amount("duration", Unit::Seconds, 0)?;
+    let interval = Duration::from_millis(given.amount("ri", Unit::Millis, 10_000)?);
     anyhow::ensure!(senders > 0 && size > 0, "-w and -s must be at least 1");
     anyhow::ensure!(!interval.is_zero(), "-ri must be at least 1");
     writeln!(

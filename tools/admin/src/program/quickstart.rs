@@ -13,6 +13,7 @@ use raftmq_client::{
     ConsumeFrom, ConsumeStatus, Instance, InstanceOptions, Message, MessageExt, Producer,
     ProducerOptions, PushConsumer, PushConsumerOptions, Security, Subscription,
 };
+use raftmq_proto::units::Unit;
 use tokio::sync::watch;
 
 use crate::explain::explain;
@@ -170,7 +171,11 @@ async fn consume(given: &Given, instance: Instance) -> anyhow::Result<()> {
     let wanted: Option<u64> = given.has("c").then(|| given.number("c", 0)).transpose()?;
     let deadline = match (given.has("d"), wanted) {
         (false, None) => None,
-        _ => Some(Duration::from_secs(given.number("d", 120)?)),
+        _ => Some(Duration::from_secs(given.amount(
+            "d",
+            Unit::Seconds,
+            120,
+        )?)),
     };
     let options = PushConsumerOptions {
         subscriptions: vec![Subscription::tags(topic, "*")],

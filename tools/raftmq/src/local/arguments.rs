@@ -126,7 +126,8 @@ impl Request {
             "--set" => {
                 let pair = value.split_once('=');
                 let pair = pair.with_context(|| format!("--set {value} is not KEY=VALUE"))?;
-                self.settings.push((pair.0.to_owned(), pair.1.to_owned()));
+                self.settings
+                    .push((pair.0.trim().to_owned(), pair.1.trim().to_owned()));
             }
             "--no-leader-endpoint" => self.choices.set("leader-endpoint", "no")?,
             "--secure" => self.choices.set("secure", "yes")?,

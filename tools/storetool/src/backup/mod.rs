@@ -56,12 +56,21 @@ pub(crate) fn commands() -> [Command; 4] {
         let arg = Arg::new(name).long(name).value_name(value);
         arg.value_parser(value_parser!(u64))
     };
+    let size = |text: &str| {
+        let bytes = raftmq_proto::units::Unit::Bytes;
+        bytes
+            .parse(text)
+            .and_then(|it| u64::try_from(it).ok())
+            .ok_or_else(|| bytes.allowed())
+    };
     let backup = Command::new("backup")
         .about("Copies a running broker group into a directory")
         .args([
             conf.clone().help("Config file of any member of the group"),
             path("to", "DIR").long("to").help("New or empty directory"),
-            number("rate", "BYTES").help("Bytes per second, 0 for no limit [default: seedRateMax]"),
+            number("rate", "BYTES")
+                .value_parser(size)
+                .help("Bytes per second, 0 for no limit [default: seedRateMax]"),
             number("timeout", "SECONDS")
                 .default_value("60")
                 .help("How long to retry without progress"),

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use super::nameserver::{Failure, call, kv_value};
 
 /// KV namespace of the bindings. Key: broker name. Value: log ID.
-const NAMESPACE: &str = "BROKER_LOG_ID";
+const NAMESPACE: &str = raftmq_proto::adoption::LOG_IDS;
 /// Time for each step that precedes a claim. A dead nameserver or a stalled disk delays the first
 /// registration by this much.
 const PREPARE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -27,7 +27,7 @@ use crate::features::cluster::metadata_writer::propose_in_term;
 use crate::queues;
 
 /// Key: broker name. Value: [`Progress`] of the logs that have had the name, the latest first.
-const NAMESPACE: &str = "BROKER_LOG_PROGRESS";
+const NAMESPACE: &str = raftmq_proto::adoption::LOG_PROGRESS;
 /// A record has up to this many entries of the latest log, and one of up to as many earlier logs.
 const ENTRIES_MAX: usize = 16;
 

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use raftmq_client::Error;
 use raftmq_link::adoption::{CLIENTS, Change, Issue, SOURCE, Stage, is_master};
-use raftmq_proto::adoption::{ADOPTERS, OWNERS};
+use raftmq_proto::adoption::{ADOPTERS, LOG_IDS, LOG_PROGRESS, OWNERS};
 use raftmq_proto::code::request::{DELETE_KV_CONFIG, RAFT_ADOPT};
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::units::Unit;
 use tokio::time::sleep;
 
 use super::check::{Clients, check};
@@ -31,7 +32,7 @@ const ATTEMPT_WITHIN: Duration = Duration::from_secs(60);
 /// Queue locks are renewed within this time too.
 const POLLS_END: Duration = Duration::from_secs(30);
 /// The nameservers' keys that tie the broker's name to the new group.
-const BINDINGS: [&str; 3] = [OWNERS, "BROKER_LOG_ID", "BROKER_LOG_PROGRESS"];
+const BINDINGS: [&str; 3] = [OWNERS, LOG_IDS, LOG_PROGRESS];
 
 pub(super) struct Driver<'s, 'a> {
     sides: &'s mut Sides<'a>,
@@ -61,8 +62,8 @@ impl<'s, 'a> Driver<'s, 'a> {
                 ..change
             },
             sides,
-            wait: Duration::from_secs(given.number("w", FOLLOW_SECONDS)?),
-            timeout: Duration::from_secs(given.number("timeoutSeconds", 600)?),
+            wait: Duration::from_secs(given.amount("w", Unit::Seconds, FOLLOW_SECONDS)?),
+            timeout: Duration::from_secs(given.amount("timeoutSeconds", Unit::Seconds, 600)?),
             routed: None,
             settled: None,
         })

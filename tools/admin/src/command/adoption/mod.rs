@@ -10,6 +10,7 @@ mod verify;
 
 use anyhow::{anyhow, bail, ensure};
 use raftmq_link::adoption::{Change, Stage};
+use raftmq_proto::units::Unit;
 use raftmq_scaling::split_list;
 use serde_json::json;
 
@@ -134,13 +135,13 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     };
     let pause_ms = given
         .has("pauseMillis")
-        .then(|| given.count("pauseMillis", 1, 60_000));
+        .then(|| given.count_of("pauseMillis", Unit::Millis, 1, 60_000));
     let change = Change {
         stage: None,
         sources: list(given.value("f")),
         mib_per_second: given
             .has("rate")
-            .then(|| given.number("rate", 0))
+            .then(|| given.amount("rate", Unit::Mebibytes, 0))
             .transpose()?,
         pause_ms: pause_ms.transpose()?.map(u16::try_from).transpose()?,
         abandoned: list(given.value("abandon")),

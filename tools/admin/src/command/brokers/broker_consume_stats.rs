@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftmq_client::local_time::LocalTime;
 use raftmq_proto::body::ConsumeStatsList;
+use raftmq_proto::units::Unit;
 use serde_json::{Value, json};
 
 use super::{Call, Command, Running};
@@ -47,7 +48,7 @@ impl Row<'_> {
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let given = call.given;
-    let timeout = Duration::from_millis(given.number("t", 50_000_u64)?);
+    let timeout = Duration::from_millis(given.amount("t", Unit::Millis, 50_000_u64)?);
     let level = given.number("l", 0_i64)?;
     let only_ordered = given.boolean("o", false)?;
     let stats = call

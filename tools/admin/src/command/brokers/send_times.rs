@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use raftmq_client::local_time::{LocalTime, now_ms};
 use raftmq_client::{Message, Producer, ProducerOptions};
+use raftmq_proto::units::Unit;
 use serde_json::json;
 
 use super::{Call, Command, Running};
@@ -82,7 +83,9 @@ pub(super) const OF_CLUSTERS: Command = Command {
 async fn of_a_broker(call: Call<'_>) -> anyhow::Result<()> {
     let broker = call.given.required("b");
     let options = ProducerOptions::new("PID_SMSC");
-    let size = call.given.count("s", 128, options.message_max)?;
+    let size = call
+        .given
+        .count_of("s", Unit::Bytes, 128, options.message_max)?;
     let count = call.given.count("c", 50, COUNT_MAX)?;
     let producer = Producer::within(call.admin.instance().clone(), options)?;
     // The first send opens the connection, so it is not measured.
@@ -111,8 +114,8 @@ async fn of_clusters(call: Call<'_>) -> anyhow::Result<()> {
     let given = call.given;
     let options = ProducerOptions::new(now_ms().to_string());
     let amount = given.count("a", 100, COUNT_MAX)?;
-    let size = given.count("s", 128, options.message_max)?;
-    let interval = Duration::from_secs(given.number("i", 10)?);
+    let size = given.count_of("s", Unit::Bytes, 128, options.message_max)?;
+    let interval = Duration::from_secs(given.amount("i", Unit::Seconds, 10)?);
     let as_log = given.boolean("p", false)?;
     let room = given.value("m").unwrap_or("noname");
     let producer = Producer::within(call.admin.instance().clone(), options)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftmq_client::Admin;
 use raftmq_client::local_time::{LocalTime, now_ms};
+use raftmq_proto::units::Unit;
 use serde_json::json;
 
 use super::lag::{Lag, Sample, put_off};
@@ -34,7 +35,7 @@ pub(super) const COMMAND: Command = Command {
 };
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {
-    let interval = Duration::from_secs(call.given.number("i", 60_u64)?.max(1));
+    let interval = Duration::from_secs(call.given.amount("i", Unit::Seconds, 60_u64)?.max(1));
     let mut left = call.given.number("r", u64::MAX)?;
     let mut before = None;
     while left > 0 {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_client::local_time::{LocalTime, now_ms};
+use raftmq_proto::units::Unit;
 use serde_json::{Value, json};
 
 use super::lag::{Lag, Sample, put_off};
@@ -53,7 +54,7 @@ struct Member {
 }
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {
-    let interval = Duration::from_secs(call.given.number("i", 2_u64)?.max(1));
+    let interval = Duration::from_secs(call.given.amount("i", Unit::Seconds, 2_u64)?.max(1));
     let mut left = call.given.number("l", u64::MAX)?;
     let clears = std::io::stdout().is_terminal() && left > 1;
     let mut before: Option<Sample> = None;

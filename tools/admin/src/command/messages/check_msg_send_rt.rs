@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use raftmq_client::local_time::now_ms;
 use raftmq_client::{Message, MessageQueue, Producer, ProducerOptions};
+use raftmq_proto::units::Unit;
 use serde_json::json;
 
 use super::{Call, Command, Running};
@@ -46,7 +47,7 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
     let topic = given.value("t").unwrap_or_default();
     let options = ProducerOptions::new(now_ms().to_string());
     let amount = given.count("a", 100, AMOUNT_MAX)?;
-    let size = given.count("s", 128, options.message_max)?;
+    let size = given.count_of("s", Unit::Bytes, 128, options.message_max)?;
     let producer = Producer::within(admin.instance().clone(), options)?;
     let queues = producer.publish_queues(topic).await?;
     if queues.is_empty() {

@@ -45,8 +45,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         key: msg_id.to_owned(),
         is_unique: false,
         max: given.number("c", 64)?,
-        begin_ms: given.number("b", 0)?,
-        end_ms: given.number("e", i64::MAX)?,
+        begin_ms: given.time("b", 0)?,
+        end_ms: given.time("e", i64::MAX)?,
         cluster: None,
     };
     let stored = call.admin.messages_by_key(&query).await?;

@@ -11,6 +11,7 @@ use raftmq_proto::body::{SubscriptionGroupConfig, perm};
 use raftmq_proto::code::request::{GET_SUBSCRIPTIONGROUP_CONFIG, RAFT_RESIZE_TOPIC};
 use raftmq_proto::dedup;
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::units::Unit;
 use raftmq_scaling::layout::{self, Layout};
 use raftmq_scaling::resize::{
     GROUPS_FIELD, Order, PAUSE_MS_MAX, QUEUES_MAX, RELEASE, Report, Stage, without_offsets,
@@ -348,8 +349,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
 
 async fn resize(survey: &mut Survey<'_>, given: &Given) -> anyhow::Result<()> {
     let (pause, timeout) = (
-        given.number("pauseSeconds", ROUTE_SECONDS)?,
-        given.number("timeoutSeconds", 600_u64)?,
+        given.amount("pauseSeconds", Unit::Seconds, ROUTE_SECONDS)?,
+        given.amount("timeoutSeconds", Unit::Seconds, 600_u64)?,
     );
     ensure!(
         pause <= PAUSE_MS_MAX / 1000,

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use raftmq_client::Admin;
 use raftmq_proto::body::from_json;
 use raftmq_proto::code::request::{RAFT_FORGET_GROUP, RAFT_RETIRE};
+use raftmq_proto::units::Unit;
 use raftmq_scaling::retire::{ITEMS_MAX, Remainder, Scope, Stage, obstacles, parse_abandoned};
 use raftmq_scaling::{BEGIN, CANCEL, FINISH, Query, Status};
 use serde_json::json;
@@ -101,8 +102,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         ..Scope::default()
     };
     let limits = (
-        given.number("w", ROUTE_SECONDS)?,
-        given.number("timeoutSeconds", 600)?,
+        given.amount("w", Unit::Seconds, ROUTE_SECONDS)?,
+        given.amount("timeoutSeconds", Unit::Seconds, 600)?,
     );
     let mut group = find(admin, given.required("g"), given.value("b")).await?;
     let mut status = group.status(&Query::default()).await?;

@@ -18,6 +18,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use raftmq_client::{
     Error, Instance, InstanceOptions, Producer, ProducerOptions, PullConsumer, Subscription,
 };
+use raftmq_proto::units::Unit;
 
 use crate::command::one_line;
 use crate::explain::explain;
@@ -65,7 +66,7 @@ impl Plan {
     fn new(given: &Given) -> Result<Plan> {
         let (rate, seconds) = (
             given.count("r", 200, 100_000)?,
-            given.count("d", 300, 86_400)?,
+            given.count_of("d", Unit::Seconds, 300, 86_400)?,
         );
         ensure!(
             rate * seconds <= MESSAGES_MAX,
@@ -73,7 +74,7 @@ impl Plan {
         );
         let (senders, size) = (
             given.count("w", 8, 1024)?.min(rate),
-            given.number("s", 1024)?,
+            given.amount("s", Unit::Bytes, 1024)?,
         );
         ensure!(
             (32..=1 << 20).contains(&size),
@@ -85,7 +86,7 @@ impl Plan {
             interval: Duration::from_secs(senders as u64) / rate as u32,
             size,
             duration: Duration::from_secs(seconds as u64),
-            wait: Duration::from_secs(given.count("p", 60, 86_400)? as u64),
+            wait: Duration::from_secs(given.count_of("p", Unit::Seconds, 60, 86_400)? as u64),
         })
     }
 }
