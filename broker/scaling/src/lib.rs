@@ -7,6 +7,7 @@
 pub mod balance;
 pub mod inventory;
 pub mod layout;
+pub mod opening;
 pub mod resize;
 pub mod retire;
 pub mod unread;
@@ -83,6 +84,10 @@ pub struct Topic {
     pub has_messages: bool,
     /// Whether its settings or its consumers ask for order.
     pub is_ordered: bool,
+    /// Whether a broadcasting consumer is connected.
+    pub is_broadcast: bool,
+    /// Set while its new queues are not writable yet.
+    pub opening: Option<opening::Opening>,
     /// The resize in progress.
     pub resize: Option<resize::Report>,
 }

@@ -528,6 +528,11 @@ fn topics(values: &mut Values) -> TopicSettings {
         cluster_topic: values.flag("clusterTopicEnable"),
         broker_topic: values.flag("brokerTopicEnable"),
         trace_topic: trace_topic.filter(|_| values.flag("traceTopicEnable")),
+        new_queue_wait: Duration::from_secs(
+            values
+                .number("newQueueWaitSeconds", 0, 86_400)
+                .unsigned_abs(),
+        ),
         revive_queues: u32::try_from(values.number("reviveQueueNum", 1, 998)).unwrap_or(8),
         timer_topic: values.flag("timerWheelEnable"),
         auto_create_group: values.flag("autoCreateSubscriptionGroup"),

@@ -665,6 +665,7 @@ pub const KEYS: &[Key] = &[
     key("copyMetadataFrom", Text, "", Applied),
     key("adoptBroker", Flag, "false", Applied),
     key("copyMetadataSkip", Text, "", Applied),
+    key("newQueueWaitSeconds", In(Seconds), "65", Changeable),
     key("raftJoin", Flag, "false", Applied),
     key("raftTlsMode", Text, "disabled", Applied),
     key("raftTlsCertPath", Text, "", Applied),

@@ -283,6 +283,8 @@ pub struct TopicSettings {
     pub broker_topic: bool,
     /// `msgTraceTopicName`, when `traceTopicEnable`.
     pub trace_topic: Option<String>,
+    /// `newQueueWaitSeconds`: for how long broadcasting consumers may take to find a new queue.
+    pub new_queue_wait: Duration,
     /// `reviveQueueNum`.
     pub revive_queues: u32,
     /// `timerWheelEnable`.

@@ -138,11 +138,12 @@ impl Admin {
         known.map_or_else(BTreeMap::new, |known| known.attributes.clone())
     }
 
-    async fn put_topics(&self, configs: Vec<TopicConfig>) -> Outcome {
+    async fn put_topics(&self, mut configs: Vec<TopicConfig>) -> Outcome {
         let (mut changes, mut added) = (Vec::new(), Vec::new());
-        for config in &configs {
+        for config in &mut configs {
             self.check_topic(config)?;
             self.check_layout(config)?;
+            changes.extend(self.hold_added_queues(config));
             let known = self.group.store().state.topic(&config.topic_name);
             if known.as_deref() != Some(config) {
                 let before = known.map_or(config.read_queue_nums, |it| it.read_queue_nums);

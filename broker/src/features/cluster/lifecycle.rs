@@ -14,6 +14,7 @@ use raftmq_link::adoption;
 use raftmq_proto::command::Op;
 use raftmq_proto::message::name;
 use raftmq_raft::Group;
+use raftmq_scaling::opening::Opening;
 use raftmq_scaling::resize::Resize;
 use raftmq_scaling::retire::{Retirement, Stage};
 use raftmq_store::State;
@@ -29,6 +30,8 @@ const ADOPTION: &str = "adoption";
 const ADOPTION_STAGE: &str = "adoptionStage";
 /// By topic.
 const RESIZES: &str = "resizes";
+/// By topic.
+const OPENINGS: &str = "openings";
 /// Retired broker groups that a member remembers. The oldest is forgotten first.
 const RETIRED_MAX: usize = 256;
 
@@ -44,6 +47,8 @@ pub(crate) struct Lifecycle {
     is_used: AtomicBool,
     /// There may be a resize.
     pub(crate) resizing: Notify,
+    /// There may be an [`Opening`].
+    pub(crate) opening: Notify,
     retired: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -56,6 +61,7 @@ impl Lifecycle {
             is_adopting: true.into(),
             is_used: false.into(),
             resizing: Notify::new(),
+            opening: Notify::new(),
             retired: Mutex::default(),
         }
     }
@@ -75,6 +81,7 @@ impl Lifecycle {
             self.is_used.store(true, SeqCst);
             self.resizing.notify_one();
         }
+        self.opening.notify_one();
     }
 
     pub(crate) fn is_used(&self) -> bool {
@@ -188,6 +195,20 @@ pub(crate) fn gate(state: &State, group: &str, topic: &str, queue_id: i32) -> Op
     resize(state, topic)?
         .gate(group, queue_id)
         .filter(|_| !name::is_system_group(group))
+}
+
+pub(crate) fn opening(state: &State, topic: &str) -> Option<Opening> {
+    serde_json::from_slice(&state.kv(OPENINGS, topic)?).ok()
+}
+
+pub(crate) fn openings(state: &State) -> BTreeMap<String, Opening> {
+    let rows = state.kv_of(OPENINGS).into_iter();
+    rows.filter_map(|it| Some((it.0.to_string(), serde_json::from_slice(&it.1).ok()?)))
+        .collect()
+}
+
+pub(crate) fn set_opening(topic: &str, value: Option<Opening>) -> Op {
+    set(OPENINGS, topic, value)
 }
 
 pub(crate) fn set_joining(is_joining: bool) -> Op {

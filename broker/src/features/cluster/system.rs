@@ -118,6 +118,7 @@ mod tests {
             cluster_topic: true,
             broker_topic: false,
             trace_topic: None,
+            new_queue_wait: std::time::Duration::ZERO,
             revive_queues: 8,
             timer_topic: true,
             auto_create_group: true,

@@ -234,7 +234,11 @@ impl Scaling {
     async fn put_topic(
         &self,
         Topic {
-            config, consumers, ..
+            config,
+            consumers,
+            is_broadcast,
+            opening,
+            ..
         }: &Topic,
     ) -> Result<(), Refusal> {
         let name = &config.topic_name;
@@ -248,14 +252,16 @@ impl Scaling {
                 let op = put_topic(&synced(&own, config));
                 vec![Change::IfUnchanged(own, op)]
             }
-            None => vec![
-                Change::MissingTopic(config.clone()),
-                Change::Do(zero_offsets(
-                    name,
-                    consumers.iter(),
-                    0..config.read_queue_nums,
-                )),
-            ],
+            None => {
+                let mut config = opening
+                    .and_then(|it| it.end(config))
+                    .unwrap_or_else(|| config.clone());
+                let offsets = zero_offsets(name, consumers.iter(), 0..config.read_queue_nums);
+                let held = (*is_broadcast || opening.is_some())
+                    .then(|| self.admin.hold_queues(&mut config, 0));
+                let topic = [Change::MissingTopic(config), Change::Do(offsets)];
+                held.flatten().into_iter().chain(topic).collect()
+            }
         };
         self.admin.metadata.apply(changes).await.map_err(named)
     }

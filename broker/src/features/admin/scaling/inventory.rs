@@ -50,6 +50,8 @@ impl Scaling {
                 || resize.is_some()
                 || consumers.iter().chain(&found.remembered).any(wants_order),
             resize: resize.map(|it| self.report(name, it, &all)),
+            is_broadcast: !found.broadcasting.is_empty(),
+            opening: lifecycle::opening(self.state(), name).filter(|it| it.end(&config).is_some()),
             has_messages: holders.queues(name).iter().any(|it| !it.is_empty()),
             uncommitted: uncommitted.cloned().collect(),
             config: Arc::unwrap_or_clone(config),

@@ -5,6 +5,7 @@ mod consumers;
 mod copy;
 mod inventory;
 mod neighbors;
+mod opening;
 mod resize;
 mod retire;
 mod users;
@@ -137,7 +138,11 @@ impl LeaderService for Scaling {
     fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.join().await;
-            tokio::join!(self.run_resizes(), self.learn_consumers());
+            tokio::join!(
+                self.run_resizes(),
+                self.learn_consumers(),
+                self.open_queues()
+            );
         })
     }
 }

@@ -1,0 +1,91 @@
+//! Holds back new write queues, and opens them later. Drives [`raftmq_scaling::opening`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftmq_proto::body::TopicConfig;
+use raftmq_remoting::log_limited;
+use raftmq_scaling::opening::Opening;
+use tokio::time::{Instant, sleep};
+
+use super::{Admin, Scaling};
+use crate::base::request::Refusal;
+use crate::features::cluster::lifecycle;
+use crate::features::cluster::metadata_writer::{Change, put_topic};
+
+const TICK: Duration = Duration::from_millis(250);
+
+impl Admin {
+    /// Holds back the write queues beyond `known`. The change belongs into the topic's entry.
+    pub(super) fn hold_queues(&self, config: &mut TopicConfig, known: i32) -> Option<Change> {
+        if self.topics.get().new_queue_wait.is_zero() {
+            return None;
+        }
+        let opening = Opening::begin(config, known)?;
+        Some(Change::Do(lifecycle::set_opening(
+            &config.topic_name,
+            Some(opening),
+        )))
+    }
+
+    /// The same for an operator's update. Repeating the update does not end the wait.
+    pub(crate) fn hold_added_queues(&self, config: &mut TopicConfig) -> Option<Change> {
+        let (state, topic) = (&self.group.store().state, &config.topic_name);
+        let old = state.topic(topic)?;
+        let known = match lifecycle::opening(state, topic).filter(|it| it.end(&old).is_some()) {
+            Some(opening) => opening.held,
+            None if self.holders.consumers(topic).broadcasting.is_empty() => return None,
+            None => old.read_queue_nums.max(old.write_queue_nums),
+        };
+        self.hold_queues(config, known)
+    }
+}
+
+impl Scaling {
+    /// Each leader waits for the whole time, so no clock and no failover can shorten it.
+    pub(super) async fn open_queues(&self) {
+        let mut seen = BTreeMap::<String, (Opening, Instant)>::new();
+        loop {
+            let all = lifecycle::openings(self.state());
+            seen.retain(|topic, it| all.get(topic) == Some(&it.0));
+            for (topic, opening) in all {
+                let (_, since) = seen
+                    .entry(topic.clone())
+                    .or_insert_with(|| (opening, Instant::now()));
+                if since.elapsed() >= self.admin.topics.get().new_queue_wait
+                    && let Err(it) = self.open(&topic, opening).await
+                {
+                    log_limited!(
+                        warn,
+                        topic,
+                        cause = it.remark,
+                        "cannot make new queues writable"
+                    );
+                }
+            }
+            match seen.is_empty() {
+                true => self.sends.lifecycle.opening.notified().await,
+                false => sleep(TICK).await,
+            }
+        }
+    }
+
+    /// The row is removed by the next call, once the topic no longer matches it.
+    async fn open(&self, topic: &str, opening: Opening) -> Result<(), Refusal> {
+        let (term, old) = (self.term()?, self.state().topic(topic));
+        if lifecycle::opening(self.state(), topic) != Some(opening)
+            || lifecycle::resize(self.state(), topic).is_some()
+        {
+            return Ok(());
+        }
+        let forget = lifecycle::set_opening(topic, None);
+        let change = match old {
+            Some(old) => {
+                let op = opening.end(&old).map_or(forget, |it| put_topic(&it));
+                Change::IfUnchanged(old, op)
+            }
+            None => Change::Do(forget),
+        };
+        self.admin.metadata.apply_in_term(term, vec![change]).await
+    }
+}
