@@ -241,6 +241,7 @@ pub const KEYS: &[Key] = &[
     key("metricsPromExporterPort", Int, "5557", Applied),
     key("metricsPromExporterHost", Text, "127.0.0.1", Applied),
     key("metricsOtelCardinalityLimit", Int, "50000", Applied),
+    key("metricsUnitSuffix", Flag, "true", Applied),
     key("metricsLabel", Text, "", Applied),
     key("enableRemotingMetrics", Flag, "true", Applied),
     key("enableMessageStoreMetrics", Flag, "true", Applied),

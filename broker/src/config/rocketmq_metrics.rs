@@ -39,6 +39,8 @@ pub struct RocketMqMetrics {
     pub(crate) labels: Vec<(String, String)>,
     /// `metricsOtelCardinalityLimit`: most series of one metric, apart from the overflow series.
     pub(crate) limit: usize,
+    /// `metricsUnitSuffix`: whether names end with their unit.
+    pub(crate) has_units: bool,
 }
 
 /// `None` unless the config names the exporter, which is off by default in RocketMQ.
@@ -51,6 +53,7 @@ pub(super) fn read(values: &mut Values) -> Option<RocketMqMetrics> {
         parts: enabled.map(|(_, part)| part).collect(),
         labels: labels(values),
         limit: count(values, "metricsOtelCardinalityLimit", 1, 1_000_000),
+        has_units: values.flag("metricsUnitSuffix"),
     })
 }
 

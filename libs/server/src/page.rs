@@ -14,6 +14,7 @@ pub struct Page {
     families: Vec<String>,
     places: HashMap<&'static str, usize>,
     common: Vec<LabelPair>,
+    rename: Option<fn(&str) -> &str>,
 }
 
 /// The data of a histogram.
@@ -54,6 +55,11 @@ impl Page {
     /// Sets the labels that all figures written from now on have in addition to their own.
     pub fn set_common(&mut self, labels: &[(&str, &str)]) {
         self.common = pairs(labels).collect();
+    }
+
+    /// Changes the names of all metrics that are written from now on.
+    pub fn set_rename(&mut self, rename: fn(&str) -> &str) {
+        self.rename = Some(rename);
     }
 
     /// Writes a figure that goes up and down.
@@ -151,7 +157,7 @@ impl Page {
             Metric::from_label(self.common.iter().cloned().chain(pairs(labels)).collect());
         fill(&mut metric);
         let mut family = MetricFamily::default();
-        family.set_name(name.to_owned());
+        family.set_name(self.rename.map_or(name, |it| it(name)).to_owned());
         family.set_field_type(kind);
         family.mut_metric().push(metric);
         let text = self.family(name);

@@ -209,11 +209,7 @@ impl Admin {
             None => self.offsets.topics_of(&header.consumer_group),
         };
         let registry = self.clients.registry();
-        if let Some(group) = registry.consumer_group(&header.consumer_group)
-            && !group.subscriptions().is_empty()
-        {
-            topics.retain(|topic| group.subscription(topic).is_some());
-        }
+        topics.retain(|topic| !registry.has_dropped(&header.consumer_group, topic));
         topics
     }
 }

@@ -242,6 +242,12 @@ impl<C: Clone> Registry<C> {
         ids.into_iter().map(str::to_owned).collect()
     }
 
+    /// Whether a consumer group is connected, and subscribes only to other topics.
+    pub(crate) fn has_dropped(&self, group: &str, topic: &str) -> bool {
+        self.consumer_group(group)
+            .is_some_and(|it| !it.subscriptions().is_empty() && it.subscription(topic).is_none())
+    }
+
     /// Whether the group's connected consumers keep their own offsets.
     pub(crate) fn is_broadcasting(&self, group: &str) -> bool {
         self.consumer_group(group)

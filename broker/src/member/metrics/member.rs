@@ -16,6 +16,7 @@ use super::adoption::write_adoption;
 use super::archive::write_archive;
 use super::checks;
 use super::dedup::write_dedup;
+use super::lag::write_lag;
 use super::links::write_links;
 use super::lite::write_lite;
 use super::pop::write_pop;
@@ -28,7 +29,6 @@ use super::withdrawal::write_withdrawal;
 use crate::base::counters::Timed;
 use crate::dispatch::Dispatch;
 use crate::features::cluster::stats::GroupTopic;
-use crate::features::messaging::pop::Pops;
 use crate::features::messaging::timers::due::due_of;
 use crate::listeners::endpoint::Endpoint;
 use crate::queues;
@@ -51,16 +51,6 @@ pub struct MemberFigures {
 struct Tops {
     topics: Top<Arc<str>, 2>,
     groups: Top<GroupTopic, 2>,
-}
-
-/// How far a consumer group is behind in a topic.
-pub(super) struct Lag {
-    pub(super) name: GroupTopic,
-    pub(super) messages: u64,
-    /// Delivered and not acknowledged, if the group pops.
-    pub(super) open: Option<u64>,
-    /// For each queue that is not at its end, the offset that comes next.
-    pub(super) behind: Vec<(i32, u64)>,
 }
 
 impl MemberFigures {
@@ -134,7 +124,7 @@ impl MemberFigures {
         write_archive(page, &dispatch.archive, dispatch.group.serves());
         write_security(page, &dispatch);
         if dispatch.group.serves() {
-            write_lag(page, &dispatch.group, &dispatch.pops);
+            write_lag(page, &dispatch);
         }
         true
     }
@@ -508,80 +498,6 @@ fn write_dead_letters(page: &mut Page, group: &Group) {
         let (labels, age) = ([("consumer_group", consumers)], age_ms as f64 / 1000.0);
         page.gauge("raftmq_dead_letter_age_seconds", help, &labels, age);
     }
-}
-
-/// The lag of each consumer group in each topic, largest first. Only the leader knows POP's part.
-pub(super) fn largest_lags(state: &State, pops: &Pops) -> Vec<Lag> {
-    let mut lags = lags(state);
-    for lag in &mut lags {
-        if let Some((open, acked)) = pops.open_and_acked(&lag.name.0, &lag.name.1) {
-            (lag.messages, lag.open) = (lag.messages.saturating_sub(acked), Some(open));
-        }
-    }
-    lags.sort_unstable_by(|a, b| {
-        b.messages
-            .cmp(&a.messages)
-            .then_with(|| a.name.cmp(&b.name))
-    });
-    lags
-}
-
-/// How far consumer groups are behind. Only the leader reports this: a sum over all members would count each message several
-/// times.
-fn write_lag(page: &mut Page, group: &Group, pops: &Pops) {
-    let (state, now_ms) = (&group.store().state, group.clock().now_ms());
-    let mut lags = largest_lags(state, pops);
-    let rest = lags.split_off(lags.len().min(NAMES_TOLD));
-    let help = "Messages that a consumer group has not consumed, by topic: the 50 largest, and all \
-        others together; from the leader.";
-    let age_help = "How long a consumer group's oldest unconsumed message has waited.";
-    let age = |lag: &Lag| {
-        let stored = lag.behind.iter().filter_map(|(queue_id, offset)| {
-            queues::store_time_at(state, &lag.name.1, *queue_id, *offset)
-        });
-        stored.min().map_or(0, |stored| (now_ms - stored).max(0)) as f64 / 1000.0
-    };
-    for lag in &lags {
-        let labels = [("consumer_group", &*lag.name.0), ("topic", &*lag.name.1)];
-        page.gauge("raftmq_consumer_lag_messages", help, &labels, lag.messages);
-        page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, age(lag));
-        if let Some(open) = lag.open {
-            let help = "Messages that a consumer group has popped and not acknowledged.";
-            page.gauge("raftmq_consumer_open_messages", help, &labels, open);
-        }
-    }
-    let labels = [("consumer_group", OTHERS), ("topic", OTHERS)];
-    let messages = rest.iter().map(|lag| lag.messages).sum::<u64>();
-    page.gauge("raftmq_consumer_lag_messages", help, &labels, messages);
-    // A dead consumer with a few old messages is not among the largest.
-    let oldest = rest.iter().map(age).fold(0.0, f64::max);
-    page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, oldest);
-}
-
-/// The lag of each consumer group in each topic by applied offsets. Those saved in the last 100 ms may not be applied yet.
-fn lags(state: &State) -> Vec<Lag> {
-    let mut lags = Vec::new();
-    for group in state.groups() {
-        let name: Arc<str> = group.group_name.as_str().into();
-        let mut topics: HashMap<Arc<str>, Lag> = HashMap::new();
-        for (topic, queue_id, offset) in state.offsets_of_group(&name) {
-            let bounds = queues::bounds(state, &topic, queue_id);
-            // What was trimmed can not be consumed any more.
-            let next = u64::try_from(offset).unwrap_or(0).max(bounds.min);
-            let lag = topics.entry(Arc::clone(&topic)).or_insert_with(|| Lag {
-                name: (Arc::clone(&name), topic),
-                messages: 0,
-                open: None,
-                behind: Vec::new(),
-            });
-            if next < bounds.max {
-                lag.messages += bounds.max - next;
-                lag.behind.push((queue_id, next));
-            }
-        }
-        lags.extend(topics.into_values());
-    }
-    lags
 }
 
 fn distribution(counts: &DurationCounts) -> Distribution {

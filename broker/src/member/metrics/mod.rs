@@ -7,6 +7,7 @@ mod adoption;
 mod archive;
 mod checks;
 mod dedup;
+mod lag;
 mod links;
 mod lite;
 mod member;

@@ -232,6 +232,19 @@ impl Lites {
         json(read.await?.to_json())
     }
 
+    /// The store time of a group's oldest unconsumed message.
+    pub(crate) async fn oldest_unconsumed(self: &Arc<Self>, group: &str) -> Option<i64> {
+        let (parent, settings) = self.binding(group).ok()?;
+        let mut info = LiteGroupInfo {
+            group: group.to_owned(),
+            ..LiteGroupInfo::default()
+        };
+        let read = self.view(&parent, move |view| {
+            lag_of(view, settings, 0, &mut info).map(|()| info.earliest_unconsumed_timestamp)
+        });
+        read.await.ok().filter(|ms| *ms >= 0)
+    }
+
     /// Handles `TRIGGER_LITE_DISPATCH` (200079). No wake-up is ever dropped here, so all it can do
     /// is to have the group's polls looked at again.
     pub(crate) async fn trigger(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {

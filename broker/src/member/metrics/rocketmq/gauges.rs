@@ -6,7 +6,7 @@ use raftmq_server::Page;
 
 use super::{OVERFLOW, STORAGE, consumption};
 use crate::dispatch::Dispatch;
-use crate::member::metrics::member::{Lag, largest_lags};
+use crate::member::metrics::lag::{Lag, largest_lags};
 use crate::queues;
 
 /// A consumer group's progress in a topic. Ages are in ms.
@@ -15,8 +15,9 @@ struct Progress {
     lag: u64,
     in_flight: u64,
     ready: u64,
-    lag_age: i64,
+    lag_age: Option<i64>,
     ready_age: i64,
+    is_lite: bool,
 }
 
 pub(super) fn write_watermark(page: &mut Page, group: &Group) {
@@ -65,7 +66,7 @@ pub(super) fn write_storage(page: &mut Page, group: &Group) {
 }
 
 pub(super) fn write_lag(page: &mut Page, dispatch: &Dispatch, limit: usize) {
-    let mut lags = largest_lags(&dispatch.group.store().state, &dispatch.pops);
+    let mut lags = largest_lags(dispatch);
     // RocketMQ omits the retry topics of consumers that pull.
     lags.retain(|lag| !name::is_retry_topic(&lag.name.1));
     let rest = lags.split_off(lags.len().min(limit));
@@ -90,6 +91,8 @@ impl Progress {
         };
         let mut progress = Progress {
             lag: lag.messages,
+            lag_age: lag.age(dispatch),
+            is_lite: lag.is_lite,
             ..Progress::default()
         };
         for &(queue_id, next) in &lag.behind {
@@ -99,7 +102,6 @@ impl Progress {
             let pulled = pulled.unwrap_or(next).clamp(next, end);
             progress.in_flight += pulled - next;
             progress.ready += end - pulled;
-            progress.lag_age = progress.lag_age.max(age(queue_id, next));
             progress.ready_age = progress.ready_age.max(age(queue_id, pulled));
         }
         // POP acknowledges single messages, so the offsets overstate what is in flight.
@@ -114,20 +116,30 @@ impl Progress {
             ready: self.ready + other.ready,
             lag_age: self.lag_age.max(other.lag_age),
             ready_age: self.ready_age.max(other.ready_age),
+            is_lite: self.is_lite && other.is_lite,
         }
     }
 
     fn write(&self, page: &mut Page, labels: &[(&str, &str)]) {
         let help = "Messages that are not consumed.";
         page.gauge("rocketmq_consumer_lag_messages", help, labels, self.lag);
+        if let Some(age) = self.lag_age {
+            let help = "Age of the oldest message that is not consumed.";
+            page.gauge(
+                "rocketmq_consumer_lag_latency_milliseconds",
+                help,
+                labels,
+                age,
+            );
+        }
+        if self.is_lite {
+            return;
+        }
         let name = "rocketmq_consumer_inflight_messages";
         let help = "Messages that were delivered and are not acknowledged.";
         page.gauge(name, help, labels, self.in_flight);
         let help = "Messages that were not delivered yet.";
         page.gauge("rocketmq_consumer_ready_messages", help, labels, self.ready);
-        let name = "rocketmq_consumer_lag_latency_milliseconds";
-        let help = "Age of the oldest message that is not consumed.";
-        page.gauge(name, help, labels, self.lag_age);
         let name = "rocketmq_consumer_queueing_latency_milliseconds";
         let help = "Age of the oldest message that was not delivered yet.";
         page.gauge(name, help, labels, self.ready_age);

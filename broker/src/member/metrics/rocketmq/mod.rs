@@ -39,6 +39,9 @@ pub(super) fn write(page: &mut Page, dispatch: &Dispatch) {
     let configured = config.labels.iter();
     common.extend(configured.map(|(name, value)| (name.as_str(), value.as_str())));
     page.set_common(&common);
+    if !config.has_units {
+        page.set_rename(without_unit);
+    }
     let leads = checks::leads(&dispatch.group);
     let state = &dispatch.group.store().state;
     for part in &config.parts {
@@ -67,6 +70,14 @@ pub(super) fn write(page: &mut Page, dispatch: &Dispatch) {
             Part::Store => pending::write_timers(page, &dispatch.group, config.limit),
             Part::Requests | Part::Remoting => {}
         }
+    }
+}
+
+/// A name as RocketMQ 5.3 has it, whose exporter appends no unit. Two names contain theirs.
+fn without_unit(name: &str) -> &str {
+    match name.rsplit_once('_') {
+        Some((stem, "milliseconds" | "seconds" | "bytes")) if !stem.ends_with("_behind") => stem,
+        _ => name,
     }
 }
 

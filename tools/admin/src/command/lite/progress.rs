@@ -1,13 +1,14 @@
-//! What `consumerProgress` shows of a lite group, which has no offsets in its parent's queues.
+//! What tools show of a lite group, which has no offsets in its parent's queues.
 
 use futures::future::select_ok;
 use raftmq_client::Admin;
-use raftmq_proto::body::{ClusterInfo, LiteGroupInfo};
+use raftmq_proto::body::{ClusterInfo, LiteGroupInfo, from_json};
+use raftmq_proto::code::response::{INVALID_PARAMETER, TOPIC_NOT_EXIST};
 use raftmq_proto::lite::bound_topic;
 use serde_json::{Value, json};
 
 use super::group::lag_request;
-use super::{Responses, row, time_or};
+use super::{Responses, TIMEOUT, concurrently, row, time_or};
 
 /// A lite group's lag in the lite topics that it subscribes to.
 pub(crate) struct Progress {
@@ -33,6 +34,43 @@ async fn parent_of(admin: &Admin, info: &ClusterInfo, group: &str) -> Option<Str
     }
     let (config, _) = select_ok(requests).await.ok()?;
     bound_topic(&config).map(str::to_owned)
+}
+
+/// Each lite group's parent, name and lag at a leader.
+pub(crate) async fn lags_at(
+    admin: &Admin,
+    leader: &str,
+) -> anyhow::Result<Vec<(String, String, i64)>> {
+    let (groups, mut lags) = (
+        admin.group_table(leader).await?.subscription_group_table,
+        Vec::new(),
+    );
+    for (group, config) in &groups {
+        if let Some(parent) = bound_topic(config) {
+            lags.push(async move {
+                let info: LiteGroupInfo = match admin
+                    .invoke(leader, lag_request(group, 0), TIMEOUT)
+                    .await
+                {
+                    // This broker group lacks the parent, or the group is bound to another kind of topic.
+                    Err(it) if matches!(it.code(), Some(TOPIC_NOT_EXIST | INVALID_PARAMETER)) => {
+                        return Ok(None);
+                    }
+                    response => from_json(&response?.body.to_bytes())?,
+                };
+                Ok(Some((
+                    parent.to_owned(),
+                    group.clone(),
+                    info.total_lag_count,
+                )))
+            });
+        }
+    }
+    concurrently(lags)
+        .await
+        .into_iter()
+        .filter_map(Result::transpose)
+        .collect()
 }
 
 impl Progress {

@@ -8,6 +8,7 @@ use raftmq_client::{Admin, Error};
 use raftmq_proto::body::ConsumeStatsList;
 use serde_json::{Value, json};
 
+use crate::command::lite::progress::lags_at;
 use crate::command::one_line;
 
 /// How long a broker may take to look at all groups.
@@ -45,9 +46,23 @@ impl Sample {
     /// Asks the leaders of all broker groups. Fails if one is missing, as the sums would be too small.
     pub(super) async fn take(admin: &Admin) -> anyhow::Result<Sample> {
         match Sample::of_reachable(admin).await? {
-            (sample, None) => Ok(sample),
+            (sample, None) => sample.with_lite_groups(admin).await,
             (_, Some(error)) => Err(error),
         }
+    }
+
+    /// A lite group counts as having consumed all of its parent that does not wait for it.
+    async fn with_lite_groups(mut self, admin: &Admin) -> anyhow::Result<Sample> {
+        for leader in &self.leaders {
+            for (parent, group, lag) in lags_at(admin, leader).await? {
+                let queues = admin.topic_stats_at(leader, &parent).await?.offset_table;
+                let stored: i64 = queues.values().map(|it| it.max_offset).sum();
+                let position = self.positions.entry((group, parent)).or_default();
+                position.stored += stored;
+                position.consumed += stored - lag;
+            }
+        }
+        Ok(self)
     }
 
     /// As [`take`](Sample::take), but of the leaders that answer, with the first failure of the others.

@@ -1,7 +1,9 @@
 //! `statsAll`: messages in and out of each topic, and how many wait for each group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use futures::FutureExt as _;
 use futures::stream::{self, StreamExt as _};
 use raftmq_client::Admin;
 use raftmq_proto::body::{BrokerStatsData, TopicRouteData};
@@ -10,6 +12,7 @@ use raftmq_proto::message::name;
 use serde_json::{Value, json};
 
 use super::{Call, Command, Running};
+use crate::command::lite::progress::lags_at;
 use crate::options::{Need, Opt};
 use crate::text::front;
 
@@ -109,7 +112,14 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let (mut told, mut unknown) = (Vec::new(), BTreeSet::new());
     let admin = call.admin;
-    let queries = stream::iter(topics).map(|topic| async move { rows(admin, &topic).await });
+    let lite = lite_lags(admin).shared();
+    let queries = stream::iter(topics).map(|topic| {
+        let lite = lite.clone();
+        async move {
+            let (rows, lite) = tokio::join!(rows(admin, &topic), lite);
+            with_lite_groups(admin, rows?, &lite).await
+        }
+    });
     let mut results = queries.buffered(CONCURRENCY);
     while let Some(result) = results.next().await {
         // A topic that cannot be looked up, such as one without a leader, does not hide the others.
@@ -140,6 +150,49 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         unknown.join(", ")
     );
     Ok(())
+}
+
+/// By parent and lite group. The lags are unknown if a leader has not responded.
+type LiteLags = BTreeMap<String, BTreeMap<String, Option<i64>>>;
+
+async fn lite_lags(admin: &Admin) -> Arc<LiteLags> {
+    let (info, mut requests) = (admin.cluster_info().await.unwrap_or_default(), Vec::new());
+    for group in info.broker_addr_table.values() {
+        requests.push(async { lags_at(admin, group.broker_addrs.get(&0)?).await.ok() });
+    }
+    let (responses, mut lags) = (futures::future::join_all(requests).await, LiteLags::new());
+    let zero = responses.iter().all(Option::is_some).then_some(0);
+    for (parent, group, lag) in responses.into_iter().flatten().flatten() {
+        let sum = lags.entry(parent).or_default().entry(group).or_insert(zero);
+        *sum = sum.map(|it| it + lag);
+    }
+    lags.into()
+}
+
+/// Adds to the rows of a topic, of which there is at least one.
+async fn with_lite_groups(
+    admin: &Admin,
+    mut rows: Vec<Row>,
+    lite: &LiteLags,
+) -> anyhow::Result<Vec<Row>> {
+    let (topic, stored) = (rows[0].topic.clone(), rows[0].stored);
+    if let Some(groups) = lite.get(&topic) {
+        rows.retain(|row| {
+            row.group
+                .as_ref()
+                .is_some_and(|it| !groups.contains_key(&it.0))
+        });
+        let route = admin.topic_route(&topic).await?;
+        for (group, lag) in groups {
+            let taken = flow(admin, &route, "GROUP_GET_NUMS", &format!("{topic}@{group}")).await;
+            rows.push(Row {
+                topic: topic.clone(),
+                group: Some((group.clone(), taken, *lag)),
+                stored,
+            });
+        }
+    }
+    Ok(rows)
 }
 
 async fn rows(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Row>> {
