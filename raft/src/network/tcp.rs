@@ -26,29 +26,45 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// How long a taken port is tried again, and how often.
 const TAKEN_PORT_PATIENCE: Duration = Duration::from_secs(2);
 const TAKEN_PORT_PAUSE: Duration = Duration::from_millis(50);
+/// The patience if nothing listens there. The usual Raft ports are among those that outgoing
+/// connections get, and Linux keeps the port of a closed one for 60 s.
+const CLOSED_CONNECTION_PATIENCE: Duration = Duration::from_secs(75);
 
 /// Opens the port that members reach this one at.
 ///
 /// A port that is taken is tried again for a while: on a machine with other members, an outgoing
 /// connection may have it for a moment.
 pub(crate) async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    patiently(|| bind(address)?.listen(BACKLOG)).await
+    patiently(address, || bind(address)?.listen(BACKLOG)).await
 }
 
 /// Binds the port without listening on it yet: connections to it are refused at once.
 pub(crate) async fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
-    patiently(|| bind(address)).await
+    patiently(address, || bind(address)).await
 }
 
-async fn patiently<T>(take: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let until = Instant::now() + TAKEN_PORT_PATIENCE;
+async fn patiently<T>(address: SocketAddr, take: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let outcome = repeated(TAKEN_PORT_PATIENCE, &take).await;
+    let probe = || tokio::time::timeout(TAKEN_PORT_PATIENCE, TcpStream::connect(address));
+    if !is_taken(&outcome) || !matches!(probe().await, Ok(Err(_))) {
+        return outcome;
+    }
+    tracing::warn!(%address, "a connection holds the Raft port; waiting until it is released");
+    repeated(CLOSED_CONNECTION_PATIENCE, &take).await
+}
+
+fn is_taken<T>(outcome: &io::Result<T>) -> bool {
+    matches!(outcome, Err(error) if error.kind() == io::ErrorKind::AddrInUse)
+}
+
+async fn repeated<T>(patience: Duration, take: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let until = Instant::now() + patience;
     loop {
-        match take() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
-                tokio::time::sleep(TAKEN_PORT_PAUSE).await;
-            }
-            outcome => return outcome,
+        let outcome = take();
+        if !is_taken(&outcome) || Instant::now() >= until {
+            return outcome;
         }
+        tokio::time::sleep(TAKEN_PORT_PAUSE).await;
     }
 }
 
@@ -228,5 +244,23 @@ mod tests {
         drop(answer);
         look_up("silent", || Ok(())).await.unwrap();
         assert_eq!(begun.load(Ordering::Relaxed), 1);
+    }
+
+    #[tokio::test]
+    async fn a_connection_on_the_port_is_awaited_and_a_listener_is_not() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (served, socket) = (listener.local_addr().unwrap(), TcpSocket::new_v4().unwrap());
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        // Without this, the test would take the 60 s of a closed connection.
+        socket2::SockRef::from(&socket)
+            .set_linger(Some(Duration::ZERO))
+            .unwrap();
+        let connection = socket.connect(served).await.unwrap();
+        let (listening, ()) = tokio::join!(listen(connection.local_addr().unwrap()), async move {
+            assert!(is_taken(&listen(served).await));
+            tokio::time::sleep(TAKEN_PORT_PAUSE * 10).await;
+            drop(connection);
+        });
+        listening.unwrap();
     }
 }

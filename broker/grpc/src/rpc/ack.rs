@@ -1,5 +1,7 @@
 //! AckMessage, ChangeInvisibleDuration and ForwardMessageToDeadLetterQueue.
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
@@ -33,12 +35,16 @@ pub(super) async fn ack(call: &Call, request: Encoded) -> Result<AckMessageRespo
     let (topic, group) = (names::topic(&request.topic)?, names::group(&request.group)?);
     let mut entries = request.entries;
     let entries = match entries.len() {
-        1 => vec![ack_entry(call, group, topic, entries.remove(0)).await],
+        1 => {
+            let receipt = Receipt::parse(group, topic, &entries[0].receipt_handle);
+            vec![ack_entry(call, group, topic, (entries.remove(0), receipt)).await]
+        }
         // Concurrent acks share a log entry.
         2..=ENTRIES_MAX => {
             let bytes = lease.amount() + entries.len() * ENTRY_BYTES;
             limits.resize_request(&mut lease, bytes)?;
-            let acks = entries.into_iter();
+            let receipts = newest_receipts(group, topic, &entries);
+            let acks = entries.into_iter().zip(receipts);
             join_all(acks.map(|entry| ack_entry(call, group, topic, entry))).await
         }
         count => {
@@ -59,13 +65,49 @@ pub(super) async fn ack(call: &Call, request: Encoded) -> Result<AckMessageRespo
     Ok(AckMessageResponse { status, entries })
 }
 
+/// Rejects a handle if the request has a newer one for the same message. After the newer one, the
+/// broker would take it for a repeated ack, so the result would depend on the order.
+fn newest_receipts(group: &str, topic: &str, entries: &[AckMessageEntry]) -> Vec<Result<Receipt>> {
+    let message = |Receipt {
+                       handle, lite_topic, ..
+                   }: &Receipt| {
+        (
+            handle.offset,
+            handle.queue_id,
+            handle.retry,
+            handle.broker_name.clone(),
+            lite_topic.clone(),
+        )
+    };
+    let mut receipts = Vec::from_iter(
+        entries
+            .iter()
+            .map(|it| Receipt::parse(group, topic, &it.receipt_handle)),
+    );
+    let mut newest = BTreeMap::new();
+    for it in receipts.iter().flatten() {
+        let time = newest.entry(message(it)).or_insert(i64::MIN);
+        *time = it.handle.pop_time.max(*time);
+    }
+    for receipt in &mut receipts {
+        if receipt
+            .as_ref()
+            .is_ok_and(|it| it.handle.pop_time < newest[&message(it)])
+        {
+            *receipt = Err(Code::InvalidReceiptHandle
+                .because("receipt handle is expired: the request has a newer one"));
+        }
+    }
+    receipts
+}
+
 async fn ack_entry(
     call: &Call,
     group: &str,
     topic: &str,
-    entry: AckMessageEntry,
+    (entry, receipt): (AckMessageEntry, Result<Receipt>),
 ) -> AckMessageResultEntry {
-    let outcome = match Receipt::parse(group, topic, &entry.receipt_handle) {
+    let outcome = match receipt {
         Ok(receipt) => {
             let request = ack_request(group, topic, &receipt, None);
             settle(call, topic, &receipt, request).await.err()

@@ -133,7 +133,7 @@ fn kill_leader(cluster: &Cluster, name: &str) -> Result<()> {
     require_started(cluster)?;
     let leader = groups::leader(cluster, group).with_context(|| {
         let namesrv = cluster.layout.namesrv_address();
-        format!("no leader of {name} is registered with nameserver {namesrv}")
+        format!("no leader of {name} is registered with nameserver {namesrv}, or access control hides it")
     })?;
     servers::kill(cluster, leader)
 }

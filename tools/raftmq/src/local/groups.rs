@@ -10,12 +10,17 @@ use super::layout::{MEMBERS, Server, group_name};
 use super::process::{Process, poll};
 use super::servers::{self, BOOT_LIMIT};
 
+/// Begins the line that [`list`] adds for a member that has rejected the request.
+const DENIED: &str = "set RAFTMQ_ACCESS_KEY and RAFTMQ_SECRET_KEY to query ";
+
 /// A row of `mqadmin clusterList`.
 #[derive(Debug, PartialEq, Eq)]
 struct Row<'a> {
     broker_id: &'a str,
     port: &'a str,
     is_active: bool,
+    /// A member with access control rejects a tool without an account.
+    is_denied: bool,
 }
 
 fn rows(list: &str, group: u32) -> Vec<Row<'_>> {
@@ -27,6 +32,7 @@ fn rows(list: &str, group: u32) -> Vec<Row<'_>> {
                 broker_id,
                 port: address.rsplit(':').next()?,
                 is_active: active == "true",
+                is_denied: list.contains(&format!("{DENIED}{address}\n")),
             }),
             _ => None,
         });
@@ -35,13 +41,21 @@ fn rows(list: &str, group: u32) -> Vec<Row<'_>> {
 
 /// The active member, given each member's port. The leader endpoint has none of these ports.
 fn leader_of(rows: &[Row<'_>], ports: &[String]) -> Option<usize> {
-    let mut active = rows.iter().filter(|row| row.is_active);
+    let mut active = rows
+        .iter()
+        .filter(|row| row.is_active || row.is_denied && row.broker_id == "0");
     active.find_map(|row| ports.iter().position(|port| port == row.port))
 }
 
-/// The leader, once it and all members of its region are registered.
+/// The leader, once it and all members of its region are registered. If the members do not tell
+/// who is behind the leader endpoint, any of them stands for it.
 fn leader_of_complete(rows: &[Row<'_>], ports: &[String]) -> Option<usize> {
-    let leader = leader_of(rows, ports)?;
+    let any = || {
+        ports
+            .iter()
+            .position(|port| rows.iter().any(|row| row.is_denied && row.port == port))
+    };
+    let leader = leader_of(rows, ports).or_else(any)?;
     let region = ports
         .chunks(MEMBERS as usize)
         .nth(leader / MEMBERS as usize)?;
@@ -70,7 +84,13 @@ pub(super) fn list(cluster: &Cluster) -> Result<String> {
             cluster.layout.namesrv_address()
         );
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let mut list = String::from_utf8_lossy(&output.stdout).into_owned();
+    for line in String::from_utf8_lossy(&output.stderr).lines() {
+        if let Some((address, _)) = line.split_once(": CODE: ") {
+            list.extend([DENIED, address, "\n"]);
+        }
+    }
+    Ok(list)
 }
 
 pub(super) fn leader(cluster: &Cluster, group: u32) -> Option<Server> {

@@ -320,11 +320,13 @@ impl Owner {
     fn decide(&mut self, core: &mut Subscription, job: Job, round: &mut Round, now: Now) {
         match job {
             Job::Poll(poll) => {
-                // A repeated poll replaces the first, whose response nobody waits for.
-                self.cancel(|it| {
-                    (it.pop.attempt_id, it.is_notification)
-                        == (poll.pop.attempt_id, poll.is_notification)
-                });
+                // A repeated pop replaces the first, whose response nobody waits for. Notifications
+                // take no messages, so each gets its response.
+                if !poll.is_notification {
+                    self.cancel(|it| {
+                        it.pop.attempt_id == poll.pop.attempt_id && !it.is_notification
+                    });
+                }
                 self.held.push_back(poll);
             }
             Job::Cancel(id) => self.cancel(|it| it.pop.attempt_id == id),
