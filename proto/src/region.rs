@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 /// Field of `RAFT_SWITCH_REGION`: the target region.
 pub const REGION_FIELD: &str = "region";
+/// Field of `RAFT_REGION_STATUS` that asks for each [`MemberRegion::client_address`].
+pub const ADDRESSES_FIELD: &str = "addresses";
 /// Field of `RAFT_SWITCH_REGION`: how long clients get to find the new members, and again to leave
 /// the old ones.
 pub const WAIT_FIELD: &str = "waitSeconds";
@@ -50,6 +52,9 @@ pub struct MemberRegion {
     pub lag_bytes: Option<u64>,
     /// How far a standby member's clock is ahead of group time, if it is wrong.
     pub wrong_clock_ms: Option<i64>,
+    /// With [`ADDRESSES_FIELD`], the address for clients of a standby member that has responded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_address: Option<String>,
 }
 
 /// A switchover in progress.

@@ -388,7 +388,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RAFT_TRANSFER_LEADER                => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.transfer_leader(r)))),
         RAFT_REGION_STATUS                  => row(List, cluster, LeaderElseHere,
-            Now(|d, _| d.admin.region_status())),
+            Later(|d, r| Box::pin(d.admin.region_status(r)))),
         RAFT_SWITCH_REGION                  => row(Update, cluster, Leader(Never),
             Later(|d, r| Box::pin(d.admin.switch_region(r)))),
 

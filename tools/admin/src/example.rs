@@ -6,6 +6,11 @@ use crate::options::{Need, Opt};
 /// Options of the examples that need more than the required options, or show more with others.
 const SAID: &[(&str, &str)] = &[
     ("allocateMQ", "-t TopicTest -i 192.168.0.1,192.168.0.2"),
+    ("alterSubGroup", "-c DefaultCluster -g GroupTest -r 5"),
+    (
+        "alterTopic",
+        "-c DefaultCluster -t TopicTest -a +reserve.time=1d",
+    ),
     ("clusterRT", "-c DefaultCluster -a 20 -i 10"),
     ("consumerProgress", "-g GroupTest"),
     ("consumerStatus", "-g GroupTest"),

@@ -5,21 +5,45 @@ use std::time::Duration;
 use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::region::{
-    GroupRegions, MemberRegion, REGION_FIELD, Switchover, WAIT_FIELD, WAIT_SECONDS_DEFAULT,
-    WAIT_SECONDS_MAX,
+    ADDRESSES_FIELD, GroupRegions, MemberRegion, REGION_FIELD, Switchover, WAIT_FIELD,
+    WAIT_SECONDS_DEFAULT, WAIT_SECONDS_MAX,
 };
 use raftmq_raft::{ProposeError, RegionMember, SwitchError};
 use tokio::time::timeout;
 
 use super::Admin;
 use crate::base::request::{Outcome, Refusal};
+use crate::config::advertised::{Advertised, HOST, PORT};
+use crate::config::peers::parse_id;
 use crate::features::cluster::metadata_writer::refusal_of;
+use crate::features::cluster::peers::Peers;
 
 const ORDERED_WITHIN: Duration = Duration::from_millis(2500);
 
 impl Admin {
     /// Handles `RAFT_REGION_STATUS` (41018).
-    pub(crate) fn region_status(&self) -> Outcome {
+    pub(crate) async fn region_status(&self, request: &RemotingCommand) -> Outcome {
+        let status = self.group.region_status();
+        let wants_addresses = request.ext_fields.get(ADDRESSES_FIELD).is_some()
+            && status.members.iter().any(|it| it.is_standby);
+        let settings = if wants_addresses {
+            Peers(&self.group).settings().await
+        } else {
+            Vec::new()
+        };
+        let address = |id: u64| {
+            let own = settings
+                .iter()
+                .find(|it| it.get("dLegerSelfId").and_then(|it| parse_id(it).ok()) == Some(id))?;
+            let host = own.get(HOST)?.trim_matches(['[', ']']).to_owned();
+            Some(
+                Advertised {
+                    host,
+                    port: own.get(PORT)?.parse().ok()?,
+                }
+                .address(),
+            )
+        };
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let member = |member: RegionMember| MemberRegion {
             id: member.id,
@@ -29,8 +53,8 @@ impl Admin {
             lag_ms: member.lag.map(ms),
             lag_bytes: member.lag_bytes,
             wrong_clock_ms: member.wrong_clock_ms,
+            client_address: address(member.id).filter(|_| member.is_standby),
         };
-        let status = self.group.region_status();
         let switchover = |(region, progress)| Switchover { region, progress };
         let body = GroupRegions {
             broker_name: self.names.broker.clone(),
@@ -65,7 +89,7 @@ impl Admin {
             .group
             .switch_region(region, Duration::from_secs(seconds));
         match timeout(ORDERED_WITHIN, ordered).await {
-            Ok(Ok(())) => self.region_status(),
+            Ok(Ok(())) => self.region_status(request).await,
             Ok(Err(SwitchError::Propose(error))) => Err(refusal_of(&error)),
             Ok(Err(error)) => Err(Refusal::invalid(error.to_string())),
             Err(_elapsed) => Err(refusal_of(&ProposeError::Unknown)),

@@ -12,6 +12,7 @@ use raftmq_proto::message::name::AUTO_CREATE_TOPIC;
 use serde_json::json;
 
 use super::rollout::{Rollout, invoke, servers};
+use super::standbys::Standbys;
 use super::{Call, one_line};
 use crate::known_groups;
 use crate::options::{Given, Need, Opt};
@@ -148,11 +149,16 @@ async fn registered_leaders(admin: &Admin, cluster: &str) -> anyhow::Result<Lead
 /// Addresses of all members of a cluster's groups.
 pub(crate) async fn members(admin: &Admin, cluster: &str) -> anyhow::Result<BTreeSet<String>> {
     let info = admin.cluster_info().await?;
-    let groups = groups(&info, cluster)?;
-    Ok(groups
-        .into_iter()
-        .flat_map(|group| group.broker_addrs.values().cloned())
-        .collect())
+    Ok(members_of(admin, &groups(&info, cluster)?).await)
+}
+
+async fn members_of(admin: &Admin, groups: &[&BrokerData]) -> BTreeSet<String> {
+    let standbys = Standbys::of(admin, groups).await.reported();
+    groups
+        .iter()
+        .flat_map(|it| it.broker_addrs.values().cloned())
+        .chain(standbys)
+        .collect()
 }
 
 /// The broker given by `-b`, else all members of the cluster given by `-c`, else of every cluster.
@@ -161,10 +167,8 @@ pub(crate) async fn brokers(admin: &Admin, given: &Given) -> anyhow::Result<BTre
         (Some(address), _) => Ok([address.to_owned()].into()),
         (None, Some(cluster)) if !cluster.is_empty() => members(admin, cluster).await,
         (None, _) => {
-            let groups = admin.cluster_info().await?.broker_addr_table.into_values();
-            Ok(groups
-                .flat_map(|group| group.broker_addrs.into_values())
-                .collect())
+            let info = admin.cluster_info().await?;
+            Ok(members_of(admin, &Vec::from_iter(info.broker_addr_table.values())).await)
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod adoption;
+mod alter;
 mod archive;
 mod broker_status;
 mod brokers;
@@ -13,6 +14,7 @@ mod dedup;
 mod delete_topic;
 mod findings;
 mod groups;
+pub(crate) mod implied;
 mod links;
 mod list_file;
 mod lite;
@@ -28,9 +30,11 @@ mod query_msg_by_offset;
 mod query_msg_by_unique_key;
 mod quotas;
 mod regions;
+mod resets;
 pub mod rollout;
 mod scaling;
 mod servers;
+mod standbys;
 mod topic_list;
 mod topic_route;
 mod topic_status;
@@ -135,6 +139,7 @@ pub fn all() -> Vec<Command> {
     all.extend(scaling::COMMANDS);
     all.extend(archive::COMMANDS);
     all.push(adoption::COMMAND);
+    all.extend(alter::COMMANDS);
     all
 }
 
@@ -178,9 +183,10 @@ impl Command {
     pub fn help(&self) -> String {
         let options = self.options();
         format!(
-            "{}\n{}\nExample: {}\n",
+            "{}\n{}\n{}Example: {}\n",
             crate::options::help(&format!("mqadmin {}", self.name), &options),
             self.description,
+            implied::help(self),
             crate::example::of(self.name, &options)
         )
     }

@@ -2,17 +2,17 @@
 
 use futures::future::{join, join_all};
 use raftmq_client::Admin;
-use raftmq_proto::body::{TopicConfig, perm, to_json};
+use raftmq_proto::body::{
+    TOPIC_SYS_FLAG_UNIT, TOPIC_SYS_FLAG_UNIT_SUB, TopicConfig, perm, to_json,
+};
 use raftmq_proto::code::request;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Call, Command, Running, clusters, order_conf};
 use crate::command::dedup::Windows;
+use crate::command::resets::{WARNING_WITHIN, warn_of_resets};
 use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::{Given, Need, Opt};
-
-/// A silent broker group must not hold up the update of the others.
-const WARNING_WITHIN: std::time::Duration = std::time::Duration::from_millis(500);
 
 pub(crate) const COMMAND: Command = Command {
     name: "updateTopic",
@@ -74,8 +74,45 @@ async fn hidden(admin: &Admin, address: &str, new: &TopicConfig) -> Option<Strin
     })
 }
 
+/// Warns of what an update does to the order and the visibility of messages.
+pub(super) async fn warn_before(admin: &Admin, addresses: &BTreeSet<String>, config: &TopicConfig) {
+    let reordering = super::scaling::reordering(admin, addresses, config);
+    let moves = super::lite::moves(admin, addresses, config);
+    let warnings = tokio::time::timeout(WARNING_WITHIN, join(reordering, moves));
+    let mut counts = Vec::new();
+    for address in addresses {
+        counts.push(hidden(admin, address, config));
+    }
+    let (warnings, hidden) = join(warnings, join_all(counts)).await;
+    let (reordering, moves) = warnings.unwrap_or_default();
+    for warning in moves.or(reordering).iter().chain(hidden.iter().flatten()) {
+        eprintln!("warning: {warning}");
+    }
+}
+
+/// Warns if the update does not have the effect that one would expect.
+pub(super) async fn warn_after(admin: &Admin, addresses: &[&String], config: &TopicConfig) {
+    let topic = &config.topic_name;
+    let (differing, spread) = Windows::of_topic(admin, topic).await.findings();
+    for found in differing.iter().chain(&spread) {
+        eprintln!("warning: {}\n     do: {}", found.what, found.remedy);
+    }
+    for address in addresses {
+        let stored = tokio::time::timeout(WARNING_WITHIN, admin.topic_config(address, topic)).await;
+        if matches!(stored, Ok(Ok(it)) if it.write_queue_nums < config.write_queue_nums) {
+            eprintln!(
+                "warning: the new queues at {address} become writable after newQueueWaitSeconds, \
+                 so that broadcasting consumers find them first"
+            );
+        }
+    }
+}
+
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
-    let config = config(call.given)?;
+    let config = config(
+        call.given,
+        TopicConfig::new(call.given.required("t"), 8, perm::READ | perm::WRITE),
+    )?;
     let (admin, json) = (call.admin, call.given.has("json"));
     let to_one = call.given.value("b").map(ToOwned::to_owned);
     let cluster = call.given.value("c").unwrap_or_default().to_owned();
@@ -116,28 +153,21 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let changes = [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", topic)];
     let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, name_servers).await?;
-    let reordering = super::scaling::reordering(admin, &leaders.addresses, &config);
-    let moves = super::lite::moves(admin, &leaders.addresses, &config);
-    let warnings = tokio::time::timeout(WARNING_WITHIN, join(reordering, moves));
-    let mut counts = Vec::new();
-    for address in &leaders.addresses {
-        counts.push(hidden(admin, address, &config));
-    }
-    let (warnings, hidden) = join(warnings, join_all(counts)).await;
-    let (reordering, moves) = warnings.unwrap_or_default();
-    for warning in moves.or(reordering).iter().chain(hidden.iter().flatten()) {
-        eprintln!("warning: {warning}");
-    }
+    let kept = |address| async move {
+        self::config(call.given, admin.topic_config(address, topic).await?)
+    };
+    join(
+        warn_before(admin, &leaders.addresses, &config),
+        warn_of_resets("alterTopic", &leaders.addresses, &config, kept),
+    )
+    .await;
     let what = format!("update of topic {topic}");
     let update = |address| admin.update_topic(address, &config);
     let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);
     if addresses.is_empty() {
         return rollout.finish_at(&leaders);
     }
-    let (differing, spread) = Windows::of_topic(admin, topic).await.findings();
-    for found in differing.iter().chain(&spread) {
-        eprintln!("warning: {}\n     do: {}", found.what, found.remedy);
-    }
+    warn_after(admin, &addresses, &config).await;
     let mut order_line = None;
     if let Some((whole, line)) = order
         && order_conf::set(&mut rollout, admin, topic, Some(&whole)).await
@@ -162,23 +192,30 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     rollout.finish_at(&leaders)
 }
 
-fn config(given: &Given) -> anyhow::Result<TopicConfig> {
-    let mut flags = 0;
-    if given.truth("u") {
-        flags |= raftmq_proto::body::TOPIC_SYS_FLAG_UNIT;
-    }
-    if given.truth("s") {
-        flags |= raftmq_proto::body::TOPIC_SYS_FLAG_UNIT_SUB;
+/// `base` with the options that were given. Its attributes are changes.
+pub(super) fn config(given: &Given, base: TopicConfig) -> anyhow::Result<TopicConfig> {
+    let mut flags = base.topic_sys_flag;
+    for (key, flag) in [("u", TOPIC_SYS_FLAG_UNIT), ("s", TOPIC_SYS_FLAG_UNIT_SUB)] {
+        if given.has(key) {
+            flags = if given.truth(key) {
+                flags | flag
+            } else {
+                flags & !flag
+            };
+        }
     }
     Ok(TopicConfig {
-        topic_name: given.value("t").unwrap_or_default().to_owned(),
         attributes: attributes(given.value("a").unwrap_or_default())?,
-        read_queue_nums: given.number("r", 8)?,
-        write_queue_nums: given.number("w", 8)?,
-        perm: given.number("p", perm::READ | perm::WRITE)?,
+        read_queue_nums: given.number("r", base.read_queue_nums)?,
+        write_queue_nums: given.number("w", base.write_queue_nums)?,
+        perm: given.number("p", base.perm)?,
         topic_sys_flag: flags,
-        order: given.truth("o"),
-        ..TopicConfig::default()
+        order: if given.has("o") {
+            given.truth("o")
+        } else {
+            base.order
+        },
+        ..base
     })
 }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use raftmq_client::{Admin, Security};
 
-use crate::command::{self, Command};
+use crate::command::{self, Command, implied};
 use crate::nearest::nearest;
 use crate::{completion, explain, options, security};
 
@@ -19,9 +19,9 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 /// What the names of commands begin with that change something, often at one broker after the other.
-const CHANGES: [&str; 11] = [
-    "balance", "resize", "retire", "sync", "add", "copy", "create", "delete", "forget", "update",
-    "wipe",
+const CHANGES: [&str; 12] = [
+    "alter", "balance", "resize", "retire", "sync", "add", "copy", "create", "delete", "forget",
+    "update", "wipe",
 ];
 
 /// Standard output. Its reader may go before the command ends, as `grep -q` does at the first match.
@@ -108,16 +108,21 @@ fn unknown(name: &str) -> ExitCode {
 }
 
 fn execute(command: &Command, arguments: &[String]) -> ExitCode {
-    let given = match options::parse(&command.options(), arguments) {
+    let (mut given, missing) = match options::parse(&command.options(), arguments) {
         Ok(given) if given.has("h") => {
             say(&command.help());
             return ExitCode::SUCCESS;
         }
-        Ok(given) => given,
-        Err(refused) => {
-            eprintln!("{refused}; see 'mqadmin help {}'", command.name);
-            return ExitCode::FAILURE;
-        }
+        Ok(given) => (given, None),
+        Err(refused) => match implied::with(command, arguments, "") {
+            Some(given) if !crate::name_servers(given.value("n"), "").is_empty() => {
+                (given, Some(refused))
+            }
+            _ => {
+                eprintln!("{refused}; see 'mqadmin help {}'", command.name);
+                return ExitCode::FAILURE;
+            }
+        },
     };
     crate::trace_to_stderr();
     let name_servers = crate::name_servers(given.value("n"), "");
@@ -134,6 +139,9 @@ fn execute(command: &Command, arguments: &[String]) -> ExitCode {
             }
             runtime.block_on(async {
                 let admin = Admin::start_secure(&name_servers, &security)?;
+                if let Some(missing) = &missing {
+                    given = implied::resolve(&admin, command, arguments, missing).await?;
+                }
                 let outcome = command.run(&given, &admin, &mut out).await;
                 admin.shutdown().await;
                 outcome

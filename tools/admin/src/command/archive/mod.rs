@@ -19,6 +19,7 @@ use raftmq_proto::frame::RemotingCommand;
 use tokio::time::timeout;
 
 use super::Command;
+use super::standbys::Standbys;
 pub(super) use findings::findings;
 
 pub(super) const COMMANDS: [Command; 2] = [status::COMMAND, detach::COMMAND];
@@ -74,9 +75,23 @@ impl Group {
         for address in data.broker_addrs.values() {
             requests.push(ask(admin, address, false));
         }
+        let standbys = async {
+            let (addresses, mut requests) =
+                (Standbys::of(admin, &[data]).await.addresses, Vec::new());
+            for address in addresses {
+                requests.push(async move { (address.clone(), ask(admin, &address, false).await) });
+            }
+            join_all(requests).await
+        };
+        let (outcomes, standbys) = tokio::join!(join_all(requests), standbys);
         let (mut members, mut silent, mut failure) = (Vec::new(), Vec::new(), None);
-        for (address, outcome) in data.broker_addrs.values().zip(join_all(requests).await) {
-            let address = address.clone();
+        for (address, outcome) in data
+            .broker_addrs
+            .values()
+            .cloned()
+            .zip(outcomes)
+            .chain(standbys)
+        {
             match outcome {
                 Ok(status) => members.push(Member { address, status }),
                 Err(error) => {

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
 use crate::command::message_text::visible;
+use crate::command::standbys::Standbys;
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -26,7 +27,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         titles.push((address.to_owned(), address.to_owned()));
     } else {
         let info = call.admin.cluster_info().await?;
-        for group in clusters::groups(&info, call.given.required("c"))? {
+        let groups = clusters::groups(&info, call.given.required("c"))?;
+        for group in &groups {
             let leader = group.broker_addrs.get(&0);
             let leader = leader.map_or("none", String::as_str);
             for (id, address) in &group.broker_addrs {
@@ -36,6 +38,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 };
                 titles.push((address.clone(), title));
             }
+        }
+        for address in Standbys::of(call.admin, &groups).await.reported() {
+            titles.push((address.clone(), format!("Standby: {address}")));
         }
     }
     let mut all = BTreeMap::new();

@@ -8,7 +8,7 @@ mod get_consumer_config;
 mod reset_offset;
 pub(super) mod running_info;
 mod set_consume_mode;
-mod update_sub_group;
+pub(super) mod update_sub_group;
 
 use super::{Call, Command, Running, clusters};
 

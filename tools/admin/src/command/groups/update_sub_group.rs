@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::{Call, Command, Running, clusters, config};
 use crate::command::list_file;
+use crate::command::resets::warn_of_resets;
 use crate::command::rollout::{Rollout, servers};
 use crate::command::update_topic::attributes;
 use crate::options::{Given, Need, Opt};
@@ -30,7 +31,7 @@ pub(super) const CLUSTER: Opt = Opt::value(
     "create subscription group to which cluster",
 );
 
-pub(super) const ONE: Command = Command {
+pub(crate) const ONE: Command = Command {
     name: "updateSubGroup",
     class: "UpdateSubGroupSubCommand",
     description: "Update or create subscription group.",
@@ -112,6 +113,11 @@ async fn one(mut call: Call<'_>) -> anyhow::Result<()> {
     let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
     let changes = [change.with_body(to_json(&wanted))];
     let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let kept = |address| async move {
+        let old = stored(admin, address, call.given.required("g")).await?;
+        old.map_or_else(|| self::wanted(call.given), |it| altered(call.given, it))
+    };
+    warn_of_resets("alterSubGroup", &leaders.addresses, &wanted, kept).await;
     let what = format!("update of consumer group {}", wanted.group_name);
     let update = |address| admin.update_group(address, &wanted);
     let addresses = servers(rollout.each(&what, &leaders.addresses, update).await);
@@ -143,8 +149,29 @@ fn wanted(given: &Given) -> anyhow::Result<SubscriptionGroupConfig> {
         consume_from_min_enable: false,
         ..SubscriptionGroupConfig::new(given.required("g"))
     };
+    altered(given, built_in)
+}
+
+/// A group's settings. Asking for the one group would create it, where consumers may do that.
+pub(crate) async fn stored(
+    admin: &Admin,
+    address: &str,
+    name: &str,
+) -> raftmq_client::Result<Option<SubscriptionGroupConfig>> {
+    Ok(admin
+        .group_table(address)
+        .await?
+        .subscription_group_table
+        .remove(name))
+}
+
+/// `base` with the options that were given. Its attributes are changes.
+pub(crate) fn altered(
+    given: &Given,
+    base: SubscriptionGroupConfig,
+) -> anyhow::Result<SubscriptionGroupConfig> {
     let policy = match given.value("p") {
-        None => built_in.group_retry_policy.clone(),
+        None => base.group_retry_policy.clone(),
         Some(text) => match serde_json::from_str::<GroupRetryPolicy>(text) {
             Ok(policy) => policy,
             Err(error) => anyhow::bail!(
@@ -154,26 +181,26 @@ fn wanted(given: &Given) -> anyhow::Result<SubscriptionGroupConfig> {
         },
     };
     Ok(SubscriptionGroupConfig {
-        consume_enable: given.boolean("s", built_in.consume_enable)?,
-        consume_from_min_enable: given.boolean("m", built_in.consume_from_min_enable)?,
-        consume_broadcast_enable: given.boolean("d", built_in.consume_broadcast_enable)?,
-        consume_message_orderly: given.boolean("o", built_in.consume_message_orderly)?,
-        retry_queue_nums: given.number("q", built_in.retry_queue_nums)?,
-        retry_max_times: given.number("r", built_in.retry_max_times)?,
+        consume_enable: given.boolean("s", base.consume_enable)?,
+        consume_from_min_enable: given.boolean("m", base.consume_from_min_enable)?,
+        consume_broadcast_enable: given.boolean("d", base.consume_broadcast_enable)?,
+        consume_message_orderly: given.boolean("o", base.consume_message_orderly)?,
+        retry_queue_nums: given.number("q", base.retry_queue_nums)?,
+        retry_max_times: given.number("r", base.retry_max_times)?,
         group_retry_policy: policy,
         attributes: attributes(given.value("attributes").unwrap_or_default().trim())?,
-        broker_id: given.number("i", built_in.broker_id)?,
+        broker_id: given.number("i", base.broker_id)?,
         which_broker_when_consume_slowly: given
-            .number("w", built_in.which_broker_when_consume_slowly)?,
+            .number("w", base.which_broker_when_consume_slowly)?,
         notify_consumer_ids_changed_enable: given
-            .boolean("a", built_in.notify_consumer_ids_changed_enable)?,
-        ..built_in
+            .boolean("a", base.notify_consumer_ids_changed_enable)?,
+        ..base
     })
 }
 
 /// Has a retry topic that exists already use as many queues as the group wants. Queues that are not written to any more can still be
 /// read, as messages may wait in them.
-async fn fit_retry_topic(
+pub(crate) async fn fit_retry_topic(
     admin: &Admin,
     address: &str,
     wanted: &SubscriptionGroupConfig,

@@ -1,0 +1,157 @@
+//! `alterTopic` and `alterSubGroup`: change only the settings that are named, and create nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::ensure;
+use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use serde::Serialize;
+use serde_json::json;
+
+use super::clusters::{self, Leaders};
+use super::groups::update_sub_group;
+use super::rollout::{Rollout, naming, servers};
+use super::{Call, Command, Running, update_topic};
+
+pub(super) const COMMANDS: [Command; 2] = [
+    Command {
+        name: "alterTopic",
+        class: "AlterTopicCommand",
+        description: "Change some settings of a topic, and keep the others.",
+        own_options: update_topic::COMMAND.own_options,
+        run: |call| -> Running<'_> { Box::pin(topic(call)) },
+    },
+    Command {
+        name: "alterSubGroup",
+        class: "AlterSubGroupCommand",
+        description: "Change some settings of a consumer group, and keep the others.",
+        own_options: update_sub_group::ONE.own_options,
+        run: |call| -> Running<'_> { Box::pin(group(call)) },
+    },
+];
+
+async fn topic(call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, given, name) = (call.admin, call.given, call.given.required("t"));
+    // `updateTopic` takes any other word for false.
+    ["o", "u", "s"]
+        .into_iter()
+        .try_for_each(|key| given.boolean(key, false).map(drop))?;
+    let (leaders, what) = (
+        clusters::chosen(admin, given).await?,
+        format!("topic {name}"),
+    );
+    let changes = [naming(request::UPDATE_AND_CREATE_TOPIC, "topic", name)];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let read = |address| async move {
+        match admin.topic_config(address, name).await {
+            Err(error) if error.code() == Some(response::TOPIC_NOT_EXIST) => Ok(None),
+            config => config.map(Some),
+        }
+    };
+    let mut wanted = BTreeMap::<&str, TopicConfig>::new();
+    for (address, old) in rollout
+        .each(&format!("lookup of {what}"), &leaders.addresses, read)
+        .await
+    {
+        let Some(old) = old else { continue };
+        let new = update_topic::config(given, old.clone())?;
+        ensure!(
+            !new.order || old.order && old.write_queue_nums == new.write_queue_nums,
+            "the nameservers also list the queues of a topic with order=true: use resizeTopic, or \
+             updateTopic -o true with all settings"
+        );
+        wanted.insert(address, new);
+    }
+    let holders = Vec::from_iter(
+        leaders
+            .addresses
+            .iter()
+            .filter(|it| wanted.contains_key(it.as_str())),
+    );
+    for address in &holders {
+        if ["r", "w", "p"].iter().any(|key| given.has(key)) {
+            update_topic::warn_before(
+                admin,
+                &BTreeSet::from([(*address).clone()]),
+                &wanted[address.as_str()],
+            )
+            .await;
+        }
+    }
+    let update = |address| admin.update_topic(address, &wanted[address]);
+    let done = servers(
+        rollout
+            .each(&format!("update of {what}"), holders, update)
+            .await,
+    );
+    wanted.retain(|address, _| done.iter().any(|it| it == address));
+    if let Some(least) = wanted.values().min_by_key(|it| it.write_queue_nums) {
+        update_topic::warn_after(admin, &done, least).await;
+    }
+    finish(call, rollout, &leaders, (&what, "updateTopic"), &wanted)
+}
+
+async fn group(call: Call<'_>) -> anyhow::Result<()> {
+    let (admin, given, name) = (call.admin, call.given, call.given.required("g"));
+    let (leaders, what) = (
+        clusters::chosen(admin, given).await?,
+        format!("consumer group {name}"),
+    );
+    let change = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
+    let changes = [change.with_body(SubscriptionGroupConfig::new(name).to_json())];
+    let mut rollout = Rollout::begin(admin, &leaders.addresses, &changes, &[]).await?;
+    let read = |address| update_sub_group::stored(admin, address, name);
+    let mut wanted = BTreeMap::<&str, SubscriptionGroupConfig>::new();
+    for (address, old) in rollout
+        .each(&format!("lookup of {what}"), &leaders.addresses, read)
+        .await
+    {
+        let Some(old) = old else { continue };
+        wanted.insert(address, update_sub_group::altered(given, old)?);
+    }
+    let holders = Vec::from_iter(
+        leaders
+            .addresses
+            .iter()
+            .filter(|it| wanted.contains_key(it.as_str())),
+    );
+    let update = |address| {
+        let config = &wanted[address];
+        async move {
+            admin.update_group(address, config).await?;
+            match given.has("q") {
+                true => update_sub_group::fit_retry_topic(admin, address, config).await,
+                false => Ok(()),
+            }
+        }
+    };
+    let done = servers(
+        rollout
+            .each(&format!("update of {what}"), holders, update)
+            .await,
+    );
+    wanted.retain(|address, _| done.iter().any(|it| it == address));
+    finish(call, rollout, &leaders, (&what, "updateSubGroup"), &wanted)
+}
+
+/// `sent` has the settings that each leader has accepted.
+fn finish(
+    mut call: Call<'_>,
+    rollout: Rollout,
+    leaders: &Leaders,
+    (what, creator): (&str, &str),
+    sent: &BTreeMap<&str, impl Serialize>,
+) -> anyhow::Result<()> {
+    if !call.json(|| json!({"brokers": sent}))? {
+        for address in sent.keys() {
+            writeln!(call.out, "changed {what} at {address}")?;
+        }
+    }
+    rollout.finish_at(leaders)?;
+    ensure!(
+        !sent.is_empty(),
+        "{what} does not exist: create it with {creator}"
+    );
+    Ok(())
+}

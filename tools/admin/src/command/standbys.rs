@@ -1,0 +1,77 @@
+//! Finds the members of standby regions, which register at no nameserver.
+
+use std::time::Duration;
+
+use futures::future::{join_all, select_ok};
+use raftmq_client::{Admin, Error};
+use raftmq_proto::body::{BrokerData, from_json};
+use raftmq_proto::code::{request, response};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::region::{ADDRESSES_FIELD, GroupRegions};
+
+/// The leader waits 1 s for its members.
+const RESPOND_WITHIN: Duration = Duration::from_secs(2);
+
+/// The standby members of some broker groups.
+#[derive(Default)]
+pub(super) struct Standbys {
+    pub(super) addresses: Vec<String>,
+    /// Those that their leader cannot reach, which have no known address.
+    missing: Vec<String>,
+}
+
+impl Standbys {
+    pub(super) async fn of(admin: &Admin, groups: &[&BrokerData]) -> Standbys {
+        let (mut found, mut lookups) = (Standbys::default(), Vec::new());
+        for group in groups.iter().filter(|it| !it.broker_addrs.is_empty()) {
+            let request = RemotingCommand::request(request::RAFT_REGION_STATUS)
+                .with_field(ADDRESSES_FIELD, "true");
+            let mut requests = Vec::new();
+            for address in group.broker_addrs.values() {
+                requests.push(Box::pin(admin.invoke(
+                    address,
+                    request.clone(),
+                    RESPOND_WITHIN,
+                )));
+            }
+            lookups.push(async move { (group, select_ok(requests).await.map(|it| it.0)) });
+        }
+        for (group, outcome) in join_all(lookups).await {
+            let name = &group.broker_name;
+            let regions: GroupRegions = match outcome {
+                Ok(response) => from_json(&response.body.to_bytes()).unwrap_or_default(),
+                // RocketMQ has no regions, and a silent broker group fails the command anyway.
+                Err(
+                    Error::Refused {
+                        code: response::REQUEST_CODE_NOT_SUPPORTED,
+                        ..
+                    }
+                    | Error::Connection { .. },
+                ) => continue,
+                Err(error) => {
+                    eprintln!("warning: any standby members of {name} are left out: {error}");
+                    continue;
+                }
+            };
+            for member in regions.members.into_iter().filter(|it| it.is_standby) {
+                match member.client_address {
+                    // During a switchover, both regions register.
+                    Some(it) if group.broker_addrs.values().any(|listed| *listed == it) => {}
+                    Some(address) => found.addresses.push(address),
+                    None => found.missing.push(format!("n{} of {name}", member.id)),
+                }
+            }
+        }
+        found
+    }
+
+    /// The addresses. A member that is down is left out, as it is in the primary region.
+    pub(super) fn reported(self) -> Vec<String> {
+        for member in self.missing {
+            eprintln!(
+                "warning: standby member {member} was not reached; repeat this with -b for it"
+            );
+        }
+        self.addresses
+    }
+}
