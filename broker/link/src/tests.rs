@@ -432,3 +432,42 @@ fn all_broker_groups_adopt_the_newest_id() {
     assert_eq!(after("ffffffff", &first), first);
     assert_eq!(after(&second, &first), second);
 }
+
+#[test]
+fn a_batch_record_is_copied_as_its_messages_also_from_its_middle() {
+    use raftmq_proto::message::batch::{BatchItem, encode_batch};
+
+    let mut stored = BytesMut::new();
+    for (offset, bodies) in [(0, b"abc"), (3, b"def")] {
+        let items = bodies.chunks(1).map(|body| BatchItem {
+            flag: 0,
+            body,
+            properties: "".into(),
+        });
+        let (at, body) = (stored.len(), encode_batch(&Vec::from_iter(items)).unwrap());
+        let new = NewRecord::new("10.0.0.1:1".parse().unwrap(), "T", &body);
+        NewRecord {
+            sys_flag: 0xc0,
+            ..new
+        }
+        .encode(&mut stored)
+        .unwrap();
+        record::stamp_queue_offset(&mut stored[at..], offset);
+    }
+    let pulled = Pulled {
+        next: 6,
+        max: 6,
+        records: stored.freeze(),
+        ..Pulled::default()
+    };
+    let (mut reader, mut copies) = (Reader::new(Cursor::default()), Vec::new());
+    while let Reading::Records(mut records) = reader.read(pulled.clone(), 1).unwrap() {
+        let batch = reader.batch(&mut records, (0, &target(1)), 1).unwrap();
+        let copy = record::RecordRef::parse(&batch.records).unwrap();
+        assert_eq!(copy.sys_flag(), 0);
+        copies.extend_from_slice(copy.body());
+        reader = Reader::new(batch.cursor);
+    }
+    assert_eq!(copies, b"abcdef");
+    assert_eq!((reader.cursor().skipped, reader.plan()), (0, Pull::Poll(6)));
+}

@@ -511,6 +511,22 @@ async fn a_read_ban_reaches_retries_and_held_pops() {
     assert_eq!(response.code, response::NO_PERMISSION);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn notifications_with_one_attempt_id_are_all_woken() {
+    let member = single(&["first"]).await;
+    assert_eq!(pop(&member, 1, 3_600_000, 0).await.len(), 1);
+    let mut held = pop_request(&wanted(1, 60_000, 25_000)).with_field("attemptId", "a");
+    held.code = request::NOTIFICATION;
+    let (first, second, ()) = tokio::join!(member.ask(held.clone()), member.ask(held), async {
+        until_metric(&member, "raftmq_pop_long_polls", 2).await;
+        send_with(&member, "T", "new", &[]).await;
+    });
+    assert_eq!(
+        [&first, &second].map(|it| it.ext_fields.get("hasMsg")),
+        [Some("true"); 2]
+    );
+}
+
 async fn until_metric(member: &Member, name: &str, value: u64) {
     within(name, async {
         while member.metric(name) != value {

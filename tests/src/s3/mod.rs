@@ -1,6 +1,7 @@
 //! A real S3 server for the archive (`tests/seaweedfs.sh`), behind a proxy that injects faults.
 //!
 //! Tests reach the objects through SeaweedFS's file API, so they share no client with the broker.
+//! With `$RAFTMQ_MINIO`, the server is MinIO (`tests/minio.sh`), and the proxy throttles.
 
 mod http;
 mod proxy;
@@ -30,8 +31,16 @@ const BUCKET: &str = "raftmq";
 const PREFIX: &str = "history";
 const WITHIN: Duration = Duration::from_secs(60);
 
+fn is_minio() -> bool {
+    std::env::var_os("RAFTMQ_MINIO").is_some()
+}
+
 fn script() -> Command {
-    Command::new(crate_dir().join("seaweedfs.sh"))
+    Command::new(crate_dir().join(if is_minio() {
+        "minio.sh"
+    } else {
+        "seaweedfs.sh"
+    }))
 }
 
 /// Fails with the reason if the server is not installed.
@@ -66,15 +75,15 @@ impl S3 {
         command.args([ACCESS_KEY, SECRET_KEY]);
         command.args(ports.iter().map(u16::to_string));
         let s3 = S3 {
-            proxy: Proxy::start(ports[0])?,
+            proxy: Proxy::start(ports[0], is_minio())?,
             process: Process::spawn(command, &directory.path().join("log"))?,
-            filer_port: ports[1],
+            filer_port: ports[usize::from(!is_minio())],
             _directory: directory,
         };
         let ready = wait_ok("the S3 server", WITHIN, Duration::from_millis(50), || {
             TcpStream::connect((Ipv4Addr::LOCALHOST, ports[0]))?;
             // Creates the bucket and its volumes.
-            s3.call("PUT", "ready", b"ready")
+            s3.call("PUT", "ready", b"ready")?.context("no bucket")
         });
         ready.with_context(|| tail(s3.process.log(), 20))?;
         Ok(s3)
@@ -95,8 +104,9 @@ impl S3 {
     fn call(&self, method: &str, path: &str, body: &[u8]) -> Result<Option<Vec<u8>>> {
         let mut filer = TcpStream::connect((Ipv4Addr::LOCALHOST, self.filer_port))?;
         filer.set_read_timeout(Some(WITHIN))?;
+        let root = if is_minio() { "" } else { "/buckets" };
         let head = format!(
-            "{method} /buckets/{BUCKET}/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\
+            "{method} {root}/{BUCKET}/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\
              Accept: application/json\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
@@ -112,6 +122,9 @@ impl S3 {
 
     /// The objects in a directory, in the order of their names.
     pub fn list(&self, directory: &str) -> Result<Vec<String>> {
+        if is_minio() {
+            return self.list_by_s3(directory);
+        }
         let path = format!("{PREFIX}/{directory}/?limit=100000");
         let Some(listing) = self.call("GET", &path, b"")? else {
             return Ok(Vec::new());
@@ -123,6 +136,26 @@ impl S3 {
         };
         let entries = listing["Entries"].as_array().into_iter().flatten();
         entries.map(|it| name(it).context("a name")).collect()
+    }
+
+    fn list_by_s3(&self, directory: &str) -> Result<Vec<String>> {
+        let (mut names, key) = (Vec::<String>::new(), format!("<Key>{PREFIX}/"));
+        loop {
+            let after = names
+                .last()
+                .map(|it| format!("&marker={PREFIX}/{it}"))
+                .unwrap_or_default();
+            let page = self.call("GET", &format!("?prefix={PREFIX}/{directory}/{after}"), b"")?;
+            let page = String::from_utf8(page.context("no bucket")?)?;
+            let found = page
+                .split(&key)
+                .skip(1)
+                .filter_map(|it| it.split('<').next());
+            names.extend(found.map(str::to_owned));
+            if !page.contains("<IsTruncated>true") {
+                return Ok(names);
+            }
+        }
     }
 
     /// Reads an object.

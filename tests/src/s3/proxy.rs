@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io::{BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
@@ -13,6 +13,10 @@ use crate::ports::free_port;
 use crate::wait::{pause, wait_for};
 
 const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n";
+const SLOW_DOWN: &[u8] =
+    b"HTTP/1.1 503 Slow Down\r\nContent-Length: 36\r\n\r\n<Error><Code>SlowDown</Code></Error>";
+/// A throttling proxy rejects one of this many requests, as S3 does while it scales up.
+const THROTTLED_EVERY: u64 = 11;
 
 /// What happens to every request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -60,6 +64,8 @@ struct State {
     /// Responses by path and range, while the proxy remembers them.
     remembered: Option<HashMap<String, Arc<Message>>>,
     is_closed: bool,
+    throttles: bool,
+    throttled_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -122,9 +128,10 @@ impl Drop for Trap<'_> {
 }
 
 impl Proxy {
-    pub(super) fn start(server: u16) -> Result<Proxy> {
+    pub(super) fn start(server: u16, throttles: bool) -> Result<Proxy> {
         let (port, shared) = (free_port()?, Arc::<Shared>::default());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+        shared.lock().throttles = throttles;
         let own = Arc::clone(&shared);
         std::thread::spawn(move || {
             let clients = listener.incoming().flatten();
@@ -140,6 +147,11 @@ impl Proxy {
     /// Applies from now on, and to stalled requests.
     pub fn set_mode(&self, mode: Mode) {
         self.shared.change(|state| state.mode = mode);
+    }
+
+    /// Rejects all requests with `SlowDown` for some time.
+    pub fn throttle(&self, time: Duration) {
+        self.shared.lock().throttled_until = Some(Instant::now() + time);
     }
 
     /// Adds this time to every request.
@@ -185,10 +197,12 @@ fn relay(mut client: &TcpStream, server: u16, shared: &Shared) -> Result<()> {
         shared.lock().counts.requests += 1;
         let state = shared.wait_while(|state| state.mode == Mode::Stalled);
         let (mode, delay) = (state.mode, state.delay);
+        let is_throttled = state.throttles && state.counts.requests.is_multiple_of(THROTTLED_EVERY)
+            || state.throttled_until > Some(Instant::now());
         drop(state);
         pause(delay);
-        if mode == Mode::Failing {
-            client.write_all(UNAVAILABLE)?;
+        if mode == Mode::Failing || is_throttled {
+            client.write_all(if is_throttled { SLOW_DOWN } else { UNAVAILABLE })?;
             continue;
         }
         shared.pass(&request, Stage::Request);

@@ -11,7 +11,7 @@ use crate::traffic::{STEP, WITHIN};
 /// The objects in one page.
 const PAGE: usize = 1000;
 
-/// The group's own objects follow a full page of others.
+/// The group's own objects follow a full page of others. The restore begins while it is throttled.
 pub(super) fn beyond_a_page() -> Result<()> {
     let (s3, mut cluster, mut broker) = start(options(1).with("backupWindowHours", "1"))?;
     let status = wait_backed_up(&mut broker)?;
@@ -31,6 +31,7 @@ pub(super) fn beyond_a_page() -> Result<()> {
     })?;
 
     wait_backed_up(&mut broker)?;
+    s3.proxy.throttle(std::time::Duration::from_secs(4));
     let log_id = restore(&mut cluster, url, &[])?;
     let mut broker = replace(&mut cluster, &log_id)?;
     ensure!(calls::max_offset(&mut broker, FILLER, 0)? == 1);

@@ -1,6 +1,5 @@
 //! The figures of one member. They are read from its counters whenever the page is requested.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -9,8 +8,8 @@ use raftmq_proto::table;
 use raftmq_raft::{Group, QuorumState, RoleState, Trouble};
 use raftmq_remoting::Server;
 use raftmq_server::{Check, Distribution, Page};
+use raftmq_store::DurationCounts;
 use raftmq_store::durations::BOUNDS_US;
-use raftmq_store::{DurationCounts, State};
 
 use super::adoption::write_adoption;
 use super::archive::write_archive;

@@ -161,14 +161,18 @@ async fn forged_foreign_and_expired_handles_change_nothing() {
     assert_eq!(client.ack(&first).await, invalid, "expired");
     let second = client.receive_all(1).await.remove(0);
     assert_eq!(client.ack(&first).await, invalid, "outdated");
-    let handles = [system(&second).receipt_handle(), "junk"];
+    let handles = [system(&second).receipt_handle(), "junk", handle];
     let mixed = client.ack_as("g", &handles).await;
     let codes = [
         &mixed.status,
         &mixed.entries[0].status,
         &mixed.entries[1].status,
+        &mixed.entries[2].status,
     ];
-    assert_eq!(codes.map(code), [Code::MultipleResults, Code::Ok, invalid]);
+    assert_eq!(
+        codes.map(code),
+        [Code::MultipleResults, Code::Ok, invalid, invalid]
+    );
 
     let commit = TransactionResolution::Commit;
     assert_eq!(

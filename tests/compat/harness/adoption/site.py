@@ -19,7 +19,7 @@ from ..paths import PROJECT, binaries
 from ..process import Child, check, free_port_base, run, wait_until
 from ..proxy import PROXY, ProxiedCluster
 
-GET_BROKER_CONFIG = 26
+GET_BROKER_CONFIG, MEMBER_STATUS = 26, 41001
 ADMIN = remoting.Login("operator", "secret-of-operator")
 SHOP = remoting.Login("shop-app", "secret-of-shop")
 SHARED = (
@@ -165,7 +165,13 @@ class Site(contextlib.ExitStack):
     def start_group(self, *more: str) -> None:
         for name in MEMBERS:
             self.start_member(name, *more)
-        self.leader()
+        leader = self.addresses[self.leader()]
+
+        def has_features() -> bool:
+            status = remoting.call(leader, MEMBER_STATUS, seconds=30, login=self.login)
+            return all((it.get("featureLevel") or 0) > 1 for it in json.loads(status)["members"])
+
+        wait_until(has_features, 60, "the members to agree on their feature level")
 
     def _role(self, ports: dict[str, int], what: str) -> str:
         def find() -> str | None:

@@ -37,8 +37,10 @@ class ServerJars(Jars):
 class OldBroker(StockBroker):
     """RocketMQ 4, whose servers need logging configs in their homes."""
 
+    version = "4.9.7"
+
     def start(self) -> None:
-        self.jars = ServerJars("servers-4.9.7")
+        self.jars = ServerJars(f"servers-{self.version}")
         for name, kind in (("namesrv", "namesrv"), ("n0", "broker")):
             conf: Path = self.folder / f"{name}.home/conf"
             conf.mkdir(parents=True)

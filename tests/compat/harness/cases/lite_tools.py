@@ -106,6 +106,8 @@ def own_commands(ours: Tool) -> None:
     # The list finds groups by the retry topic that their first heartbeat creates.
     ours("updateTopic", "-c", CLUSTER, "-t", "%RETRY%agents")
     wait_until(lambda: re.search(r"(?m)^agents .* 9$", ours("consumerProgress")), 30, "its lag")
+    require_lines(ours("statsAll", "-t", "chats"), r"chats +agents +9 .*")
+    require_lines(ours("top", "-g", "agents", "-l", "1"), r"agents +chats +9 .*")
     for queues, warns in (("8", False), ("4", True)):
         printed = ours("updateTopic", "-c", CLUSTER, "-t", "chats", "-w", queues)
         check(("moves lite topics" in printed) == warns, f"with {queues} queues:\n{printed}")
@@ -127,10 +129,14 @@ def metrics(cluster: OurCluster) -> None:
         ("raftmq_lite_active_topics", 3),
         ("raftmq_lite_in_flight_topics", 1),
         ("raftmq_lite_lag_messages", 9),
+        ('raftmq_consumer_lag_messages(?=.*topic="chats")', 9),
+        ('rocketmq_consumer_lag_messages(?=.*topic="chats")', 9),
         ('rocketmq_messages_in_total(?=.*message_type="lite")', 10),
     ):
         values = re.findall(rf"(?m)^{name}{{.*}} (\S+)$", page)
         check(sum(map(float, values)) == total, f"{name} is {values}, not {total} in all")
+    ages = re.findall(r'(?m)^raftmq_consumer_lag_seconds{.*"agents".*} (\S+)$', page)
+    check(any(map(float, ages)), f"the lag has the ages {ages}")
     manual = (PROJECT / "docs/metrics.md").read_text(encoding="utf-8")
     missing = {it for it in re.findall(r"(?m)^raftmq_lite\w+", page) if f"`{it}`" not in manual}
     check(not missing, f"not in docs/metrics.md: {missing}")

@@ -127,7 +127,7 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
 fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow::Result<Report> {
     let settings = Settings::read(state)?;
     let mut not_carried = omissions::find(state, &settings, given)?;
-    let bucket = crate::backup::patient(&conf)?;
+    let bucket = crate::backup::patient(conf)?;
     let bucket = Some(&bucket).filter(|_| !given.get_flag("skip-archive"));
     let queued = Queued::plan(state, &settings, bucket, &mut not_carried)?;
     require_space(dir, queued.bytes(), "export")?;
