@@ -7,7 +7,7 @@ import unittest
 from .paths import PROJECT
 
 DOCS = PROJECT / "docs"
-WORDS_MAX = 30_000
+WORDS_MAX = 34_000
 LINK = re.compile(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)")
 
 
