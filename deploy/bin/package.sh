@@ -50,6 +50,7 @@ package() {
     cp "$PROJECT"/docs/*.{md,svg,png} "$ROOT/docs"
     # Links from the pages to other folders of the checkout would lead nowhere in a package.
     sed -i -E 's/\[([^]]*)\]\(\.\.[^)]*\)/\1/g' "$ROOT"/docs/*.md
+    cp -r "$PROJECT/docs/zh-CN" "$ROOT/docs"
     cp "$PROJECT"/{deploy/package/README.md,CHANGELOG.md,SECURITY.md,LICENSE} "$ROOT"
     "$HERE/licenses.sh" "$ROOT"
     "$NATIVE" completion bash >"$ROOT/completions/raftmq.bash"

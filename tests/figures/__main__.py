@@ -28,7 +28,7 @@ def given_file(text: str) -> Path:
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="figures.sh", description=__doc__)
     add, flag = parser.add_argument, "store_true"
-    add("--package", type=given_file, metavar="ARCHIVE", help="use this package of the checkout")
+    add("--package", type=given_file, metavar="TARBALL", help="use this package of the checkout")
     add("--bench", type=given_file, metavar="BINARY", help="use this bench instead of building it")
     add("--resume", action=flag, help="keep the complete stages of the same binary")
     add("--stages", nargs="+", choices=NAMES, help="repeat these stages, and keep the others")
@@ -40,14 +40,14 @@ def parse() -> argparse.Namespace:
 
 def run(options: argparse.Namespace, root: Path, target: Path, scratch: Path) -> Results:
     machine.require_ready(scratch)
-    archive = options.package or machine.build_package()
-    binary = machine.unpack(archive, scratch / "package")
+    tarball = options.package or machine.build_package()
+    binary = machine.unpack(tarball, scratch / "package")
     results, file = machine.describe(binary), root / pages.RESULTS
     if (options.resume or options.stages) and (saved := load(file)).sha256:
         if saved.sha256 != results.sha256:
             raise Error(
                 f"{file} has the results of another binary, from commit {saved.commit}; give its"
-                " archive with --package, or measure everything without --resume and --stages"
+                " tarball with --package, or measure everything without --resume and --stages"
             )
         results = saved
     bench = options.bench or machine.build_bench(target)
@@ -55,7 +55,7 @@ def run(options: argparse.Namespace, root: Path, target: Path, scratch: Path) ->
     logs.mkdir(parents=True, exist_ok=True)
     complete = [name for name, outcome in results.stages.items() if outcome.complete]
     wanted = options.stages or [name for name in NAMES if name not in complete]
-    print(f"measuring {archive}; logs are in {logs}", flush=True)
+    print(f"measuring {tarball}; logs are in {logs}", flush=True)
     end = time.monotonic() + options.minutes * 60
     for stage in stages(bench, options.short):
         left = end - time.monotonic()

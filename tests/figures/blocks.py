@@ -20,8 +20,6 @@ class Words:
     titles: tuple[str, str, str, str, str]
     overlap: str
     other: str
-    fault: str
-    faults: str
 
 
 ENGLISH = Words(
@@ -31,8 +29,6 @@ ENGLISH = Words(
     titles=("measurement", "unit", "ratio", "better", "rounds"),
     overlap="ranges overlap",
     other="other system",
-    fault="longest gap in sends, s",
-    faults="faults",
 )
 CHINESE = Words(
     is_chinese=True,
@@ -41,8 +37,6 @@ CHINESE = Words(
     titles=("测量项", "单位", "比值", "更优", "轮数"),
     overlap="区间重叠",
     other="对比系统",
-    fault="发送的最长中断（秒）",
-    faults="故障次数",
 )
 
 
@@ -56,15 +50,12 @@ def _cells(results: Results, row: Row, sides: Sequence[str], words: Words) -> li
     if one and other:
         winner = better(one, other, higher_wins=row.unit == RATE)
         verdict = words.overlap if winner is None else sides[winner]
-    label = row.chinese if words.is_chinese else row.english
     numbers = [spread(one), spread(other), ratio(one, other)]
-    return [label, row.unit, *numbers, verdict, rounds(one, other)]
+    return [row.label, row.unit, *numbers, verdict, rounds(one, other)]
 
 
-def comparison(
-    results: Results, rows: Sequence[Row], sides: Sequence[str], words: Words = ENGLISH
-) -> str:
-    return table(_titles(sides, words), (_cells(results, row, sides, words) for row in rows))
+def comparison(results: Results, rows: Sequence[Row], sides: Sequence[str]) -> str:
+    return table(_titles(sides, ENGLISH), (_cells(results, row, sides, ENGLISH) for row in rows))
 
 
 def _run(results: Results) -> str:
@@ -110,7 +101,7 @@ def _distant(results: Results) -> str:
 
 def _faults(results: Results) -> str:
     rows = []
-    for stage, (label, _) in tables.FAULTS.items():
+    for stage, label in tables.FAULTS.items():
         for application, client in tables.APPLICATIONS.items():
             names = (tables.fault_name(stage, application, it) for it in (*tables.GAPS, "failed"))
             *gaps, failed = map(results.values, names)
@@ -121,22 +112,16 @@ def _faults(results: Results) -> str:
 
 
 def _readme(results: Results, words: Words) -> dict[str, str]:
-    clients = [it for it in (*tables.CLIENTS, *tables.CLIENT_COSTS, tables.KILL) if it.chinese]
-    others = []
-    for system, rows in tables.OTHERS.items():
-        for row in (it for it in rows if it.chinese):
-            label, *cells = _cells(results, row, ("RaftMQ", system), words)
-            others.append([f"{system}{'：' if words.is_chinese else ': '}{label}", *cells])
-    faults = []
-    for stage, labels in tables.FAULTS.items():
-        gaps = [results.values(tables.fault_name(stage, it, "sends")) for it in tables.APPLICATIONS]
-        faults.append([labels[words.is_chinese], *map(spread, gaps), rounds(*gaps)])
-    return {
-        "run": words.run.format(results),
-        "rocketmq": comparison(results, clients, tables.SYSTEMS, words),
-        "others": table(_titles(("RaftMQ", words.other), words), others),
-        "faults": table((words.fault, *tables.APPLICATIONS.values(), words.faults), faults),
-    }
+    """Selects from the manual's rows, so that the manual has the method of each."""
+    systems = {"RocketMQ": [*tables.CLIENTS, *tables.CLIENT_COSTS, tables.KILL], **tables.OTHERS}
+    by_name = {row.name: (system, row) for system, rows in systems.items() for row in rows}
+    lines = []
+    for name, labels in tables.HEADLINES.items():
+        system, row = by_name[name]
+        _, unit, ours, theirs, *rest = _cells(results, row, ("RaftMQ", system), words)
+        lines.append([labels[words.is_chinese], unit, ours, f"{system} {theirs}", *rest])
+    headlines = table(_titles(("RaftMQ", words.other), words), lines)
+    return {"headlines": f"{headlines}\n\n{words.run.format(results)}"}
 
 
 def blocks(results: Results) -> dict[str, dict[str, str]]:

@@ -48,12 +48,12 @@ def build_bench(target: Path) -> Path:
     return target / "release/bench"
 
 
-def unpack(archive: Path, into: Path) -> Path:
+def unpack(tarball: Path, into: Path) -> Path:
     """Returns the package's binary."""
     into.mkdir()
-    output("tar", "-C", into, "--strip-components=1", "-xzf", archive)
+    output("tar", "-C", into, "--strip-components=1", "-xzf", tarball)
     if not (binary := into / "lib/raftmq").is_file():
-        raise Error(f"{archive} has no lib/raftmq; give the archive that package.sh builds")
+        raise Error(f"{tarball} has no lib/raftmq; give the tarball that package.sh builds")
     return binary
 
 

@@ -24,7 +24,7 @@ def plot(results: Results) -> str:
             continue
         scale = LONGEST / (max(map(max, sides)) or 1)
         hint = f"({'higher' if row.unit == RATE else 'lower'} is better)"
-        shapes += [_text(6, y, row.english), _text(6, y + LINE, hint)]
+        shapes += [_text(6, y, row.label), _text(6, y + LINE, hint)]
         for system, color, values in zip(SYSTEMS, COLORS, sides, strict=True):
             low, high = (LEFT + end(values) * scale for end in (min, max))
             size = f'width="{median(values) * scale:.0f}" height="14"'

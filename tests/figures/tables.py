@@ -9,35 +9,33 @@ RATE = "msg/s"
 class Row:
     """Compares two sides. `name` has `{}` in the place of the side."""
 
-    english: str
+    label: str
     unit: str
     name: str
     sides: tuple[str, str]
-    # Only the rows of the READMEs have it.
-    chinese: str = ""
 
     def names(self) -> list[str]:
         return [self.name.format(side) for side in self.sides]
 
 
-def _client(sample: str, unit: str, english: str, chinese: str = "") -> Row:
-    return Row(english, unit, "clients/" + sample.replace("/", "/{}/"), SYSTEMS, chinese)
+def _client(sample: str, unit: str, label: str) -> Row:
+    return Row(label, unit, "clients/" + sample.replace("/", "/{}/"), SYSTEMS)
 
 
 SYSTEMS = ("RaftMQ", "RocketMQ")
 CLIENTS = [
-    _client("send-1/rate", RATE, "send, 1 thread", "发送，1 个线程"),
-    _client("send-16/rate", RATE, "send, 16 threads", "发送，16 个线程"),
-    _client("send-64/rate", RATE, "send, 64 threads", "发送，64 个线程"),
+    _client("send-1/rate", RATE, "send, 1 thread"),
+    _client("send-16/rate", RATE, "send, 16 threads"),
+    _client("send-64/rate", RATE, "send, 64 threads"),
     _client("topics-200/rate", RATE, "send to 200 topics, 64 threads"),
-    _client("drain/rate", RATE, "consume a backlog", "消费积压消息"),
-    _client("grpc-send/rate", RATE, "gRPC: send, 64 in flight", "gRPC：发送，64 个并发请求"),
-    _client("grpc-receive/rate", RATE, "gRPC: receive and ack", "gRPC：接收并确认"),
-    _client("send-1/p50", "ms", "send latency, 1 thread, p50", "发送延迟，1 个线程，p50"),
+    _client("drain/rate", RATE, "consume a backlog"),
+    _client("grpc-send/rate", RATE, "gRPC: send, 64 in flight"),
+    _client("grpc-receive/rate", RATE, "gRPC: receive and ack"),
+    _client("send-1/p50", "ms", "send latency, 1 thread, p50"),
     _client("send-1/p99", "ms", "send latency, 1 thread, p99"),
     _client("send-64/p99", "ms", "send latency, 64 threads, p99"),
     _client("latency/p50", "ms", "end-to-end latency, p50"),
-    _client("latency/p99", "ms", "end-to-end latency, p99", "端到端延迟，p99"),
+    _client("latency/p99", "ms", "end-to-end latency, p99"),
 ]
 CLIENT_COSTS = [
     _client("send-1/cpu", "µs", "server CPU per send, 1 thread"),
@@ -45,30 +43,29 @@ CLIENT_COSTS = [
     _client("drain/cpu", "µs", "server CPU per message of a backlog"),
     _client("grpc-send/cpu", "µs", "server CPU per gRPC send"),
     _client("grpc-receive/cpu", "µs", "server CPU per gRPC receive and ack"),
-    _client("send-1/written", "B/B", "disk writes, 1 thread", "磁盘写入量，1 个线程"),
-    _client("send-64/written", "B/B", "disk writes, 64 threads", "磁盘写入量，64 个线程"),
+    _client("send-1/written", "B/B", "disk writes, 1 thread"),
+    _client("send-64/written", "B/B", "disk writes, 64 threads"),
     _client("idle/cores", "cores", "idle CPU of all servers"),
-    _client("idle/follower-cores", "cores", "idle CPU of a follower", "Follower 的空闲 CPU"),
+    _client("idle/follower-cores", "cores", "idle CPU of a follower"),
     _client("idle/memory", "MiB", "private memory of all servers, after the load"),
 ]
 KILL = _client(
     "kill/gap",
     "s",
     "`kill -9` of the leader to the next send, routes polled every 0.1 s",
-    "从 `kill -9` Leader 到下一次发送成功，每 0.1 秒更新路由",
 )
 
 
 def _other(system: str) -> list[Row]:
-    def row(sample: str, unit: str, english: str, chinese: str = "") -> Row:
+    def row(sample: str, unit: str, label: str) -> Row:
         name = f"{system}/" + sample.replace("/", "/{}/")
-        return Row(english, unit, name, ("ours", system), chinese)
+        return Row(label, unit, name, ("ours", system))
 
     return [
-        row("send-1/rate", RATE, "send, 1 sender", "发送，1 个发送者"),
+        row("send-1/rate", RATE, "send, 1 sender"),
         row("send-16/rate", RATE, "send, 16 senders"),
-        row("send-256/rate", RATE, "send, 256 senders", "发送，256 个发送者"),
-        row("drain/rate", RATE, "consume a backlog", "消费积压消息"),
+        row("send-256/rate", RATE, "send, 256 senders"),
+        row("drain/rate", RATE, "consume a backlog"),
         row("latency/p50", "ms", "end-to-end latency, p50"),
         row("latency/p99", "ms", "end-to-end latency, p99"),
         row("send-1/cpu", "µs", "server CPU per send, 1 sender"),
@@ -79,6 +76,22 @@ def _other(system: str) -> list[Row]:
 
 
 OTHERS = {"NATS": _other("nats"), "Kafka": _other("kafka")}
+
+# The rows of the READMEs, by their names in the tables above, with an English and a Chinese label.
+HEADLINES = {
+    "clients/send-64/{}/rate": ("send, 64 threads", "发送，64 个线程"),
+    "clients/grpc-send/{}/rate": ("gRPC send, 64 in flight", "gRPC 发送，64 个并发请求"),
+    "clients/send-1/{}/p50": ("send latency, 1 thread, p50", "发送延迟，1 个线程，p50"),
+    "clients/drain/{}/rate": (
+        "consume a backlog from the page cache",
+        "消费 Page Cache 中的堆积消息",
+    ),
+    KILL.name: (KILL.label, "从 `kill -9` Leader 到下一次发送成功，每 0.1 秒更新路由"),
+    "nats/send-1/{}/rate": (
+        "send, 1 sender, each system's own client",
+        "发送，单并发，各用自带客户端",
+    ),
+}
 
 _MODES = {
     "ours-async": "`ASYNC_FLUSH`",
@@ -108,10 +121,10 @@ DISTANT = [
     ("the standby's lag meanwhile, sampled every 0.2 s", "ms", "standby/send/standby/lag"),
 ]
 
-# The stage of each fault, with its English and Chinese label.
+# The stage of each fault, with its label.
 FAULTS = {
-    "kill": ("`kill -9` of the leader", "对 Leader 执行 `kill -9`"),
-    "host": ("loss of the leader's host", "Leader 所在主机失联"),
+    "kill": "`kill -9` of the leader",
+    "host": "loss of the leader's host",
 }
 APPLICATIONS = {"5.5.0": "Java 5.5.0", "4.9.8": "Java 4.9.8", "go": "Go", "python": "Python"}
 GAPS = ("sends", "concurrent", "orderly")

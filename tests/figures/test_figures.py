@@ -49,9 +49,10 @@ class Figures(unittest.TestCase):
 
         def facts(text):
             generated = "".join(block[0] for block in pages.BLOCK.finditer(text))
+            links = re.findall(LINKS, text.replace("docs/zh-CN/", "docs/"))
             return (
                 re.findall(r"\d+(?:[.,]\d+)*", re.sub(r"^\|[^|]*", "", generated, flags=re.M)),
-                [link for link in re.findall(LINKS, text) if not link.startswith("README")],
+                {link for link in links if not link.startswith("README")},
                 re.findall(r"^(deploy/bin/.*?) *#", text, re.M),
             )
 
@@ -72,11 +73,19 @@ class Figures(unittest.TestCase):
             samples[measure_name.format("RaftMQ")] = [900, 1100, 1000]
             samples[measure_name.format("RocketMQ")] = [2000, 2100, 1999]
         samples["drain/RaftMQ/rate"], samples["drain/RocketMQ/rate"] = [1, 3, 5], [4, 6]
-        text = pages.render(results, PROJECT)["README.md"]
+        text = pages.render(results, PROJECT)["docs/performance.md"]
         numbers = ["1,000 (900–1,100)", "2,000 (2,000–2,100)", "0.500"]
         self.assertEqual(row(text, "send, 1 thread"), ["msg/s", *numbers, "RocketMQ", "3"])
         self.assertEqual(row(text, "send latency, 1 thread, p50"), ["ms", *numbers, "RaftMQ", "3"])
         self.assertEqual(row(text, "consume a backlog")[-2:], ["ranges overlap", "3 / 2"])
+
+    def test_a_headline_names_the_other_system(self):
+        results = invented()
+        results.stages["nats"].samples.update({"send-1/ours/rate": [1], "send-1/nats/rate": [2]})
+        files, labels = pages.render(results, PROJECT), tables.HEADLINES["nats/send-1/{}/rate"]
+        expected = ["msg/s", "1.00", "NATS 2.00", "0.500", "NATS", "1"]
+        self.assertEqual(row(files["README.md"], labels[0]), expected)
+        self.assertEqual(row(files["README.zh-CN.md"], labels[1]), expected)
 
     def test_a_failed_stage_is_named_and_leaves_gaps(self):
         results = invented()

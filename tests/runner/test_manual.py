@@ -8,6 +8,7 @@ from .paths import PROJECT
 
 DOCS = PROJECT / "docs"
 WORDS_MAX = 34_000
+BLOCK = re.compile(r"(?ms)^ *```.*?^ *```")
 LINK = re.compile(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)")
 
 
@@ -17,7 +18,7 @@ def tracked(*patterns):
 
 
 def prose(page):
-    return re.sub(r"(?ms)^ *```.*?^ *```", "", page.read_text())
+    return BLOCK.sub("", page.read_text())
 
 
 def anchors(page):
@@ -28,6 +29,13 @@ def anchors(page):
 def parts():
     sections = re.findall(r"(?ms)^## (\w+)\n(.*?)(?=^## |\Z)", prose(DOCS / "README.md"))
     return {title: [name for name, _ in LINK.findall(text)] for title, text in sections}
+
+
+def code(page):
+    """The lines of the code blocks without trailing comments, and then all inline code, sorted."""
+    blocks = "\n".join(BLOCK.findall(page.read_text()))
+    inline = [" ".join(span.split()) for span in re.findall(r"`[^`]+`", prose(page))]
+    return re.sub(r" +# .*", "", blocks).splitlines() + sorted(inline)
 
 
 class Manual(unittest.TestCase):
@@ -51,6 +59,13 @@ class Manual(unittest.TestCase):
                 if not target.exists() or (anchor and anchor not in anchors(target)):
                     broken.append(f"{page.relative_to(PROJECT)}: {name}#{anchor}")
         self.assertEqual(broken, [])
+
+    def test_translations_have_the_same_commands(self):
+        pairs = [(DOCS / page.name, page) for page in DOCS.glob("zh-CN/*.md")]
+        self.assertTrue(pairs)
+        for english, chinese in [*pairs, (PROJECT / "README.md", PROJECT / "README.zh-CN.md")]:
+            with self.subTest(english.name):
+                self.assertEqual(code(english), code(chinese))
 
     def test_code_refers_to_existing_pages(self):
         search = ["git", "grep", "-IoE", r"docs/[A-Za-z-]+\.md(#[a-z0-9-]+)?", "--", ":!*.md"]
