@@ -12,11 +12,17 @@ CRATES="$(cargo tree --manifest-path "$PROJECT/Cargo.toml" --locked --package ra
     --edges normal,no-proc-macro --prefix none --no-dedupe --format '{p}|{l}' \
     | grep -v '^raftmq' | LC_ALL=C sort -u)"
 
+texts_in() {
+    find "$1" -maxdepth 3 -type f -regextype posix-extended \
+        -iregex '.*/(licen[cs]e|copyright|notice)[^/]*' ! -name '*.rs' | LC_ALL=C sort
+}
+
 cat > "$LIST" << 'TEXT'
 # Third-party licences
 
 RaftMQ's binary contains these crates. [THIRD-PARTY-NOTICES.txt](THIRD-PARTY-NOTICES.txt) has the
-licence texts that they ship. `librocksdb-sys` includes RocksDB, which is used under Apache-2.0, and
+licence text of each. One that ships no text and offers Apache-2.0 is used under that licence.
+`librocksdb-sys` includes RocksDB, which is used under Apache-2.0, and
 `lz4-sys` includes the LZ4 library, under BSD-2-Clause.
 
 | crate | version | licence |
@@ -28,10 +34,18 @@ while IFS='|' read -r package license; do
     echo "| $name | $version | $license |" >> "$LIST"
     crate=("$SOURCES"/*/"$name-$version")
     [ -d "${crate[0]}" ] || die "the sources of $name $version are not in $SOURCES"
-    find "${crate[0]}" -maxdepth 3 -type f -regextype posix-extended \
-        -iregex '.*/(licen[cs]e|copyright|notice)[^/]*' ! -name '*.rs' | LC_ALL=C sort \
-        | while read -r file; do
-            printf '\n==== %s %s: %s\n\n' "$name" "$version" "${file#"${crate[0]}"/}"
-            cat "$file"
-        done >> "$TEXTS"
+    files="$(texts_in "${crate[0]}")"
+    if [ -z "$files" ]; then
+        case "$name|$license" in
+            *"|MIT OR Apache-2.0" | *"|Apache-2.0") files="$PROJECT/LICENSE" ;;
+            # Both crates come from one repository.
+            tonic-prost\|*) files="$(texts_in "$SOURCES"/*/"tonic-$version")" ;;
+        esac
+    fi
+    [ -n "$files" ] || die "$name $version ships no text of its licence, $license"
+    while read -r file; do
+        shown="${file#"$SOURCES"/*/*/}"
+        printf '\n==== %s %s: %s\n\n' "$name" "$version" "${shown#"$PROJECT"/}"
+        cat "$file"
+    done <<< "$files" >> "$TEXTS"
 done <<< "$CRATES"
