@@ -8,6 +8,7 @@ from .paths import PROJECT
 
 DOCS = PROJECT / "docs"
 WORDS_MAX = 34_000
+TOTAL_WORDS_MAX = 76_000
 BLOCK = re.compile(r"(?ms)^ *```.*?^ *```")
 LINK = re.compile(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)")
 
@@ -49,6 +50,10 @@ class Manual(unittest.TestCase):
         names = ["README.md", *(name for names in list(parts().values())[:4] for name in names)]
         words = sum(len((DOCS / name).read_text().split()) for name in names)
         self.assertLessEqual(words, WORDS_MAX)
+
+    def test_the_whole_manual_is_short(self):
+        words = sum(len(page.read_text().split()) for page in DOCS.glob("*.md"))
+        self.assertLessEqual(words, TOTAL_WORDS_MAX)
 
     def test_links_resolve(self):
         broken = []
