@@ -358,6 +358,21 @@ impl Group {
         Box::pin(all_responses(self.ask_each(request, timeout, false)))
     }
 
+    /// Sends a request to one member, which may be a standby, and returns its response in time.
+    pub fn ask_member<'a>(
+        &'a self,
+        member: u64,
+        request: &'a RemotingCommand,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Option<RemotingCommand>> {
+        let origin = Origin::member(self.local_addr());
+        let sent = self
+            .inner
+            .forwarder
+            .send(member, request, origin, timeout, false);
+        Box::pin(async { all_responses(vec![Box::pin(sent) as _]).await.pop() })
+    }
+
     /// As [`ask_others`](Self::ask_others), but a leader waits only briefly for members that do not
     /// respond to its heartbeats.
     pub fn ask_reachable<'a>(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::region::{
@@ -13,8 +14,6 @@ use tokio::time::timeout;
 
 use super::Admin;
 use crate::base::request::{Outcome, Refusal};
-use crate::config::advertised::{Advertised, HOST, PORT};
-use crate::config::peers::parse_id;
 use crate::features::cluster::metadata_writer::refusal_of;
 use crate::features::cluster::peers::Peers;
 
@@ -24,42 +23,28 @@ impl Admin {
     /// Handles `RAFT_REGION_STATUS` (41018).
     pub(crate) async fn region_status(&self, request: &RemotingCommand) -> Outcome {
         let status = self.group.region_status();
-        let wants_addresses = request.ext_fields.get(ADDRESSES_FIELD).is_some()
-            && status.members.iter().any(|it| it.is_standby);
-        let settings = if wants_addresses {
-            Peers(&self.group).settings().await
-        } else {
-            Vec::new()
-        };
-        let address = |id: u64| {
-            let own = settings
-                .iter()
-                .find(|it| it.get("dLegerSelfId").and_then(|it| parse_id(it).ok()) == Some(id))?;
-            let host = own.get(HOST)?.trim_matches(['[', ']']).to_owned();
-            Some(
-                Advertised {
-                    host,
-                    port: own.get(PORT)?.parse().ok()?,
-                }
-                .address(),
-            )
-        };
+        let wants_addresses = request.ext_fields.get(ADDRESSES_FIELD).is_some();
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let member = |member: RegionMember| MemberRegion {
-            id: member.id,
-            region: member.region,
-            is_voter: member.is_voter,
-            is_standby: member.is_standby,
-            lag_ms: member.lag.map(ms),
-            lag_bytes: member.lag_bytes,
-            wrong_clock_ms: member.wrong_clock_ms,
-            client_address: address(member.id).filter(|_| member.is_standby),
+        let member = |member: RegionMember| async move {
+            MemberRegion {
+                id: member.id,
+                region: member.region,
+                is_voter: member.is_voter,
+                is_standby: member.is_standby,
+                lag_ms: member.lag.map(ms),
+                lag_bytes: member.lag_bytes,
+                wrong_clock_ms: member.wrong_clock_ms,
+                client_address: match wants_addresses && member.is_standby {
+                    true => Peers(&self.group).client_address(member.id).await,
+                    false => None,
+                },
+            }
         };
         let switchover = |(region, progress)| Switchover { region, progress };
         let body = GroupRegions {
             broker_name: self.names.broker.clone(),
             generation: status.generation,
-            members: status.members.into_iter().map(member).collect(),
+            members: join_all(status.members.into_iter().map(member)).await,
             switchover: status.switchover.map(switchover),
             lag_max_ms: status.lag_max.map(ms),
             is_lag_limited: status.is_lag_limited,

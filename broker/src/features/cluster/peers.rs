@@ -14,6 +14,7 @@ use raftmq_raft::Group;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::config::advertised::{Advertised, HOST, PORT};
 use crate::config::agreement::MemberSettings;
 
 /// How long the members may take when a client waits for the outcome: consumers give up after 3 s.
@@ -188,12 +189,17 @@ impl Peers<'_> {
 
     pub(crate) async fn settings(self) -> Vec<MemberSettings> {
         let request = RemotingCommand::request(request::GET_BROKER_CONFIG);
-        let decode = |response: RemotingCommand| {
-            let entries = properties_file::parse(&response.body.to_bytes()).entries;
-            entries.into_iter().map(|it| (it.key, it.value)).collect()
-        };
         let responses = self.0.ask_others(&request, PATIENT).await;
-        responses.into_iter().map(decode).collect()
+        responses.iter().map(settings_in).collect()
+    }
+
+    /// The address at which clients reach a member. No nameserver knows that of a standby.
+    pub(crate) async fn client_address(self, member: u64) -> Option<String> {
+        let request = RemotingCommand::request(request::GET_BROKER_CONFIG);
+        let settings = settings_in(&self.0.ask_member(member, &request, PATIENT).await?);
+        let host = settings.get(HOST)?.trim_matches(['[', ']']).to_owned();
+        let port = settings.get(PORT)?.parse().ok()?;
+        Some(Advertised { host, port }.address())
     }
 
     /// The members that reach the group's archive.
@@ -226,6 +232,11 @@ fn counters_request(since_ms: i64) -> RemotingCommand {
         stats_key: since_ms.to_string(),
     };
     RemotingCommand::request(request::VIEW_BROKER_STATS_DATA).with_header(&header)
+}
+
+fn settings_in(response: &RemotingCommand) -> MemberSettings {
+    let entries = properties_file::parse(&response.body.to_bytes()).entries;
+    entries.into_iter().map(|it| (it.key, it.value)).collect()
 }
 
 fn consumers_request(group: &str) -> RemotingCommand {
