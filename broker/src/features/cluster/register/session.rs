@@ -86,12 +86,14 @@ impl Session {
                 (sent, advertised) = (None, None);
                 *self.standing.rival.lock() = None;
                 if self.standing.listed.swap(false, Relaxed) {
+                    // In a retired broker group, no other leader replaces the endpoint's entry.
+                    let retires = lifecycle::retirement(&self.group.store().state).is_some();
                     unregister(
                         &self.address,
                         &before.info,
                         &self.client,
                         before.role,
-                        false,
+                        retires && self.group.serves(),
                     )
                     .await;
                 }
