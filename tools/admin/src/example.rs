@@ -114,6 +114,7 @@ fn sample(long: &str) -> &'static str {
         "liteTopic" => "session-1",
         "clientId" => "host@1@0",
         "linkName" => "east",
+        "region" => "west",
         "memberId" => "n2",
         "replacement" => "n3",
         "address" => "192.168.0.4:40911",

@@ -118,11 +118,11 @@ const FINDINGS = {
   ],
   reserve_time_inert: [
     "{group}（{address}）：reserve.time 未生效（{report}）",
-    "updateTopic -a +reserve.time=HOURS 使其生效（会删除更早的消息）；-a -reserve.time 将其移除",
+    "alterTopic -a +reserve.time=HOURS 使其生效（会删除更早的消息）；-a -reserve.time 将其移除",
   ],
   reserve_time_too_long: [
     "{group}（{address}）：reserve.time 超过日志的保留时间（{report}）",
-    "调大 fileReservedTime，或用 updateTopic 调小该属性",
+    "调大 fileReservedTime，或用 alterTopic 调小该属性",
   ],
   pending_full: [
     "{group}（{address}）：待投递消息已达上限（{report}）",
@@ -194,7 +194,7 @@ const FINDINGS = {
   ],
   dedup_windows_differ: [
     "主题 {topic} 在各 Broker 组中的 dedup.window 不一致：{windows}",
-    "mqadmin updateTopic -c CLUSTER -t {topic} -r QUEUES -w QUEUES -a +dedup.window={longest}",
+    "mqadmin alterTopic -c CLUSTER -t {topic} -a +dedup.window={longest}",
   ],
   lite_topics_near_limit: [
     "{group}（{address}）：轻量主题数接近上限（{report}）",
@@ -214,11 +214,11 @@ const FINDINGS = {
   ],
   lite_parent_missing: [
     "消费组 {consumer_group} 绑定的主题 {topic} 没有路由",
-    "用 updateTopic -a +message.type=LITE 创建父主题，或用 updateSubGroup 更正 lite.bind.topic",
+    "用 updateTopic -a +message.type=LITE 创建父主题，或用 alterSubGroup 更正 lite.bind.topic",
   ],
   lite_parent_not_lite: [
     "消费组 {consumer_group} 绑定的主题 {topic} 不是 LITE 类型",
-    "用 updateTopic -a +message.type=LITE 创建父主题，或用 updateSubGroup 更正 lite.bind.topic",
+    "用 updateTopic -a +message.type=LITE 创建父主题，或用 alterSubGroup 更正 lite.bind.topic",
   ],
   archive_unchecked: [
     "未检查 {group} 的归档上传：没有 Leader 响应",

@@ -298,7 +298,7 @@ fn import_command(json: Arg) -> Command {
     };
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("import")
-        .about("Creates a member's store from that of a plain or DLedger RocketMQ broker")
+        .about("Creates a member's store from that of a RocketMQ broker")
         .arg(
             folder("from")
                 .required(true)

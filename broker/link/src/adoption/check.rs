@@ -189,7 +189,7 @@ impl Report {
                 "it is not readable; allow that with updateTopicPerm -p 6"
             }
             None if hidden.any(|count| *count > 0) => {
-                "it has messages beyond its readQueueNums; raise that with updateTopic -r"
+                "it has messages beyond its readQueueNums; raise that with alterTopic -r"
             }
             None => return,
         };

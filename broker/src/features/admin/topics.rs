@@ -438,7 +438,7 @@ fn expiration_minutes(value: &str) -> Result<i32, Refusal> {
     let minutes = Unit::Minutes.parse(value).and_then(|it| it.try_into().ok());
     minutes.filter(|it| (-1..=max).contains(it)).ok_or_else(|| {
         Refusal::error(format!(
-            "value is not in range(-1, {max}): {key} = '{value}' must be a number of minutes, or \
+            "value is not in range(-1, {max}): {key} = '{value}' must be whole minutes, or \
              -1 for never"
         ))
     })

@@ -30,6 +30,8 @@ def alter(cluster: OurCluster) -> None:
             check("reset" not in mqadmin(cluster, f"{line} -b {broker}"), "a creation has warned")
     mqadmin(cluster, "alterTopic -t T -a +dedup.window=2m")
     mqadmin(cluster, "alterSubGroup -g g -o true")
+    mqadmin(cluster, "alterTopic -t T -w 4", fails="only 3 of 4 write queues")
+    mqadmin(cluster, "alterTopic -t T", fails="no setting")
     for count, broker in brokers.items():
         found = stored(broker, GET_TOPIC, "readQueueNums", "writeQueueNums", "attributes")
         found += stored(broker, GET_GROUP, "retryMaxTimes", "consumeMessageOrderly")
@@ -69,6 +71,7 @@ def two_groups(ctx: Context) -> None:
         mqadmin(cluster, "memberStatus", fails=f'"{GROUP}", "{OTHER}"')
         alter(cluster)
         mqadmin(cluster, "deleteTopic -t T", fails="Missing required option")
+        mqadmin(cluster, "updateBrokerConfig -k listenPort -v 9", fails="for each with -b")
         dropped_topic(cluster)
         link = f"updateLink -l own -f localhost:{cluster.ports.namesrv} -t"
         for rule in "T", "T*":
@@ -103,3 +106,10 @@ def accounts(ctx: Context) -> None:
         mqadmin(cluster, "updateTopic -t T", fails="RAFTMQ_ACCESS_KEY")
         config = remoting.call(leader(cluster), GET_BROKER_CONFIG, seconds=30, login=ADMIN)
         check(b"aclEnable=true" in config, "access control is off")
+
+
+@plain_case("traps/retired-endpoint", shared=False, only="ours")
+def retired_endpoint(ctx: Context) -> None:
+    with OurCluster(ctx.work / "c", free_port_base(range(200)), endpoint=True, groups=2) as cluster:
+        mqadmin(cluster, f"retireBrokerGroup -g {OTHER} -w 1s")
+        wait_until(lambda: not remoting.members(cluster.namesrv, OTHER), 30, "its routes to go")

@@ -13,26 +13,46 @@ use super::clusters::{self, Leaders};
 use super::groups::update_sub_group;
 use super::rollout::{Rollout, naming, servers};
 use super::{Call, Command, Running, update_topic};
+use crate::options::{Given, Need, Opt};
 
 pub(super) const COMMANDS: [Command; 2] = [
     Command {
         name: "alterTopic",
         class: "AlterTopicCommand",
         description: "Change some settings of a topic, and keep the others.",
-        own_options: update_topic::COMMAND.own_options,
+        own_options: &options::<10>(update_topic::COMMAND),
         run: |call| -> Running<'_> { Box::pin(topic(call)) },
     },
     Command {
         name: "alterSubGroup",
         class: "AlterSubGroupCommand",
         description: "Change some settings of a consumer group, and keep the others.",
-        own_options: update_sub_group::ONE.own_options,
+        own_options: &options::<14>(update_sub_group::ONE),
         run: |call| -> Running<'_> { Box::pin(group(call)) },
     },
 ];
 
+/// The options of an update command, whose first two speak of creating something.
+const fn options<const N: usize>(update: Command) -> [Opt; N] {
+    let mut options = [clusters::MEMBER; N];
+    options.copy_from_slice(update.own_options);
+    (options[0], options[1]) = (clusters::MEMBER, clusters::CLUSTER);
+    options
+}
+
+fn require_setting(command: &Command, given: &Given) -> anyhow::Result<()> {
+    let is_set =
+        |it: &Opt| it.need == Need::Optional && (given.has(it.short) || given.has(it.long));
+    ensure!(
+        command.own_options.iter().any(is_set),
+        "no setting is named; -h lists them"
+    );
+    Ok(())
+}
+
 async fn topic(call: Call<'_>) -> anyhow::Result<()> {
     let (admin, given, name) = (call.admin, call.given, call.given.required("t"));
+    require_setting(&update_topic::COMMAND, given)?;
     // `updateTopic` takes any other word for false.
     ["o", "u", "s"]
         .into_iter()
@@ -51,7 +71,7 @@ async fn topic(call: Call<'_>) -> anyhow::Result<()> {
     };
     let mut wanted = BTreeMap::<&str, TopicConfig>::new();
     for (address, old) in rollout
-        .each(&format!("lookup of {what}"), &leaders.addresses, read)
+        .read(&format!("lookup of {what}"), &leaders.addresses, read)
         .await
     {
         let Some(old) = old else { continue };
@@ -60,6 +80,11 @@ async fn topic(call: Call<'_>) -> anyhow::Result<()> {
             !new.order || old.order && old.write_queue_nums == new.write_queue_nums,
             "the nameservers also list the queues of a topic with order=true: use resizeTopic, or \
              updateTopic -o true with all settings"
+        );
+        let (read, write) = (new.read_queue_nums, new.write_queue_nums);
+        ensure!(
+            write <= read || given.has("r") == given.has("w"),
+            "consumers would read only {read} of {write} write queues at {address}: name both -r and -w"
         );
         wanted.insert(address, new);
     }
@@ -94,6 +119,7 @@ async fn topic(call: Call<'_>) -> anyhow::Result<()> {
 
 async fn group(call: Call<'_>) -> anyhow::Result<()> {
     let (admin, given, name) = (call.admin, call.given, call.given.required("g"));
+    require_setting(&update_sub_group::ONE, given)?;
     let (leaders, what) = (
         clusters::chosen(admin, given).await?,
         format!("consumer group {name}"),
@@ -104,7 +130,7 @@ async fn group(call: Call<'_>) -> anyhow::Result<()> {
     let read = |address| update_sub_group::stored(admin, address, name);
     let mut wanted = BTreeMap::<&str, SubscriptionGroupConfig>::new();
     for (address, old) in rollout
-        .each(&format!("lookup of {what}"), &leaders.addresses, read)
+        .read(&format!("lookup of {what}"), &leaders.addresses, read)
         .await
     {
         let Some(old) = old else { continue };

@@ -87,6 +87,19 @@ impl Rollout {
         Ok(Rollout::default())
     }
 
+    /// As [`each`](Self::each), for a step that changes nothing.
+    pub(crate) async fn read<'s, T, F: Future<Output = Result<T>>>(
+        &mut self,
+        what: &str,
+        servers: &'s std::collections::BTreeSet<String>,
+        query: impl Fn(&'s str) -> F,
+    ) -> Vec<(&'s String, T)> {
+        let steps = self.done.len();
+        let responses = self.each(what, servers, query).await;
+        self.done.truncate(steps);
+        responses
+    }
+
     /// Makes one step at all `servers` concurrently. `what` names it, as in "deletion of topic T".
     /// Returns the servers at which it succeeded, with their responses.
     pub async fn each<'s, T, F: Future<Output = Result<T>>>(

@@ -76,6 +76,10 @@ async fn hidden(admin: &Admin, address: &str, new: &TopicConfig) -> Option<Strin
 
 /// Warns of what an update does to the order and the visibility of messages.
 pub(super) async fn warn_before(admin: &Admin, addresses: &BTreeSet<String>, config: &TopicConfig) {
+    let (read, write) = (config.read_queue_nums, config.write_queue_nums);
+    if write > read {
+        eprintln!("warning: consumers read only {read} of the {write} write queues; raise -r");
+    }
     let reordering = super::scaling::reordering(admin, addresses, config);
     let moves = super::lite::moves(admin, addresses, config);
     let warnings = tokio::time::timeout(WARNING_WITHIN, join(reordering, moves));

@@ -1,6 +1,5 @@
 //! `raftmq try` without an action: runs the cluster until Ctrl-C, and restarts killed servers.
 
-use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
@@ -75,9 +74,8 @@ fn check_ports(cluster: &Cluster) -> Result<()> {
             }
         });
     for port in ports {
-        // The server that needs the port reports any other error.
-        let bound = std::net::TcpListener::bind(format!("127.0.0.1:{port}"));
-        if bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+        // A member waits for a Raft port that only a connection holds, and reports other errors.
+        if std::net::TcpStream::connect(format!("127.0.0.1:{port}")).is_ok() {
             bail!("port {port} is in use; stop the other cluster, or choose another --port-base");
         }
     }

@@ -86,7 +86,9 @@ pub(super) fn start(cluster: &Cluster, server: Server) -> Result<Process> {
 /// Watches the servers together: if one exits, the others may wait for it and never boot.
 pub(super) fn wait_booted(cluster: &Cluster, servers: &[(Server, Process)]) -> Result<()> {
     let mut waiting = servers.to_vec();
-    let outcome = poll(BOOT_LIMIT, || {
+    // A member waits up to 75 s for a Raft port that a closed connection holds.
+    let limit = BOOT_LIMIT * 3;
+    let outcome = poll(limit, || {
         waiting.retain(|(server, _)| !has_booted(cluster, *server));
         match waiting.iter().find(|(_, process)| process.has_exited()) {
             Some((server, _)) => Some(Err(*server)),
@@ -102,7 +104,7 @@ pub(super) fn wait_booted(cluster: &Cluster, servers: &[(Server, Process)]) -> R
             (server, "did not start".to_owned())
         }
         None => {
-            let seconds = BOOT_LIMIT.as_secs();
+            let seconds = limit.as_secs();
             (waiting[0].0, format!("has not booted within {seconds} s"))
         }
     };

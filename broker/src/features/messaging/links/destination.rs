@@ -99,7 +99,7 @@ impl Link {
                 _ => return None,
             };
             Some(format!(
-                "topic {target} lacks the {lost} of its source; set it with updateTopic -a"
+                "topic {target} lacks the {lost} of its source; set it with alterTopic -a"
             ))
         })
     }

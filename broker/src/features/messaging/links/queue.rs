@@ -209,7 +209,7 @@ impl QueueTask {
         if left > 0 {
             return Err(format!(
                 "{left} message(s) are in a queue beyond the source topic's readQueueNums; raise \
-                 it there with updateTopic -r, or skip them with resetLink -s last"
+                 it there with alterTopic -r, or skip them with resetLink -s last"
             ));
         }
         sleep(HOLD).await;

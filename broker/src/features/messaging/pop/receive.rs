@@ -77,7 +77,7 @@ impl Pops {
                 warn,
                 group,
                 topic,
-                "a consumer group pops a FIFO topic without ordering; use mqadmin updateSubGroup \
+                "a consumer group pops a FIFO topic without ordering; use mqadmin alterSubGroup \
                  -o true"
             );
         }

@@ -1,4 +1,4 @@
-//! `adoptBroker`: a new broker group takes over a running RocketMQ broker.
+//! `adoptBroker`: a new broker group replaces a running RocketMQ broker.
 //!
 //! The stage is in the new group's log, so the command can be interrupted and repeated at any time.
 
@@ -28,7 +28,7 @@ const fn optional(short: &'static str, long: &'static str, description: &'static
 pub(super) const COMMAND: Command = Command {
     name: "adoptBroker",
     class: "AdoptBrokerCommand",
-    description: "Check, copy and take over a running RocketMQ broker, with its name and offsets.",
+    description: "Check, copy and replace a running RocketMQ broker, with its name and offsets.",
     own_options: &[
         optional(
             "g",

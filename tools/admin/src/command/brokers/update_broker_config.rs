@@ -1,5 +1,7 @@
 //! `updateBrokerConfig`: changes a setting of running brokers, and in their conf files.
 
+use std::collections::BTreeSet;
+
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
@@ -35,10 +37,22 @@ pub(super) const COMMAND: Command = Command {
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let (key, value) = (call.given.required("k"), call.given.required("v"));
-    let addresses = match call.given.value("b") {
+    let addresses: BTreeSet<String> = match call.given.value("b") {
         Some(address) => [address.to_owned()].into(),
         None => clusters::members(call.admin, call.given.required("c")).await?,
     };
+    // The key is a part of each member's address, which the members may well share.
+    let parts = addresses
+        .iter()
+        .filter_map(|it| match &*key.to_ascii_lowercase() {
+            "brokerip1" | "brokerip" => Some(it.rsplit_once(':')?.0),
+            "listenport" | "advertisedport" => Some(it.rsplit_once(':')?.1),
+            _ => None,
+        });
+    anyhow::ensure!(
+        BTreeSet::from_iter(parts).len() <= 1,
+        "{key} differs between the members: change it for each with -b"
+    );
     let (admin, changes) = (
         call.admin,
         [RemotingCommand::request(request::UPDATE_BROKER_CONFIG)],

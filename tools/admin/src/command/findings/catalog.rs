@@ -113,11 +113,11 @@ findings! {
         "correct the config file, or change the broker group's value with updateBrokerConfig";
     reserve_time_inert(group, address, report):
         "{group} at {address}: {report}",
-        "updateTopic -a +reserve.time=HOURS enforces it, which deletes older messages; -a \
+        "alterTopic -a +reserve.time=HOURS enforces it, which deletes older messages; -a \
          -reserve.time removes it";
     reserve_time_too_long(group, address, report):
         "{group} at {address}: {report}",
-        "raise fileReservedTime, or lower the attribute with updateTopic";
+        "raise fileReservedTime, or lower the attribute with alterTopic";
     pending_full(group, address, report):
         "{group} at {address}: {report}",
         "new ones are rejected: wait for deliveries, recall timers, end transactions, or enlarge \
@@ -202,7 +202,7 @@ findings! {
         "keep messages for longer than the window: raise fileReservedTime, or enlarge the disks";
     dedup_windows_differ(topic, windows, longest):
         "the broker groups of topic {topic} differ in {WINDOW}: {windows}",
-        "mqadmin updateTopic -c CLUSTER -t {topic} -r QUEUES -w QUEUES -a +{WINDOW}={longest}";
+        "mqadmin alterTopic -c CLUSTER -t {topic} -a +{WINDOW}={longest}";
     dedup_spread(topic, groups):
         "topic {topic} has {WINDOW} in {groups} broker groups; a remoting producer retries in \
          another group, which stores the duplicate",
@@ -227,12 +227,12 @@ findings! {
     lite_parent_missing(consumer_group, topic):
         "consumer group {consumer_group} is bound to topic {topic}, which has no route",
         "create the parent with updateTopic -a +message.type=LITE, or correct {BIND_TOPIC} with \
-         updateSubGroup";
+         alterSubGroup";
     lite_parent_not_lite(consumer_group, topic):
         "consumer group {consumer_group} is bound to topic {topic}, whose message type is not \
          LITE",
         "create the parent with updateTopic -a +message.type=LITE, or correct {BIND_TOPIC} with \
-         updateSubGroup";
+         alterSubGroup";
 
     // Archive and backup
     archive_unchecked(group):

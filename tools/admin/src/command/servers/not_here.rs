@@ -28,7 +28,7 @@ const NO_CONTAINER: &str = "there is no container: mqbroker -c ONE.conf -c OTHER
                             one process";
 const NO_MAPPING: &str = "queues are not mapped to brokers: a queue stays with its broker group, whichever member leads, and \
                           updateTopic sets how many there are";
-const NO_COLD_READS: &str = "reads of old messages are not throttled: updateSubGroup -s false stops a group that reads \
+const NO_COLD_READS: &str = "reads of old messages are not throttled: alterSubGroup -s false stops a group that reads \
      too many";
 const NO_ROCKSDB_CONFIG: &str =
     "topics and groups are part of the replicated state: exportMetadata writes them as JSON";
