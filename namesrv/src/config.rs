@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn what_has_no_effect_is_named_with_its_value_and_what_is_allowed() {
         let (config, warnings) = read(
-            "listenPort=70000\nscanNotActiveBrokerInterval=5s \nlistenPrt=1\nclusterTest=true\n\
+            "listenPort=70000\nscanNotActiveBrokerInterval=5x \nlistenPrt=1\nclusterTest=true\n\
              supportActingMaster=yes\nkvConfigPath=/\\uzz\n",
         );
         let settings = config.settings();
@@ -333,7 +333,7 @@ mod tests {
             "{warnings:#?}"
         );
         assert!(
-            has(&["scanNotActiveBrokerInterval", "'5s'"]),
+            has(&["scanNotActiveBrokerInterval", "'5x'"]),
             "{warnings:#?}"
         );
         assert!(has(&["listenPrt", "not known"]), "{warnings:#?}");

@@ -129,7 +129,7 @@ fn check(
     if let Some(name) = &copy_from {
         check_name("copyMetadataFrom", name)?;
         if values.flag("adoptBroker") {
-            let allowed = "none with adoptBroker=true, which copies the metadata itself";
+            let allowed = "remove this key or adoptBroker=true, which copies the metadata itself";
             return Err(refused("copyMetadataFrom", name, allowed));
         }
         if *name == group.broker_name || nameservers.addresses.is_empty() {

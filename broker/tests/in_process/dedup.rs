@@ -258,7 +258,7 @@ async fn a_window_that_would_not_hold_is_rejected() {
     for (topic, seconds, why) in [
         ("T", "120", "feature level 6"),
         ("%RETRY%g", "120", "retry, dead-letter"),
-        ("T", "2m", "'2m' is not allowed: a number of seconds"),
+        ("T", "2w", "'2w' is not allowed: a number of seconds"),
         ("T", "-1", "'-1' is not allowed"),
         ("T", "86401", "up to 86400"),
         ("T", "", "'' is not allowed"),

@@ -5,6 +5,7 @@
 use Class::{
     AlwaysOn, BrokerFile, Ignored, Limit, Met, Mode, Security, Setting, Shadowed, Unsupported,
 };
+use raftmq_proto::units::Unit;
 use raftmq_remoting::mentions_secret;
 
 /// What is done with a key: it takes effect, is ignored with a warning, or stops the start.
@@ -25,7 +26,7 @@ pub(super) enum Class {
     /// Ignored, with a warning that gives this reason.
     Ignored(&'static str),
     /// Stops the start above this fixed limit of the gRPC API. A lower value is ignored.
-    Limit(i64),
+    Limit(i64, Unit),
     /// Stops the start if it is false, for this reason.
     AlwaysOn(&'static str),
     /// Stops the start, with this remedy.
@@ -118,11 +119,11 @@ pub(super) const KEYS: &[(Class, &[&str])] = &[
         "renewAheadTimeMillis", "renewMaxTimeMillis", "renewSchedulePeriodMillis",
         "renewSliceTimeMillis",
     ]),
-    (Limit(16 * 1024), &["maxUserPropertySize"]),
-    (Limit(128), &["userPropertyMaxNum"]),
-    (Limit(64), &["maxMessageGroupSize"]),
-    (Limit(12 * 3600 * 1000), &["maxInvisibleTimeMills"]),
-    (Limit(3600), &["maxTransactionRecoverySecond"]),
+    (Limit(16 * 1024, Unit::Bytes), &["maxUserPropertySize"]),
+    (Limit(128, Unit::Count), &["userPropertyMaxNum"]),
+    (Limit(64, Unit::Bytes), &["maxMessageGroupSize"]),
+    (Limit(12 * 3600 * 1000, Unit::Millis), &["maxInvisibleTimeMills"]),
+    (Limit(3600, Unit::Seconds), &["maxTransactionRecoverySecond"]),
     (AlwaysOn("RaftMQ stores no message without a body"), &["enableMessageBodyEmptyCheck"]),
     (Unsupported("users are in the Raft log; copy them with mqadmin, and remove the key"), &[
         "authConfigPath",

@@ -13,8 +13,6 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use raftmq_proto::properties_file::integer;
-
 use self::file::ProxyFile;
 use self::keys::Class;
 use super::checked::{self, Environment};
@@ -102,7 +100,7 @@ fn apply_others(file: &ProxyFile, has_proxy: bool, values: &mut Values) -> Resul
             Class::Security | Class::Met => None,
             Class::Shadowed(own) => own_applies(own),
             Class::Ignored(reason) => Some(reason.to_owned()),
-            Class::Limit(limit) => match integer::<i64>(text) {
+            Class::Limit(limit, unit) => match unit.parse(text) {
                 Some(given) if given == limit => None,
                 Some(given) if (1..limit).contains(&given) => {
                     Some(format!("the limit is fixed at {limit}"))

@@ -259,7 +259,7 @@ fn each_key_has_one_class_and_no_security_key_is_ignored() {
             assert!(seen.insert(name.to_lowercase()), "{name} occurs twice");
             let is_ignored = matches!(
                 class,
-                Class::Ignored(_) | Class::Shadowed(_) | Class::Limit(_)
+                Class::Ignored(_) | Class::Shadowed(_) | Class::Limit(..)
             );
             assert!(!(is_ignored && keys::concerns_security(name)), "{name}");
             if matches!(class, Class::Ignored(_) | Class::Met) {
