@@ -30,7 +30,8 @@ pub(super) fn reconcile(values: &mut Values) -> Result<(), ConfigError> {
         };
         if key == SEGMENT && value != default && stored(SEGMENT) == Some(default) {
             values.warnings.push(format!(
-                "configuration key {key} = '{written}' has no effect: the store has {default}"
+                "configuration key {key} = '{written}' has no effect: the store has {default}; \
+                 write that, or a member with a new store cannot join"
             ));
             values.set(key, default.to_string());
         }

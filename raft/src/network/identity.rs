@@ -132,7 +132,12 @@ impl Identity {
             any_generation: self.lineage.is_open(),
             region: self.region.clone(),
             log_id: self.lineage.log_id(),
+            segment_bytes: self.segment_bytes(),
         }
+    }
+
+    fn segment_bytes(&self) -> u64 {
+        self.log.as_ref().map_or(0, |it| it.options().segment_bytes)
     }
 
     /// Rejects a request from a region to which a trial has cut the link.
@@ -274,6 +279,15 @@ impl Identity {
                  were first started with different dLegerPeers"
             ));
         }
+        // Such logs agree until the smaller segment is full. Then every follower would fail.
+        if let (theirs @ 1.., ours @ 1..) = (hello.segment_bytes, self.segment_bytes())
+            && theirs != ours
+        {
+            return Some(format!(
+                "member {from} at {at} has mappedFileSizeCommitLog={theirs}, but member {id} has \
+                 {ours}: give the new member the group's value and an empty store"
+            ));
+        }
         self.detect_duplicate_id(hello, remote, Instant::now())
     }
 
@@ -405,6 +419,11 @@ mod tests {
             })
             .contains("format 9")
         );
+        let other_segments = refused(pb::Hello {
+            segment_bytes: me.hello(0).segment_bytes * 2,
+            ..hello(0, 1, 7)
+        });
+        assert!(other_segments.contains("=2097152, but member 1 has 1048576"));
         assert!(refused(hello(0, 2, 7)).contains("a request for member 2 to member 1"));
         assert!(refused(hello(1, 1, 7)).contains("two processes have the same dLegerSelfId"));
         assert!(refused(me.hello(1)).contains("the request is its own"));
