@@ -36,7 +36,8 @@ fn storetool(cluster: &Cluster, words: &[&str]) -> Result<Value> {
         .arg("--json"))
     .output()?;
     let (said, complaint) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
-    let is_quiet = output.status.success() && complaint.is_empty();
+    let is_quiet =
+        output.status.success() && complaint.lines().all(|it| it.contains("503 SlowDown"));
     ensure!(
         is_quiet,
         "{words:?}: {complaint} {}",
