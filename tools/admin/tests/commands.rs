@@ -128,6 +128,7 @@ impl Everything {
                 }
                 to_json(&ConsumeStatsList::default())
             }
+            request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => b"{}".to_vec(),
             other => panic!("unexpected request {other}"),
         };
         RemotingCommand::success().with_body(body)

@@ -2,13 +2,14 @@
 
 import json
 import re
+import shutil
 from typing import Any
 
 from .. import remoting
 from ..adoption.site import ACCOUNTS, ADMIN
 from ..clusters import CLUSTER, GROUP, OurCluster
 from ..plain import leader, mqadmin, query, send
-from ..process import check, free_port_base, wait_until
+from ..process import Child, check, free_port_base, wait_until
 from ..registry import Context, plain_case
 from .lite_tools import scrape
 
@@ -62,6 +63,14 @@ def dropped_topic(cluster: OurCluster) -> None:
     with remoting.connect(broker, 30) as connection:
         connection.sendall(len(frame).to_bytes(4) + frame)
         wait_until(lambda: not lags(), 30, "the lag in the dropped topic to go")
+    wait_until(lags, 30, "the lag of the stopped group")
+
+
+def unread_by_tools(cluster: OurCluster) -> None:
+    fields = {"consumerGroup": "TOOLS_CONSUMER", "topic": "T", "queueId": "0", "commitOffset": "0"}
+    remoting.call(leader(cluster), UPDATE_CONSUMER_OFFSET, fields, seconds=30)
+    found = mqadmin(cluster, "doctor", fails="wait for consumer group g,")
+    check("TOOLS_CONSUMER" not in found, f"doctor waits for the tools:\n{found}")
 
 
 @plain_case("traps/two-groups", shared=False, only="ours")
@@ -73,6 +82,7 @@ def two_groups(ctx: Context) -> None:
         mqadmin(cluster, "deleteTopic -t T", fails="Missing required option")
         mqadmin(cluster, "updateBrokerConfig -k listenPort -v 9", fails="for each with -b")
         dropped_topic(cluster)
+        unread_by_tools(cluster)
         link = f"updateLink -l own -f localhost:{cluster.ports.namesrv} -t"
         for rule in "T", "T*":
             mqadmin(cluster, f"{link} {rule}", fails="the source is this cluster")
@@ -86,13 +96,17 @@ def standby(ctx: Context) -> None:
     with cluster:
         check("n5" in mqadmin(cluster, "memberStatus"), "the only group is not the default")
         update = f"updateBrokerConfig -c {CLUSTER} -k transactionTimeOut -v 2m"
-        wait_until(lambda: mqadmin(cluster, update).count("success") == 6, 30, "all members")
+        wait_until(lambda: mqadmin(cluster, "getBrokerConfig").count("Standby:") == 3, 30, "all")
+        mqadmin(cluster, update)
         values = [it["transactionTimeOut"] for it in query(cluster, "getBrokerConfig").values()]
         check(values == ["120000"] * 6, f"the members have {values}")
         last = f"127.0.0.1:{cluster.ports.base + 81}"
         wait_until(lambda: last in mqadmin(cluster, "archiveStatus"), 30, "a standby's archive")
-        cluster.kill("n5")
-        check(f"n5 of {GROUP} was not reached" in mqadmin(cluster, update), "n5 is not named")
+        voter = "n1" if cluster.leader() == "n2" else "n2"
+        for member in "n5", voter:
+            cluster.kill(member)
+        wait_until(lambda: len(remoting.members(cluster.namesrv, GROUP)) == 2, 30, "the new route")
+        mqadmin(cluster, update, fails=f"n5 of {GROUP} and {voter} of {GROUP} was not reached")
 
 
 @plain_case("traps/accounts", shared=False, only="ours")
@@ -113,3 +127,26 @@ def retired_endpoint(ctx: Context) -> None:
     with OurCluster(ctx.work / "c", free_port_base(range(200)), endpoint=True, groups=2) as cluster:
         mqadmin(cluster, f"retireBrokerGroup -g {OTHER} -w 1s")
         wait_until(lambda: not remoting.members(cluster.namesrv, OTHER), 30, "its routes to go")
+
+
+@plain_case("traps/segment-size", shared=False, only="ours")
+def segment_size(ctx: Context) -> None:
+    """As the leader, a member with smaller segments would stop the others for good."""
+    with OurCluster(ctx.work / "c", settings=("mappedFileSizeCommitLog=32MB",)) as cluster:
+        cluster.kill("n2")
+        (config,) = cluster.folder.glob("conf/*n2.conf")
+        text = config.read_text(encoding="utf-8")
+        config.write_text(text.replace("32MB", "16MB"), encoding="utf-8")
+        shutil.rmtree(cluster.folder / "node02")
+        command = [*cluster.tool("mqbroker"), "-c", config, "logDir="]
+        with Child("n2", command, ctx.work / "n2.log") as odd:
+            rejection = "mappedFileSizeCommitLog=33554432, but member 2 has 16777216"
+            wait_until(lambda: odd.log.exists() and rejection in odd.log.read_text(), 60, rejection)
+            wait_until(lambda: cluster.leader() in ("n0", "n1"), 60, "a leader")
+            mqadmin(cluster, "transferLeader -i n2", fails="failed")
+            for _ in range(17):
+                send(leader(cluster), "T", bytes(1 << 20), d="1")
+        config.write_text(text, encoding="utf-8")
+        shutil.rmtree(cluster.folder / "node02")
+        cluster.restart("n2")
+        cluster.wait_ready(60)

@@ -77,9 +77,9 @@ async fn topic(call: Call<'_>) -> anyhow::Result<()> {
         let Some(old) = old else { continue };
         let new = update_topic::config(given, old.clone())?;
         ensure!(
-            !new.order || old.order && old.write_queue_nums == new.write_queue_nums,
+            new.order == old.order && (!new.order || old.write_queue_nums == new.write_queue_nums),
             "the nameservers also list the queues of a topic with order=true: use resizeTopic, or \
-             updateTopic -o true with all settings"
+             updateTopic and updateOrderConf"
         );
         let (read, write) = (new.read_queue_nums, new.write_queue_nums);
         ensure!(

@@ -1,5 +1,6 @@
 //! Finds the members of standby regions, which register at no nameserver.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::{join_all, select_ok};
@@ -18,6 +19,8 @@ pub(super) struct Standbys {
     pub(super) addresses: Vec<String>,
     /// Those that their leader cannot reach, which have no known address.
     missing: Vec<String>,
+    /// All of them, by broker group and ID.
+    ids: BTreeSet<(String, u64)>,
 }
 
 impl Standbys {
@@ -54,6 +57,7 @@ impl Standbys {
                 }
             };
             for member in regions.members.into_iter().filter(|it| it.is_standby) {
+                found.ids.insert((name.clone(), member.id));
                 match member.client_address {
                     // During a switchover, both regions register.
                     Some(it) if group.broker_addrs.values().any(|listed| *listed == it) => {}
@@ -65,7 +69,41 @@ impl Standbys {
         found
     }
 
-    /// The addresses. A member that is down is left out, as it is in the primary region.
+    /// Fails if a change for all members has missed one, also one that is in no route as it is down.
+    pub(super) async fn require_all(
+        mut self,
+        admin: &Admin,
+        groups: &[&BrokerData],
+    ) -> anyhow::Result<()> {
+        let mut lookups = Vec::new();
+        for group in groups {
+            lookups.push(async {
+                admin
+                    .member_status(group.broker_addrs.values().next()?)
+                    .await
+                    .ok()
+            });
+        }
+        for (group, status) in groups.iter().zip(join_all(lookups).await) {
+            for member in status.into_iter().flat_map(|it| it.members) {
+                let (name, id) = (&group.broker_name, member.id);
+                let is_listed = group
+                    .broker_addrs
+                    .contains_key(&id.saturating_add(1).cast_signed());
+                if !member.answers && !is_listed && !self.ids.contains(&(name.clone(), id)) {
+                    self.missing.push(format!("n{id} of {name}"));
+                }
+            }
+        }
+        anyhow::ensure!(
+            self.missing.is_empty(),
+            "member {} was not reached; repeat the command once it runs",
+            self.missing.join(" and ")
+        );
+        Ok(())
+    }
+
+    /// The addresses, with a warning for each that is unknown.
     pub(super) fn reported(self) -> Vec<String> {
         for member in self.missing {
             eprintln!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::OptionFuture;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
@@ -9,6 +10,7 @@ use serde_json::json;
 use super::{Call, Command, Running, clusters};
 use crate::command::message_text::visible;
 use crate::command::rollout::{Rollout, servers};
+use crate::command::standbys::Standbys;
 use crate::options::{Need, Opt};
 
 pub(super) const COMMAND: Command = Command {
@@ -37,10 +39,19 @@ pub(super) const COMMAND: Command = Command {
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let (key, value) = (call.given.required("k"), call.given.required("v"));
-    let addresses: BTreeSet<String> = match call.given.value("b") {
-        Some(address) => [address.to_owned()].into(),
-        None => clusters::members(call.admin, call.given.required("c")).await?,
-    };
+    let cluster = call.given.value("c");
+    let info = OptionFuture::from(cluster.map(|_| call.admin.cluster_info()))
+        .await
+        .transpose()?
+        .unwrap_or_default();
+    let groups = cluster
+        .map(|it| clusters::groups(&info, it))
+        .transpose()?
+        .unwrap_or_default();
+    let standbys = Standbys::of(call.admin, &groups).await;
+    let listed = groups.iter().flat_map(|it| it.broker_addrs.values());
+    let mut addresses = BTreeSet::from_iter(listed.chain(&standbys.addresses).cloned());
+    addresses.extend(call.given.value("b").map(str::to_owned));
     // The key is a part of each member's address, which the members may well share.
     let parts = addresses
         .iter()
@@ -67,6 +78,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
     }
     rollout.finish()?;
+    standbys.require_all(admin, &groups).await?;
     match call.given.value("b") {
         Some(_) => Ok(()),
         None => clusters::require_all(admin, call.given.value("c")).await,

@@ -152,17 +152,17 @@ fn wanted(given: &Given) -> anyhow::Result<SubscriptionGroupConfig> {
     altered(given, built_in)
 }
 
-/// A group's settings. Asking for the one group would create it, where consumers may do that.
+/// A group's settings. RocketMQ creates a group that is requested by name, so that request is only
+/// for a user who may not list all.
 pub(crate) async fn stored(
     admin: &Admin,
     address: &str,
     name: &str,
 ) -> raftmq_client::Result<Option<SubscriptionGroupConfig>> {
-    Ok(admin
-        .group_table(address)
-        .await?
-        .subscription_group_table
-        .remove(name))
+    match admin.group_table(address).await {
+        Err(error) if error.is_access_denied() => admin.group_config(address, name).await,
+        all => Ok(all?.subscription_group_table.remove(name)),
+    }
 }
 
 /// `base` with the options that were given. Its attributes are changes.

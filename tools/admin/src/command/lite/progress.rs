@@ -52,7 +52,9 @@ pub(crate) async fn lags_at(
                     .invoke(leader, lag_request(group, 0), TIMEOUT)
                     .await
                 {
-                    // This broker group lacks the parent, or the group is bound to another kind of topic.
+                    // The user may not see this group.
+                    Err(it) if it.is_access_denied() => return Ok(None),
+                    // The parent is missing here, or is another kind of topic.
                     Err(it) if matches!(it.code(), Some(TOPIC_NOT_EXIST | INVALID_PARAMETER)) => {
                         return Ok(None);
                     }

@@ -11,6 +11,7 @@ use raftmq_proto::address::is_loopback;
 use raftmq_proto::body::{ClusterInfo, GroupMember, GroupMembers, KvTable, SecurityStatus};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name::is_system_group;
 
 use super::exposure::{self, Server};
 use super::lag::Sample;
@@ -527,8 +528,8 @@ async fn consumers(admin: &Admin, gaps: &Unchecked) -> Vec<Finding> {
     };
     gaps.ok(CONSUMERS, failure.map_or(Ok(()), Err));
     let mut lags = sample.lags(None);
-    // RocketMQ's brokers keep their own progress under such names.
-    lags.retain(|lag| lag.waiting > 0 && !lag.group.starts_with("CID_RMQ_SYS_"));
+    // RocketMQ's brokers and the tools keep their own progress under such names.
+    lags.retain(|lag| lag.waiting > 0 && !is_system_group(&lag.group));
     let mut queries = Vec::new();
     for lag in &lags {
         queries.push(is_offline(admin, &sample.leaders, &lag.group, gaps));
