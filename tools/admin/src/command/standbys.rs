@@ -21,6 +21,8 @@ pub(super) struct Standbys {
     missing: Vec<String>,
     /// All of them, by broker group and ID.
     ids: BTreeSet<(String, u64)>,
+    /// The broker groups that did not list their members, each with the reason.
+    unlisted: Vec<(String, Error)>,
 }
 
 impl Standbys {
@@ -52,7 +54,7 @@ impl Standbys {
                     | Error::Connection { .. },
                 ) => continue,
                 Err(error) => {
-                    eprintln!("warning: any standby members of {name} are left out: {error}");
+                    found.unlisted.push((name.clone(), error));
                     continue;
                 }
             };
@@ -69,12 +71,19 @@ impl Standbys {
         found
     }
 
-    /// Fails if a change for all members has missed one, also one that is in no route as it is down.
+    pub(super) fn warn_of_unlisted(&self) {
+        for (name, error) in &self.unlisted {
+            eprintln!("warning: any standby members of {name} are left out: {error}");
+        }
+    }
+
+    /// Fails if a change for all members has missed one. A member that is down is in no route.
     pub(super) async fn require_all(
         mut self,
         admin: &Admin,
         groups: &[&BrokerData],
     ) -> anyhow::Result<()> {
+        self.warn_of_unlisted();
         let mut lookups = Vec::new();
         for group in groups {
             lookups.push(async {
@@ -105,6 +114,7 @@ impl Standbys {
 
     /// The addresses, with a warning for each that is unknown.
     pub(super) fn reported(self) -> Vec<String> {
+        self.warn_of_unlisted();
         for member in self.missing {
             eprintln!(
                 "warning: standby member {member} was not reached; repeat this with -b for it"

@@ -76,14 +76,17 @@ impl Group {
             requests.push(ask(admin, address, false));
         }
         let standbys = async {
-            let (addresses, mut requests) =
-                (Standbys::of(admin, &[data]).await.addresses, Vec::new());
-            for address in addresses {
+            let (found, mut requests) = (Standbys::of(admin, &[data]).await, Vec::new());
+            for address in found.addresses.clone() {
                 requests.push(async move { (address.clone(), ask(admin, &address, false).await) });
             }
-            join_all(requests).await
+            (found, join_all(requests).await)
         };
-        let (outcomes, standbys) = tokio::join!(join_all(requests), standbys);
+        let (outcomes, (found, standbys)) = tokio::join!(join_all(requests), standbys);
+        // Without any response, the caller gets an error that says the same.
+        if outcomes.iter().any(Result::is_ok) {
+            found.warn_of_unlisted();
+        }
         let (mut members, mut silent, mut failure) = (Vec::new(), Vec::new(), None);
         for (address, outcome) in data
             .broker_addrs
