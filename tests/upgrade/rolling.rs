@@ -149,6 +149,40 @@ fn downgrade_too_late(format: u64) -> Result<()> {
     cluster.passed()
 }
 
+/// As the leader, such a member would stop the others. Earlier versions do not compare the sizes.
+#[test]
+fn a_new_member_joins_an_earlier_version_only_with_its_segment_size() -> Result<()> {
+    for format in earlier::FORMATS {
+        join_with_segments(format).with_context(|| format!("a group of format {format}"))?;
+    }
+    Ok(())
+}
+
+fn join_with_segments(format: u64) -> Result<()> {
+    let Some(earlier) = earlier::programs(format)? else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::start(options(&earlier))?;
+    cluster.wait_all_vote()?;
+    let member = (cluster.wait_leader()? + 1) % cluster.members.len();
+    cluster.members[member].programs = Binaries::locate()?.clone();
+    let start_empty = |cluster: &mut Cluster| {
+        cluster.kill(member)?;
+        std::fs::remove_dir_all(&cluster.members[member].store)?;
+        cluster.start_member(member)
+    };
+    let conf = cluster.conf_of(&cluster.members[member], GROUP) + "mappedFileSizeCommitLog=11MB\n";
+    std::fs::write(&cluster.members[member].conf, conf)?;
+    start_empty(&mut cluster)?;
+    cluster.wait_said(member, &format!("but member {member} has {}", 11 << 20))?;
+    ensure!(cluster.transfer_leader(member).is_err());
+    cluster.write_confs()?;
+    start_empty(&mut cluster)?;
+    cluster.wait_member(member)?;
+    cluster.wait_all_vote()?;
+    cluster.passed()
+}
+
 fn options(programs: &Binaries) -> Options {
     let options = Options {
         programs: Some(programs.clone()),

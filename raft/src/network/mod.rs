@@ -25,6 +25,7 @@ mod identity;
 mod link;
 mod repair_source;
 mod round_trip;
+mod segment_size;
 mod server;
 mod socket;
 mod tcp;

@@ -23,6 +23,7 @@ use super::accept::{accept, calls};
 use super::forward::{ForwardServer, charge_until_written};
 use super::frames::{self, Frames, PREFACE};
 use super::repair_source::RepairSource;
+use super::segment_size::SegmentSize;
 use super::socket::{Listener, peer_addr};
 use super::{
     CONNECTION_WINDOW_BYTES, Connection, Forwarder, Identity, KEEPALIVE_INTERVAL,
@@ -103,7 +104,10 @@ pub(crate) async fn serve(
 ) -> Result<(), tonic::transport::Error> {
     let streams_max = parts.streams_max;
     let (forwarder, tls) = (parts.forwarder.clone(), parts.tls.clone());
-    let service = Arc::new(Service { parts });
+    let service = Arc::new(Service {
+        parts,
+        segment_size: Arc::default(),
+    });
     let (tell, accepted) = mpsc::channel(CALLS_MAX);
     let server = Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -127,6 +131,7 @@ pub(crate) async fn serve(
 
 pub(super) struct Service {
     parts: ServerParts,
+    segment_size: Arc<SegmentSize>,
 }
 
 /// A request that says from which member it is, and to which.
@@ -171,6 +176,32 @@ impl Service {
             self.parts.rollback.on_request(hello);
         }
         Ok(())
+    }
+
+    /// Checks the hello of a leader of an earlier version again, completed by its segment size.
+    async fn check_segment_size(
+        &self,
+        hello: &pb::Hello,
+        remote: Option<SocketAddr>,
+    ) -> Result<(), Status> {
+        let ServerParts {
+            identity,
+            links,
+            repair_source,
+            ..
+        } = &self.parts;
+        if hello.segment_bytes != 0 || repair_source.log().last().is_some() {
+            return Ok(());
+        }
+        let size = self
+            .segment_size
+            .clone()
+            .of(hello.from, identity.clone(), links.clone());
+        let complete = pb::Hello {
+            segment_bytes: size.await?,
+            ..hello.clone()
+        };
+        identity.check(Some(&complete), remote)
     }
 
     /// The leader whose heartbeats have arrived within this time.
@@ -249,6 +280,9 @@ impl Service {
         let inbound = inbound.map(move |message| identity.require_link(&region).and(message));
         let failure = Arc::new(Mutex::new(None));
         let raft = self.raft().await?;
+        if let Some(hello) = &first.hello {
+            self.check_segment_size(hello, remote).await?;
+        }
         // Only leaders send entries.
         *self.parts.heard.lock() = Instant::now();
         let until = EndOfStream {

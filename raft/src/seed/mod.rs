@@ -33,7 +33,8 @@ mod reuse;
 mod source;
 
 pub use client::{SeedClient, SeedCopy, SeedStream};
+pub(crate) use receive::BEGIN_WITHIN;
 pub use receive::open_store;
-pub(crate) use source::Source;
+pub(crate) use source::{RELEASE, Source};
 
 pub(crate) use pace::Pace;

@@ -33,7 +33,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// How often progress, or the reason for the lack of it, is logged.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 /// How long a source may take to copy its state. One whose disk hangs would never answer.
-pub(super) const BEGIN_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const BEGIN_WITHIN: Duration = Duration::from_secs(60);
 /// How long a source may take to delete its copy. Otherwise it does so a minute later.
 const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 /// Entries by which a follower may be behind the leader and still be preferred as the source.

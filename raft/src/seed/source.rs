@@ -30,7 +30,7 @@ const CHUNK: usize = 128 * 1024;
 const HOLD_MAX: Duration = Duration::from_secs(3600);
 /// The position with which a client says that it needs a copy no longer. Earlier versions respond
 /// with an empty stream, and keep the copy for [`IDLE`].
-pub(super) const RELEASE: u64 = u64::MAX;
+pub(crate) const RELEASE: u64 = u64::MAX;
 
 /// Keeps copies of the state for members that fetch them.
 pub(crate) struct Source {
