@@ -23,6 +23,7 @@ use crate::features::admin::settings::retention::RetentionChanges;
 use crate::features::clients::registry::Registry;
 use crate::features::clients::{Clients, Listening};
 use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::broadcasts::Broadcasts;
 use crate::features::cluster::lifecycle::Lifecycle;
 use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
@@ -243,6 +244,7 @@ impl Processors {
             purged: 0.into(),
         });
         let admin = Arc::new(Admin {
+            broadcasts: Broadcasts::new(names.broker.clone(), node),
             withdrawal: Withdrawal::new(group, node, |pods| Box::new(ApiServer::new(pods))),
             expiry,
             holders,

@@ -33,6 +33,7 @@ use crate::base::request::wire;
 use crate::config::{QueryConfig, TopicConfigs};
 use crate::features::clients::Clients;
 use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::broadcasts::Broadcasts;
 use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::stats::Stats;
@@ -62,6 +63,7 @@ pub(crate) struct Admin {
     pub(crate) retention: Arc<Retention>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) expiry: Arc<Expiry>,
+    pub(crate) broadcasts: Broadcasts,
     pub(crate) holders: Arc<Holders>,
     pub(crate) lites: Arc<Lites>,
     pub(crate) settings: Arc<Settings>,

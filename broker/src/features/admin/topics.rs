@@ -139,11 +139,12 @@ impl Admin {
     }
 
     async fn put_topics(&self, mut configs: Vec<TopicConfig>) -> Outcome {
+        let broadcast = self.broadcast_elsewhere(&configs).await;
         let (mut changes, mut added) = (Vec::new(), Vec::new());
         for config in &mut configs {
             self.check_topic(config)?;
             self.check_layout(config)?;
-            changes.extend(self.hold_added_queues(config));
+            changes.extend(self.hold_added_queues(config, &broadcast));
             let known = self.group.store().state.topic(&config.topic_name);
             if known.as_deref() != Some(config) {
                 let before = known.map_or(config.read_queue_nums, |it| it.read_queue_nums);

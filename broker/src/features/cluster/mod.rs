@@ -1,6 +1,7 @@
 //! A member among the others and the nameservers: roles, registration, metadata, statistics.
 
 pub(crate) mod addresses;
+pub(crate) mod broadcasts;
 pub(crate) mod forks;
 pub(crate) mod group_retention;
 pub(crate) mod leader;

@@ -1,5 +1,7 @@
 """A topic gains queues and a broker group, and no consumer misses their first messages."""
 
+from contextlib import ExitStack
+
 from .. import remoting
 from ..clusters import CLUSTER, GROUP, OurCluster
 from ..paths import binaries
@@ -12,26 +14,26 @@ UPDATE_CONSUMER_OFFSET = 15
 WAIT = "newQueueWaitSeconds=30"
 
 
-def writable(cluster: OurCluster, group: str) -> int:
-    shares = query(cluster, "topicRoute -t grown")["queueDatas"]
+def writable(cluster: OurCluster, group: str, topic: str = "grown") -> int:
+    shares = query(cluster, f"topicRoute -t {topic}")["queueDatas"]
     return sum(it["writeQueueNums"] for it in shares if it["brokerName"] == group)
 
 
-def start_group(ctx: Context) -> Child:
+def start_group(ctx: Context, name: str, *more: str) -> Child:
     port = free_port_base(range(10)) + 5
     settings = {
         "brokerClusterName": CLUSTER,
-        "brokerName": "added",
+        "brokerName": name,
         "brokerIP1": "127.0.0.1",
         "listenPort": port,
         "grpcServerPort": port + 2,
         "metricsPromExporterPort": port + 3,
-        "storePathRootDir": ctx.work / "added",
+        "storePathRootDir": ctx.work / name,
         "mappedFileSizeCommitLog": "16MB",
-        "copyMetadataFrom": GROUP,
     }
-    words = [WAIT, *(f"{key}={value}" for key, value in settings.items())]
-    return Child("added", [binaries() / "mqbroker", "-n", ctx.namesrv, *words], ctx.work / "b.log")
+    words = [WAIT, *more, *(f"{key}={value}" for key, value in settings.items())]
+    command = [binaries() / "mqbroker", "-n", ctx.namesrv, *words]
+    return Child(name, command, ctx.work / f"{name}.log")
 
 
 @plain_case("growth/broadcast", JAVA, False, "ours", 40)
@@ -48,17 +50,24 @@ def broadcast(ctx: Context) -> None:
                 return bool(consumer.of("got"))
 
             wait_until(receives, 90, "the consumer to start", 0.5)
-            with start_group(ctx):
-                wait_until(lambda: remoting.members(ctx.namesrv, "added"), 60, "the new group")
+            with ExitStack() as groups:
+                for name, more in ("added", [f"copyMetadataFrom={GROUP}"]), ("extended", []):
+                    groups.enter_context(start_group(ctx, name, *more))
+                    wait_until(lambda n=name: 0 in remoting.members(ctx.namesrv, n), 60, name)
+                extended = leader(cluster, "extended")
                 for _ in range(2):
                     mqadmin(cluster, f"alterTopic -b {leader(cluster)} -t grown -r 2 -w 2")
-                counts = [writable(cluster, it) for it in ("added", GROUP)]
-                check(counts == [0, 1], f"{counts} queues are writable at once")
+                    mqadmin(cluster, f"updateTopic -b {extended} -t grown -r 1 -w 1")
+                counts = [writable(cluster, it) for it in ("added", "extended", GROUP)]
+                check(counts == [0, 0, 1], f"{counts} queues are writable at once")
+                for broker in leader(cluster), extended:
+                    mqadmin(cluster, f"updateTopic -b {broker} -t unread -r 1 -w 1")
+                check(writable(cluster, "extended", "unread") == 1, "another topic waits too")
                 cluster.kill_leader()
-                for group, queue in ("added", 0), (GROUP, 1):
+                for group, queue in ("added", 0), ("extended", 0), (GROUP, 1):
                     wait_until(lambda g=group, q=queue: writable(cluster, g) > q, 90, group, 0.5)
                     send(leader(cluster, group), "grown", group.encode(), queue)
-                wanted = {"old", "added", GROUP}
+                wanted = {"old", "added", "extended", GROUP}
                 consumer.wait_for(lambda c: {it["body"] for it in c.of("got")} == wanted, 60, "all")
 
 

@@ -1,6 +1,6 @@
 //! Holds back new write queues, and opens them later. Drives [`raftmq_scaling::opening`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftmq_proto::body::TopicConfig;
@@ -28,10 +28,28 @@ impl Admin {
         )))
     }
 
-    /// The same for an operator's update. Repeating the update does not end the wait.
-    pub(crate) fn hold_added_queues(&self, config: &mut TopicConfig) -> Option<Change> {
+    /// Those of the topics that are new here, and have broadcasting consumers elsewhere.
+    pub(crate) async fn broadcast_elsewhere(&self, configs: &[TopicConfig]) -> BTreeSet<String> {
+        let may_wait = |it: &&TopicConfig| {
+            let is_new = self.group.store().state.topic(&it.topic_name).is_none();
+            is_new && !self.topics.get().new_queue_wait.is_zero()
+        };
+        let topics = configs.iter().filter(may_wait).collect();
+        self.broadcasts.among(topics).await
+    }
+
+    /// Holds back the queues that an operator adds. Repeating the update does not end the wait.
+    pub(crate) fn hold_added_queues(
+        &self,
+        config: &mut TopicConfig,
+        broadcast_elsewhere: &BTreeSet<String>,
+    ) -> Option<Change> {
         let (state, topic) = (&self.group.store().state, &config.topic_name);
-        let old = state.topic(topic)?;
+        let Some(old) = state.topic(topic) else {
+            return broadcast_elsewhere
+                .contains(topic)
+                .then(|| self.hold_queues(config, 0))?;
+        };
         let known = match lifecycle::opening(state, topic).filter(|it| it.end(&old).is_some()) {
             Some(opening) => opening.held,
             None if self.holders.consumers(topic).broadcasting.is_empty() => return None,
