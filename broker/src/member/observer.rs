@@ -9,6 +9,7 @@ use crate::dispatch::Dispatch;
 use crate::features::cluster::lifecycle::Lifecycle;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::lite::Lites;
+use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pop::Pops;
 use crate::features::messaging::pull::Waker;
 
@@ -25,6 +26,7 @@ struct Observing {
     pops: Arc<Pops>,
     lites: Arc<Lites>,
     lifecycle: Arc<Lifecycle>,
+    offsets: Arc<Offsets>,
 }
 
 impl Observer {
@@ -50,6 +52,7 @@ impl Observer {
             pops: Arc::clone(&dispatch.pops),
             lites: Arc::clone(&dispatch.lites),
             lifecycle: Arc::clone(&dispatch.sends.lifecycle),
+            offsets: Arc::clone(&dispatch.sends.offsets),
         }));
         dispatch.sends.lifecycle.refresh();
     }
@@ -68,6 +71,8 @@ impl ApplyObserver for Observer {
     fn topics_changed(&self) {
         if let Some(all) = self.processors.get() {
             all.lifecycle.refresh();
+            // The cut of an adoption is a fork within a term, and each stage rewrites a topic.
+            all.offsets.note_fork();
             all.pulls.topics_changed();
             all.lites.topics_changed();
         }

@@ -11,8 +11,8 @@ use raftmq_proto::command::Op;
 use raftmq_raft::era_of;
 use raftmq_store::{LogId, State};
 
-/// Key: the last term before a fork, or that of [`found_late`]. Value: the fork's position as a
-/// big-endian `u64`, then the time in ms at which it was recorded.
+/// Key: the last term before a fork, that of [`found_late`], or `cut`. Value: the fork's position
+/// as a big-endian `u64`, then the time in ms at which it was recorded.
 const NAMESPACE: &str = "raftmq.forks";
 /// The rollbacks whose consumer groups are still to be moved back. Key: the position of the fork.
 /// Value: the term in which it was found, as a big-endian `u64`.
@@ -64,6 +64,11 @@ fn record(key: &str, position: u64, now_ms: i64) -> Op {
 /// The operation that records a fork which the terms do not show. It counts from the next term on.
 pub(crate) fn found_late(term: u64, position: u64, now_ms: i64) -> Op {
     record(&format!("{term}@{position}"), position, now_ms)
+}
+
+/// The operation that records the cut of an adoption. It replaces that of an earlier attempt.
+pub(crate) fn at_cut(position: u64, now_ms: i64) -> Op {
+    record("cut", position, now_ms)
 }
 
 /// The operation that makes the next term's leader reset all consumer offsets beyond `position`.

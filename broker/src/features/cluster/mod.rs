@@ -7,6 +7,7 @@ pub(crate) mod group_retention;
 pub(crate) mod leader;
 pub(crate) mod lifecycle;
 pub(crate) mod metadata_writer;
+pub(crate) mod overlaps;
 pub(crate) mod peers;
 pub(crate) mod permission;
 pub(crate) mod register;

@@ -13,7 +13,7 @@ from ..process import check, wait_until
 from ..registry import JAVA, Context, plain_case
 
 SEND_MESSAGE_V2, DELETE_TOPIC, HEARTBEAT, REGISTER_BROKER = 310, 215, 34, 103
-PULL_MESSAGE, SEND_BACK, NO_PERMISSION = 11, 36, 16
+PULL_MESSAGE, SEND_BACK, NO_PERMISSION, PULL_AGAIN = 11, 36, 16, 20
 AT_ONCE = ("-w", "0", "--timeoutSeconds", "5")
 SEAL = "startAcceptSendRequestTimeStamp"
 
@@ -38,11 +38,15 @@ def code_of(
     return 0
 
 
-def pull(broker: str) -> int:
-    """A consumer without heartbeats and commits."""
+def quiet_pull(offset: int) -> dict[str, str]:
+    """The request of a consumer without heartbeats and commits."""
     fields = {"consumerGroup": "quiet", "topic": "kept", "subscription": "*", "sysFlag": "4"}
-    zeros = ("queueId", "queueOffset", "commitOffset", "suspendTimeoutMillis", "subVersion")
-    return code_of(broker, PULL_MESSAGE, fields | dict.fromkeys(zeros, "0") | {"maxMsgNums": "1"})
+    zeros = ("queueId", "commitOffset", "suspendTimeoutMillis", "subVersion")
+    return fields | dict.fromkeys(zeros, "0") | {"maxMsgNums": "1", "queueOffset": str(offset)}
+
+
+def pull(broker: str, offset: int = 0) -> int:
+    return code_of(broker, PULL_MESSAGE, quiet_pull(offset))
 
 
 def fill(site: Site, topic: str, *bodies: str) -> None:
@@ -169,6 +173,35 @@ def faults(ctx: Context) -> None:
         notes = site.adopt("--to", "finish", "--abandon", lost)["notes"]
         check("abandoned: " in str(notes), f"the notes are {notes}")
         check("no adoption" in site.mqadmin("adoptBroker"), "a finished adoption is still listed")
+
+
+@plain_case("adopt/late-seal", JAVA, False, "ours", 40)
+def late_seal(ctx: Context) -> None:
+    """A consumer reads on at the source between the cut and the seal, and skips nothing here."""
+    site = Site(ctx.work, Single)
+    usual = site.old.settings
+    site.old.settings = (*usual, f"configBlackList={SEAL}")
+    with site:
+        old = site.master_address()
+        site.create_topic("kept", 1)
+        fill(site, "kept", "before")
+        site.start_group()
+        site.adopt("--to", "cut", "-w", "0")
+        for body in "first here", "second here", "third here":
+            send(site.addresses[site.leader()], "kept", body)
+        fill(site, "kept", "late at the source")
+        check(pull(old, 1) == 0, "the source is sealed already")
+
+        def codes() -> list[int]:
+            return [pull(site.addresses[site.leader()], offset) for offset in (1, 2, 3)]
+
+        check(codes() == [0, PULL_AGAIN, PULL_AGAIN], f"offset 1 is skipped: {codes()}")
+        site.old.settings = usual
+        site.kill_master()
+        # Only the offset that a consumer can have reached at the source stays in doubt.
+        wait_until(lambda: codes() == [0, PULL_AGAIN, 0], 60, "the seal to end the overlap", 0.5)
+        site.kill_leader()
+        wait_until(lambda: codes() == [0, PULL_AGAIN, 0], 60, "the next leader to agree", 0.5)
 
 
 @plain_case("adopt/lost-source", JAVA, False, "ours", is_long=True)

@@ -24,6 +24,7 @@ use super::nameserver::{Failure, call, kv_value};
 use crate::base::runtime::{spawn, spawn_blocking};
 use crate::features::cluster::forks;
 use crate::features::cluster::metadata_writer::propose_in_term;
+use crate::features::cluster::overlaps;
 use crate::queues;
 
 /// Key: broker name. Value: [`Progress`] of the logs that have had the name, the latest first.
@@ -140,7 +141,9 @@ fn decide(store: &Store, log_id: &str, recorded: &str, now_ms: i64) -> Option<Ac
     };
     let of_this_log = || witnessed.iter().copied().filter(|it| it.log_id == log_id);
     let shared = Vec::from_iter(of_this_log().skip_while(is_missing));
-    let has_fork = !forks::positions(&store.state).is_empty();
+    let has_fork = forks::positions(&store.state)
+        .into_iter()
+        .any(|at| !overlaps::is_narrow(&store.state, at));
     let Some(passed) = own.term_to_pass(&witnessed, &shared, has_fork) else {
         let is_new = witnessed.first() != Some(&own);
         return is_new.then(|| Action::Record(own.record(&witnessed, &shared)));

@@ -111,6 +111,16 @@ impl Copier {
         queues.map(|(id, it)| (*id, it.progress.cut)).collect()
     }
 
+    /// The queues that have grown at the source since the cut, with their ends there.
+    pub(super) fn grown(&self) -> impl Iterator<Item = (&str, i32, u64)> {
+        self.queues.iter().flat_map(|(topic, queues)| {
+            let grown = queues
+                .iter()
+                .filter(|(_, it)| it.progress.cursor.next > it.progress.cut);
+            grown.map(|(id, it)| (topic.as_str(), *id, it.progress.cursor.next))
+        })
+    }
+
     /// The source's offset of the next message to copy.
     pub(super) fn next(&self, topic: &str, id: i32) -> u64 {
         let queue = self.queues.get(topic).and_then(|it| it.get(&id));

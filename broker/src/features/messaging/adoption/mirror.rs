@@ -18,7 +18,7 @@ use crate::features::cluster::metadata_writer::{FORBIDDEN, ban_key, put_group, p
 use crate::features::messaging::pop::mode_key;
 
 /// Changes in one entry.
-const BATCH: usize = 512;
+pub(super) const BATCH: usize = 512;
 /// The bit of a group's forbidden flags that bans reading.
 const READ_BAN: i32 = 1 << 2;
 

@@ -34,13 +34,14 @@ use crate::base::names::Names;
 use crate::base::request::{Outcome, Refusal};
 use crate::features::cluster::leader::broker_name::{history, log_id};
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{Change, put_topic, refusal_of};
+use crate::features::cluster::{lifecycle, overlaps};
 use crate::features::messaging::send::SendProcessor;
 use crate::features::messaging::transactions::Transactions;
 use attempt::Attempts;
 use copier::Copier;
 use relay::Gate;
+use watch::Seal;
 
 /// The pause after a failure, and between two looks at a state that nothing signals.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -70,6 +71,7 @@ struct Term {
     /// The brokers of the source that do not respond, or accept sends after the cut. `None` until
     /// they were asked in the current stage.
     unsettled: Mutex<Option<Vec<Issue>>>,
+    seal: Mutex<Seal>,
     /// The outcome of the last round, without the row.
     last: Mutex<Status>,
 }
@@ -161,6 +163,10 @@ impl Adoption {
             polls: Client::new(self.options.clone()),
             master: tokio::sync::watch::Sender::new(master),
             unsettled: Mutex::default(),
+            seal: Mutex::new(match overlaps::are_measured(self.state()) {
+                true => Seal::Measured,
+                false => Seal::Open,
+            }),
         })
     }
 }
@@ -208,10 +214,16 @@ impl Term {
     async fn copy(&self) {
         while self.adoption.sends.lifecycle.adoption().is_some() {
             let mut copier = self.copier.lock().await;
+            self.shift_seal(Seal::Closed, Seal::Measuring);
             let pause = match self.adoption.row().stage.copies() {
                 true => copier.round(self, None).await,
                 false => PAUSE * 2,
             };
+            if *self.seal.lock() == Seal::Measuring
+                && let Err(it) = self.measure_overlaps(&copier).await
+            {
+                log_limited!(warn, cause = it.remark, "cannot record the source's seal");
+            }
             drop(copier);
             sleep(pause).await;
         }

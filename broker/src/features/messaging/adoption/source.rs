@@ -7,7 +7,8 @@ use raftmq_link::adoption::{
     self, Bounds, Pending, REVIVE_GROUP, SEAL_KEY, SEAL_VALUE, Settings, setting,
 };
 use raftmq_proto::body::{
-    ConsumerOffsetSerializeWrapper, KvTable, SubscriptionGroupWrapper, TopicStatsTable, from_json,
+    ConsumerOffsetSerializeWrapper, KvTable, SubscriptionGroupConfig, SubscriptionGroupWrapper,
+    TopicStatsTable, from_json,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -202,20 +203,23 @@ impl Broker<'_> {
         Ok(())
     }
 
-    /// A consumer that read on at the source would skip the messages at those offsets here. One that
-    /// sends no heartbeats and stores its own offsets would leave no trace of that.
-    pub(super) async fn reject_consumers(self) -> Result<(), String> {
-        let problem = |why| format!("it still serves consumers: {why}");
+    /// The consumer groups of applications that the broker serves.
+    pub(super) async fn served(self) -> Result<Vec<SubscriptionGroupConfig>, String> {
         let all = self.get::<SubscriptionGroupWrapper>(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
-        let groups = all
-            .await
-            .map_err(problem)?
-            .subscription_group_table
-            .into_values();
+        let groups = all.await?.subscription_group_table.into_values();
+        Ok(groups
+            .filter(|it| it.consume_enable && !name::is_system_group(&it.group_name))
+            .collect())
+    }
+
+    /// Keeps consumers with an outdated route from reading on at the source.
+    pub(super) async fn reject_consumers(
+        self,
+        groups: Vec<SubscriptionGroupConfig>,
+    ) -> Result<(), String> {
+        let problem = |why| format!("it still serves consumers: {why}");
         let began = Instant::now();
-        for mut group in
-            groups.filter(|it| it.consume_enable && !name::is_system_group(&it.group_name))
-        {
+        for mut group in groups {
             if began.elapsed() > RESPONSE_WITHIN {
                 return Err(problem(
                     "more consumer groups are to be disabled".to_owned(),

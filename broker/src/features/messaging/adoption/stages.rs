@@ -12,11 +12,12 @@ use tokio::time::{Instant, timeout};
 
 use super::Term;
 use super::copier::Copier;
-use super::mirror::Metadata;
+use super::mirror::{BATCH, Metadata};
 use super::source::{Broker, about};
+use super::watch::Seal;
 use crate::base::request::Refusal;
-use crate::features::cluster::forks;
 use crate::features::cluster::metadata_writer::require_level;
+use crate::features::cluster::{forks, overlaps};
 
 /// For how long the cut may hold requests. That leaves half of a client's 3 s for the send itself.
 const DEFAULT_PAUSE_MS: u16 = 1500;
@@ -67,6 +68,10 @@ impl Term {
                 "",
                 "the source responds, so it cannot be abandoned",
             )]);
+        }
+        // The operator has abandoned the old brokers that could not be sealed.
+        if next == Stage::Finished && *self.seal.lock() != Seal::Measured {
+            self.measure_overlaps(copier).await?;
         }
         if next != Stage::Draining {
             return self.enter(self.adoption.row(), next, &abandoned).await;
@@ -186,33 +191,39 @@ impl Term {
         self.commit(self.adoption.row(), true, abandoned).await
     }
 
-    /// If consumers may be ahead of the copies, the cut is a fork, which moves them back.
+    /// The cut is a fork, which moves back the consumers that may have read on at the source. It
+    /// is narrow, unless they may be ahead of the copies already.
     async fn commit(
         &self,
         row: Row,
-        is_fork: bool,
+        may_be_ahead: bool,
         abandoned: &[Issue],
     ) -> Result<Vec<Issue>, Refusal> {
-        let sends = &self.adoption.sends;
-        if is_fork {
-            let (term, position) = (
-                self.leadership.term(),
-                self.adoption.state().applied_position(),
-            );
-            self.apply([forks::found_late(
-                term,
-                position,
-                sends.group.clock().now_ms(),
-            )])
-            .await?;
-            sends.offsets.note_fork();
-        }
+        let (sends, position) = (
+            &self.adoption.sends,
+            self.adoption.state().applied_position(),
+        );
+        let fork = forks::at_cut(position, sends.group.clock().now_ms());
+        let narrow = (!may_be_ahead).then(|| overlaps::narrow(position));
+        self.apply([fork].into_iter().chain(narrow)).await?;
+        sends.offsets.note_fork();
         if !self.gate.is_closed() {
             return Err(Refusal::not_leader(
                 "the leadership has ended before the cut",
             ));
         }
         self.enter(row, Stage::Draining, abandoned).await
+    }
+
+    /// Stores how far the source's queues have grown since the cut, if the last round was complete.
+    pub(super) async fn measure_overlaps(&self, copier: &Copier) -> Result<(), Refusal> {
+        if self.last.lock().lag == Some(0) {
+            for ops in overlaps::measure(copier.grown()).chunks(BATCH) {
+                self.apply(ops.to_vec()).await?;
+            }
+            self.shift_seal(Seal::Measuring, Seal::Measured);
+        }
+        Ok(())
     }
 
     /// What the source may still add to its queues.

@@ -1,6 +1,7 @@
 //! Follows the source's master, keeps its brokers from serving clients after the cut, and passes
 //! its transaction checks to the producers.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -19,6 +20,18 @@ use super::source::Broker;
 use crate::features::messaging::transactions::Transactions;
 
 const PERIOD: Duration = Duration::from_secs(1);
+
+/// Whether consumers can read at the source, which decides where the overlaps end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Seal {
+    /// An old broker may serve consumers.
+    Open,
+    /// All of them were seen to serve none.
+    Closed,
+    /// A round has begun since, which will find all that a consumer can have read.
+    Measuring,
+    Measured,
+}
 
 /// Receives the source's requests.
 struct Checks(Weak<Transactions>);
@@ -65,7 +78,12 @@ impl Term {
             self.master.send_replace(None);
             return;
         }
-        let visits = Vec::from_iter(row.sources.iter().map(|it| self.visit(it, row.stage)));
+        let sealed = AtomicUsize::new(0);
+        let visits = Vec::from_iter(
+            row.sources
+                .iter()
+                .map(|it| self.visit(it, row.stage, &sealed)),
+        );
         let (mut masters, mut silent, mut unsettled) = (Vec::new(), None, Vec::new());
         for (address, (role, problem)) in row.sources.iter().zip(join_all(visits).await) {
             match role {
@@ -75,6 +93,9 @@ impl Term {
             }
             let issue = |why| Issue::new(format!("Broker:{address}"), format!("{address}: {why}"));
             unsettled.extend(problem.map(issue));
+        }
+        if !row.stage.is_before_cut() && sealed.into_inner() == row.sources.len() {
+            self.shift_seal(Seal::Open, Seal::Closed);
         }
         if masters.len() > 1 {
             unsettled.push(Issue::new(
@@ -92,8 +113,21 @@ impl Term {
         }
     }
 
-    /// Whether a broker is the master, if it responds, and what is wrong with it.
-    async fn visit(&self, address: &str, stage: Stage) -> (Option<bool>, Option<String>) {
+    pub(super) fn shift_seal(&self, from: Seal, to: Seal) {
+        let mut seal = self.seal.lock();
+        if *seal == from {
+            *seal = to;
+        }
+    }
+
+    /// Whether a broker is the master, if it responds, and what is wrong with it. Counts it in
+    /// `sealed` if it serves no consumers.
+    async fn visit(
+        &self,
+        address: &str,
+        stage: Stage,
+        sealed: &AtomicUsize,
+    ) -> (Option<bool>, Option<String>) {
         let broker = Broker {
             client: &self.adoption.requests,
             address,
@@ -114,14 +148,21 @@ impl Term {
         if stage.is_before_cut() {
             return (Some(leads), None);
         }
-        let sealed = async {
+        let sealing = async {
             broker.reject_sends(&settings).await?;
+            let groups = broker.served().await?;
+            if groups.is_empty() {
+                sealed.fetch_add(1, Relaxed);
+            } else {
+                *self.seal.lock() = Seal::Open;
+            }
+            // A slave copies the consumer groups from its master.
             match leads {
-                true => broker.reject_consumers().await,
+                true => broker.reject_consumers(groups).await,
                 false => Ok(()),
             }
         };
-        (Some(leads), sealed.await.err())
+        (Some(leads), sealing.await.err())
     }
 
     /// Joins the producer groups of this member's clients, as the source asks only connected ones.

@@ -21,11 +21,12 @@ use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
+use tokio::sync::Notify;
 
 use super::Offsets;
 use super::reset::DELETES_PER_ENTRY;
 use crate::base::request::{Outcome, Refusal, wire};
-use crate::features::cluster::forks;
+use crate::features::cluster::{forks, overlaps};
 use crate::queues;
 
 /// Key: see [`Consumer::key`]. Value: a [`Visit`].
@@ -44,6 +45,8 @@ pub(super) struct Strangers {
     unforked_in: AtomicU64,
     /// The positions of the forks, with the term in which they were read.
     forks: Mutex<(u64, Vec<u64>)>,
+    /// A fork was recorded during a leadership.
+    forked: Notify,
     unsaved: Mutex<HashMap<String, Visit>>,
     /// The last offset that each connection has looked up in a queue.
     looked_up: Mutex<HashMap<String, i64>>,
@@ -116,17 +119,23 @@ impl Consumer<'_> {
 impl Offsets {
     /// Whether a consumer may be a stranger. Without a fork, this is all that a request costs.
     pub(crate) fn has_forks(&self) -> bool {
-        self.fork_after(0).is_some()
+        self.first_fork(|_| true).is_some()
     }
 
     /// Makes a fork count that was recorded in this term.
     pub(crate) fn note_fork(&self) {
         self.strangers.forks.lock().0 = u64::MAX;
         self.strangers.unforked_in.store(u64::MAX, Relaxed);
+        self.strangers.forked.notify_one();
     }
 
-    /// The first fork at or after a position.
-    fn fork_after(&self, position: u64) -> Option<u64> {
+    /// The first fork at or after a position that concerns a consumer at this offset of a queue.
+    fn fork_after(&self, position: u64, queue: (&str, i32), offset: i64) -> Option<u64> {
+        let state = &self.group.store().state;
+        self.first_fork(|at| at >= position && overlaps::concerns(state, at, queue, offset))
+    }
+
+    fn first_fork(&self, counts: impl Fn(u64) -> bool) -> Option<u64> {
         let state = &self.group.store().state;
         let term = state.applied()?.term;
         if self.strangers.unforked_in.load(Relaxed) == term {
@@ -139,13 +148,13 @@ impl Offsets {
         if known.1.is_empty() {
             self.strangers.unforked_in.store(term, Relaxed);
         }
-        known.1.iter().copied().filter(|at| *at >= position).min()
+        known.1.iter().copied().filter(|at| counts(*at)).min()
     }
 
     /// Where a group without an offset starts if it asks for `offset`: not beyond a fork, because
     /// it may have consumed in the other history only, and is then owed all messages since.
     pub(crate) fn safe_start(&self, topic: &str, queue: i32, offset: u64) -> Result<u64, Refusal> {
-        let Some(fork) = self.fork_after(0) else {
+        let Some(fork) = self.fork_after(0, (topic, queue), wire(offset)) else {
             return Ok(offset);
         };
         let at_fork = queues::offset_at(&self.group.store().state, topic, queue, fork)?;
@@ -174,19 +183,20 @@ impl Offsets {
 
     /// The first fork that a consumer has not come back from, and the visit of its connection.
     /// `None` if its client ID is no stranger. Tools name their offsets on purpose.
-    fn standing(&self, consumer: Consumer<'_>) -> Option<(Option<u64>, Visit)> {
+    fn standing(&self, consumer: Consumer<'_>, offset: i64) -> Option<(Option<u64>, Visit)> {
+        let fork_after =
+            |position| self.fork_after(position, (consumer.topic, consumer.queue_id), offset);
         let of_client = consumer
             .client_key()
             .map_or(0, |key| self.visit(&key).since);
-        self.fork_after(of_client)
-            .filter(|_| !name::is_system_group(consumer.group))?;
+        fork_after(of_client).filter(|_| !name::is_system_group(consumer.group))?;
         let visit = self.visit(&consumer.connection_key());
-        Some((self.fork_after(of_client.max(visit.since)), visit))
+        Some((fork_after(of_client.max(visit.since)), visit))
     }
 
     /// Whether any member may serve a consumer's pulls without the leader's decision.
-    pub(crate) fn is_settled(&self, consumer: Consumer<'_>) -> bool {
-        self.standing(consumer)
+    pub(crate) fn is_settled(&self, consumer: Consumer<'_>, offset: i64) -> bool {
+        self.standing(consumer, offset)
             .is_none_or(|(fork, visit)| fork.is_none() && visit.stale == 0 && consumer.id.is_none())
     }
 
@@ -197,7 +207,7 @@ impl Offsets {
         offset: i64,
         is_broadcasting: bool,
     ) -> Result<Admission, Refusal> {
-        let Some((fork, before)) = self.standing(consumer) else {
+        let Some((fork, before)) = self.standing(consumer, offset) else {
             return Ok(Admission::Served);
         };
         let admission = match fork {
@@ -258,7 +268,7 @@ impl Offsets {
             Some(committed) if !is_broadcasting => (committed, Admission::ToCommitted),
             _ => (at_fork()?, Admission::ToFork),
         };
-        if offset <= safe {
+        if offset <= safe || self.precedes_cut(consumer, offset, fork) {
             return Ok(Admission::Served);
         }
         if is_broadcasting && consumer.id.is_none() {
@@ -275,17 +285,28 @@ impl Offsets {
             queue_id,
             offset,
             safe,
-            "a consumer's offset may be from before a takeover or a restore; moving it back"
+            "a consumer's offset may be from before a takeover, restore or adoption; moving it back"
         );
         Ok(redirect(safe))
+    }
+
+    /// Whether the only fork to come back from is the cut of an adoption, and the offset is not
+    /// beyond it. An adoption copies later retries too, so such a consumer misses nothing.
+    fn precedes_cut(&self, consumer: Consumer<'_>, offset: i64, fork: u64) -> bool {
+        let state = &self.group.store().state;
+        overlaps::is_narrow(state, fork)
+            && self.first_fork(|at| at > fork).is_none()
+            && queues::offset_at(state, consumer.topic, consumer.queue_id, fork)
+                .is_ok_and(|cut| offset <= wire(cut))
     }
 
     /// Whether a consumer's commit may be an offset of another history.
     pub(crate) fn is_foreign_commit(&self, consumer: Consumer<'_>, offset: i64) -> bool {
         let (group, topic, queue_id) = (consumer.group, consumer.topic, consumer.queue_id);
-        let safe = match self.standing(consumer) {
+        let safe = match self.standing(consumer, offset) {
             None | Some((None, Visit { stale: 0, .. })) => return false,
             Some((None, _)) => self.pulled(group, topic, queue_id),
+            Some((Some(fork), _)) if self.precedes_cut(consumer, offset, fork) => return false,
             Some((Some(_), _)) => None,
         };
         offset > (safe.max(self.known(group, topic, queue_id))).unwrap_or(0)
@@ -322,7 +343,7 @@ impl Offsets {
         outcome
     }
 
-    /// Replicates forks and visits during one leadership, until no fork counts.
+    /// Replicates forks and visits during one leadership.
     pub(super) async fn record_visits(&self, term: u64) {
         let state = &self.group.store().state;
         let (mut swept, mut count) = (None::<Instant>, 0);
@@ -334,8 +355,8 @@ impl Offsets {
                 }
                 self.strangers.forget_forks();
                 count = self.evict_visits(term).await;
-                if count == 0 && !self.has_forks() {
-                    return;
+                while count == 0 && !self.has_forks() {
+                    self.strangers.forked.notified().await;
                 }
             }
             count += self.save_visits(term).await;

@@ -27,7 +27,10 @@ impl PullProcessor {
     /// Whether a pull's offset is known to be of this history. A link finds that out itself, by
     /// comparing the source's messages with its copies.
     pub(super) fn is_settled(&self, pull: &Pull) -> bool {
-        pull.is_link() || self.offsets.is_settled(pull.consumer())
+        pull.is_link()
+            || self
+                .offsets
+                .is_settled(pull.consumer(), pull.header.queue_offset)
     }
 
     /// Where a pull beyond the end of its queue continues.

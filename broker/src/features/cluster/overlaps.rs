@@ -1,0 +1,53 @@
+//! Narrows the [fork](super::forks) at the cut of an adoption to the offsets that are in doubt.
+//!
+//! Until it is sealed, the source still appends to its queues and serves consumers with an outdated
+//! route. A queue's *overlap* is the range of offsets that it has gained there in that time. They
+//! name other messages here. An offset outside the overlap means the same on both sides, or can only
+//! come from this one.
+
+use raftmq_proto::command::Op;
+use raftmq_store::State;
+
+/// Key: `topic@queue`. Value: the end of its overlap, as a big-endian `u64`.
+const NAMESPACE: &str = "raftmq.overlaps";
+/// The key of the fork's position.
+const FORK: &str = "fork";
+/// The key that exists once all overlaps are stored. Until then, none has an end.
+const MEASURED: &str = "measured";
+
+fn number(state: &State, key: &str) -> Option<u64> {
+    Some(u64::from_be_bytes(
+        *state.kv(NAMESPACE, key)?.first_chunk()?,
+    ))
+}
+
+fn put(key: &str, number: u64) -> Op {
+    Op::set_kv(NAMESPACE, key, Some(number.to_be_bytes().to_vec()))
+}
+
+/// The operation that narrows the fork at this position.
+pub(crate) fn narrow(fork: u64) -> Op {
+    put(FORK, fork)
+}
+
+pub(crate) fn is_narrow(state: &State, fork: u64) -> bool {
+    number(state, FORK) == Some(fork)
+}
+
+/// The operations that store the ends of all overlaps. They may be split into entries, in order.
+pub(crate) fn measure<'a>(ends: impl Iterator<Item = (&'a str, i32, u64)>) -> Vec<Op> {
+    let rows = ends.map(|(topic, id, end)| put(&format!("{topic}@{id}"), end));
+    rows.chain([put(MEASURED, 1)]).collect()
+}
+
+pub(crate) fn are_measured(state: &State) -> bool {
+    number(state, MEASURED).is_some()
+}
+
+/// Whether a fork concerns a consumer at this offset. Below an overlap it does, so that a consumer
+/// is known by the time that it enters the overlap.
+pub(crate) fn concerns(state: &State, fork: u64, (topic, id): (&str, i32), offset: i64) -> bool {
+    !is_narrow(state, fork)
+        || !are_measured(state)
+        || number(state, &format!("{topic}@{id}")).is_some_and(|end| offset <= end.cast_signed())
+}
