@@ -63,9 +63,14 @@ impl fmt::Display for QuorumLoss {
         };
         write!(
             f,
-            "no leader for {:.1} s: of the voters {} only {} can be reached from here, ",
+            "no leader for {:.1} s: of the voters {} {}{} can be reached from here, ",
             self.since.elapsed().as_secs_f64(),
             list(&self.voters),
+            if self.answering.is_empty() {
+                ""
+            } else {
+                "only "
+            },
             list(&self.answering),
         )?;
         if !self.recovering.is_empty() {

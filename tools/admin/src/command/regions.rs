@@ -307,7 +307,10 @@ fn write(out: &mut dyn Write, groups: &[GroupRegions]) -> anyhow::Result<()> {
             ])?;
         }
     }
-    for note in groups.iter().flat_map(notes) {
+    for note in groups
+        .iter()
+        .flat_map(|it| problems(it).into_iter().chain(notes(it)))
+    {
         writeln!(out, "{}", note.what)?;
     }
     Ok(())
