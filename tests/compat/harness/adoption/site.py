@@ -37,6 +37,7 @@ ACL_2 = (
     *(f"{it}Enabled=true" for it in ("authentication", "authorization")),
     *(PROVIDER.format(it, it.title()) for it in ("authentication", "authorization")),
 )
+SEND_MESSAGE_V2 = 310
 ACCOUNTS = f"""accounts:
 - accessKey: {ADMIN.user}
   secretKey: {ADMIN.password}
@@ -129,6 +130,17 @@ class Site(contextlib.ExitStack):
             return 0 in listed and len(listed) == len(self.old.members)
 
         wait_until(is_complete, 120, "the source's brokers to register")
+        if not self.is_modern:
+            wait_until(self._replicates, 60, "the slave to connect", 0.5)
+
+    def _replicates(self) -> bool:
+        """A slave of RocketMQ 4 connects up to 5 s after its start. Sends fail until then."""
+        fields = {"a": "g", "b": "BenchmarkTest", "c": "TBW102"} | dict.fromkeys("defgh", "0")
+        try:
+            remoting.exchange(self.master_address(), SEND_MESSAGE_V2, fields, b"x", 30, self.login)
+        except remoting.RemoteError:
+            return False
+        return True
 
     def start_nameserver(self) -> None:
         self.nameserver = self.enter_context(start_namesrv(self.work, self.ports.namesrv))
