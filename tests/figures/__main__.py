@@ -8,9 +8,10 @@ import signal
 import sys
 import tempfile
 import time
+from dataclasses import replace
 from pathlib import Path
 
-from . import machine, pages
+from . import confirm, machine, pages
 from .measure import measure
 from .results import Error, Results, load, save
 from .stages import PROJECT, stages
@@ -35,7 +36,11 @@ def parse() -> argparse.Namespace:
     add("--minutes", type=float, default=30, help="the most time to measure for (default: 30)")
     add("--render", action=flag, help="only write the pages from the saved results")
     add("--short", action=flag, help="a smoke test, which writes to copies of the pages")
-    return parser.parse_args()
+    add("--confirm", action=flag, help="repeat the README's ratios for the same --package")
+    options = parser.parse_args()
+    if options.confirm and (not options.package or options.stages or options.resume):
+        parser.error("--confirm needs --package, and excludes --stages and --resume")
+    return options
 
 
 def run(options: argparse.Namespace, root: Path, target: Path, scratch: Path) -> Results:
@@ -74,15 +79,31 @@ def run(options: argparse.Namespace, root: Path, target: Path, scratch: Path) ->
     return results
 
 
+def copy_pages(root: Path) -> Path:
+    (root / "docs").mkdir(parents=True, exist_ok=True)
+    for page in pages.PAGES:
+        shutil.copy(PROJECT / page, root / page)
+    return root
+
+
+def require_complete(results: Results, names: list[str]) -> None:
+    complete = [name for name, outcome in results.stages.items() if outcome.complete]
+    if missing := [name for name in names if name not in complete]:
+        raise Error(f"incomplete stages: {', '.join(missing)}; --resume repeats them")
+
+
 def main() -> int:
     options = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     root, target = PROJECT, Path(os.environ["CARGO_TARGET_DIR"])
     if options.short:
-        root = target / "figures/short"
-        (root / "docs").mkdir(parents=True, exist_ok=True)
-        for page in pages.PAGES:
-            shutil.copy(PROJECT / page, root / page)
+        root = copy_pages(target / "figures/short")
+    if options.confirm:
+        first, options.stages = load(root / pages.RESULTS), confirm.STAGES
+        require_complete(first, confirm.STAGES)
+        root = copy_pages(target / "figures/second")
+        # The checksum makes the run reject another binary.
+        save(replace(first, stages={}), root / pages.RESULTS)
     if options.render:
         pages.write(load(root / pages.RESULTS), root)
         return 0
@@ -90,10 +111,13 @@ def main() -> int:
     pages.render(Results(), root)
     with tempfile.TemporaryDirectory(prefix="figures-") as scratch:
         results = run(options, root, target, Path(scratch))
-    complete = [name for name, outcome in results.stages.items() if outcome.complete]
-    if missing := [name for name in options.stages or NAMES if name not in complete]:
-        raise Error(f"incomplete stages: {', '.join(missing)}; --resume repeats them")
+    require_complete(results, options.stages or NAMES)
     print(f"wrote {root / pages.RESULTS} and the pages")
+    if options.confirm:
+        text, is_confirmed = confirm.compare(first, results)
+        print(text)
+        if not is_confirmed:
+            raise Error(f"a ratio differs by more than {confirm.TOLERANCE:.0%}")
     return 0
 
 

@@ -38,7 +38,9 @@ def require_ready(scratch: Path) -> None:
 
 
 def build_package() -> Path:
-    lines = output(PROJECT / "deploy/bin/package.sh").splitlines()
+    """The portable package for x86-64, without the build for ARM64."""
+    binaries = f"RAFTMQ_BIN_DIR={output(PROJECT / 'deploy/bin/guided.sh').strip()}"
+    lines = output("env", binaries, PROJECT / "deploy/bin/package.sh", "--portable").splitlines()
     return Path(next(line for line in lines if line.endswith(".tar.gz")))
 
 

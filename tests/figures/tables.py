@@ -134,8 +134,12 @@ def fault_name(stage: str, application: str, measure: str) -> str:
     return f"{stage}/fault/{application}/{measure}"
 
 
+def compared() -> list[Row]:
+    return [*CLIENTS, *CLIENT_COSTS, KILL, *OPTIONS, *OTHERS["NATS"], *OTHERS["Kafka"]]
+
+
 def all_names() -> set[str]:
-    rows = [*CLIENTS, *CLIENT_COSTS, KILL, *OPTIONS, *OTHERS["NATS"], *OTHERS["Kafka"]]
+    rows = compared()
     names = {name for row in rows for name in row.names()} | {name for _, _, name in DISTANT}
     measures = (*GAPS, "failed")
     return names | {fault_name(a, b, c) for a in FAULTS for b in APPLICATIONS for c in measures}

@@ -11,7 +11,7 @@ from pathlib import Path
 from unittest import mock
 from xml.etree import ElementTree
 
-from . import cells, measure, pages, tables
+from . import cells, confirm, measure, pages, tables
 from .results import Error, Outcome, Results, load, parse_samples, save
 from .stages import PROJECT, Stage, stages
 
@@ -86,6 +86,15 @@ class Figures(unittest.TestCase):
         expected = ["msg/s", "1.00", "NATS 2.00", "0.500", "NATS", "1"]
         self.assertEqual(row(files["README.md"], labels[0]), expected)
         self.assertEqual(row(files["README.zh-CN.md"], labels[1]), expected)
+
+    def test_a_second_run_confirms_ratios_within_a_fifth(self):
+        for factor, expected in (0.79, False), (0.81, True), (1.19, True), (1.21, False):
+            second = invented()
+            rates = second.values("nats/send-1/ours/rate")
+            rates[:] = [it * factor for it in rates]
+            text, is_confirmed = confirm.compare(invented(), second)
+            self.assertEqual(is_confirmed, expected, text)
+            self.assertEqual(len(text.splitlines()), len(tables.HEADLINES))
 
     def test_a_failed_stage_is_named_and_leaves_gaps(self):
         results = invented()
