@@ -14,6 +14,7 @@ from ..registry import JAVA, Context, plain_case
 
 SEND_MESSAGE_V2, DELETE_TOPIC, HEARTBEAT, REGISTER_BROKER = 310, 215, 34, 103
 PULL_MESSAGE, SEND_BACK, NO_PERMISSION, PULL_AGAIN = 11, 36, 16, 20
+NO_SUCH_GROUP = 26
 AT_ONCE = ("-w", "0", "--timeoutSeconds", "5")
 SEAL = "startAcceptSendRequestTimeStamp"
 
@@ -200,6 +201,8 @@ def late_seal(ctx: Context) -> None:
         site.kill_master()
         # Only the offset that a consumer can have reached at the source stays in doubt.
         wait_until(lambda: codes() == [0, PULL_AGAIN, 0], 60, "the seal to end the overlap", 0.5)
+        newcomer = quiet_pull(1) | {"consumerGroup": "newcomer"}
+        check(code_of(old, PULL_MESSAGE, newcomer) == NO_SUCH_GROUP, "the source serves new groups")
         site.kill_leader()
         wait_until(lambda: codes() == [0, PULL_AGAIN, 0], 60, "the next leader to agree", 0.5)
 

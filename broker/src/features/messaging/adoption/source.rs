@@ -193,12 +193,17 @@ impl Broker<'_> {
         ))
     }
 
+    /// Also rejects new consumer groups, which could read until they are disabled.
     pub(super) async fn reject_sends(self, settings: &Settings) -> Result<(), String> {
-        if setting(settings, SEAL_KEY) != SEAL_VALUE {
-            let seal = format!("{SEAL_KEY}={SEAL_VALUE}");
+        let creates_groups = setting(settings, "autoCreateSubscriptionGroup") == "true";
+        let seals = [
+            (setting(settings, SEAL_KEY) != SEAL_VALUE).then(|| format!("{SEAL_KEY}={SEAL_VALUE}")),
+            creates_groups.then(|| "autoCreateSubscriptionGroup=false".to_owned()),
+        ];
+        for seal in seals.into_iter().flatten() {
             let update = RemotingCommand::request(request::UPDATE_BROKER_CONFIG);
             let updated = self.call(update.with_body(seal.clone().into_bytes())).await;
-            updated.map_err(|why| format!("it still accepts sends; set {seal}: {why}"))?;
+            updated.map_err(|why| format!("it is not sealed; set {seal}: {why}"))?;
         }
         Ok(())
     }
