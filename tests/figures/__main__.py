@@ -33,7 +33,7 @@ def parse() -> argparse.Namespace:
     add("--bench", type=given_file, metavar="BINARY", help="use this bench instead of building it")
     add("--resume", action=flag, help="keep the complete stages of the same binary")
     add("--stages", nargs="+", choices=NAMES, help="repeat these stages, and keep the others")
-    add("--minutes", type=float, default=30, help="the most time to measure for (default: 30)")
+    add("--minutes", type=float, default=60, help="the most time to measure for (default: 60)")
     add("--render", action=flag, help="only write the pages from the saved results")
     add("--short", action=flag, help="a smoke test, which writes to copies of the pages")
     add("--confirm", action=flag, help="repeat the README's ratios for the same --package")

@@ -135,6 +135,7 @@ def blocks(results: Results) -> dict[str, dict[str, str]]:
         "client-costs": comparison(results, tables.CLIENT_COSTS, tables.SYSTEMS),
         "nats": nats,
         "kafka": f"{kafka}\n\n{warm_up}",
+        "cloud": comparison(results, tables.CLOUD, ("RaftMQ", "other")),
         "options": comparison(results, tables.OPTIONS, ("with", "without")),
         "distant": _distant(results),
     }

@@ -46,7 +46,6 @@ CLIENT_COSTS = [
     _client("send-1/written", "B/B", "disk writes, 1 thread"),
     _client("send-64/written", "B/B", "disk writes, 64 threads"),
     _client("idle/cores", "cores", "idle CPU of all servers"),
-    _client("idle/follower-cores", "cores", "idle CPU of a follower"),
     _client("idle/memory", "MiB", "private memory of all servers, after the load"),
 ]
 KILL = _client(
@@ -77,6 +76,14 @@ def _other(system: str) -> list[Row]:
 
 OTHERS = {"NATS": _other("nats"), "Kafka": _other("kafka")}
 
+_FLUSHING = {"controller-sync": "RocketMQ", "nats-sync": "NATS", "echo-sync": "bare quorum"}
+_SENDERS = {1: "1 sender", 64: "64 senders"}
+CLOUD = [
+    Row(f"{system}, {senders}", RATE, f"cloud/send-{count}/{{}}/rate", ("ours", side))
+    for side, system in _FLUSHING.items()
+    for count, senders in _SENDERS.items()
+]
+
 # The rows of the READMEs, by their names in the tables above, with an English and a Chinese label.
 HEADLINES = {
     "clients/send-64/{}/rate": ("send, 64 threads", "发送，64 个线程"),
@@ -102,7 +109,6 @@ _MODES = {
 _MODE_WORKS = (
     ("send-1/{}/rate", RATE, "send, 1 sender"),
     ("send-64/{}/rate", RATE, "send, 64 senders"),
-    ("send-64/{}/cpu", "µs", "server CPU per send, 64 senders"),
 )
 _ARCHIVE = ("archive", "local")
 OPTIONS = [
@@ -135,7 +141,7 @@ def fault_name(stage: str, application: str, measure: str) -> str:
 
 
 def compared() -> list[Row]:
-    return [*CLIENTS, *CLIENT_COSTS, KILL, *OPTIONS, *OTHERS["NATS"], *OTHERS["Kafka"]]
+    return [*CLIENTS, *CLIENT_COSTS, KILL, *CLOUD, *OPTIONS, *OTHERS["NATS"], *OTHERS["Kafka"]]
 
 
 def all_names() -> set[str]:
