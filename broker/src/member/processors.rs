@@ -33,6 +33,7 @@ use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::cluster::withdrawal::api_server::ApiServer;
 use crate::features::messaging::adoption::Adoption;
 use crate::features::messaging::archive::Archive;
+use crate::features::messaging::broadcasters::Broadcasters;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::holders::Holders;
@@ -181,7 +182,13 @@ impl Processors {
             history: history.clone(),
             shared: lite::Shared::default(),
         });
+        let broadcasts = Arc::new(Broadcasts::new(names.broker.clone(), node));
         let pulls = Arc::new(PullProcessor {
+            broadcasters: Arc::new(Broadcasters::new(
+                group.clone(),
+                node.topics.clone(),
+                Arc::clone(&broadcasts),
+            )),
             group: group.clone(),
             subscriptions: Arc::clone(&subscriptions),
             config: node.pull.clone(),
@@ -244,7 +251,7 @@ impl Processors {
             purged: 0.into(),
         });
         let admin = Arc::new(Admin {
-            broadcasts: Broadcasts::new(names.broker.clone(), node),
+            broadcasts,
             withdrawal: Withdrawal::new(group, node, |pods| Box::new(ApiServer::new(pods))),
             expiry,
             holders,

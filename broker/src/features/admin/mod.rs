@@ -63,7 +63,7 @@ pub(crate) struct Admin {
     pub(crate) retention: Arc<Retention>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) expiry: Arc<Expiry>,
-    pub(crate) broadcasts: Broadcasts,
+    pub(crate) broadcasts: Arc<Broadcasts>,
     pub(crate) holders: Arc<Holders>,
     pub(crate) lites: Arc<Lites>,
     pub(crate) settings: Arc<Settings>,

@@ -1,12 +1,13 @@
-//! Finds out whether a topic has broadcasting consumers at other broker groups.
+//! Asks a topic's other broker groups about its broadcasting consumers.
 //!
 //! The requests are RocketMQ's, so that its brokers and earlier versions respond too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use raftmq_proto::absent::{self, Listing};
 use raftmq_proto::body::{
     ConsumerConnection, GroupList, MessageModel, TopicConfig, TopicRouteData, from_json,
 };
@@ -23,6 +24,12 @@ const WITHIN: Duration = Duration::from_secs(2);
 const PER_TOPIC: Duration = Duration::from_millis(2);
 /// Topics in flight, and consumer groups in flight for each of them.
 const IN_FLIGHT: usize = 16;
+
+/// Extension field of `QUERY_TOPIC_CONSUME_BY_WHO` that asks about one broadcasting consumer.
+pub(crate) const CONSUMER_FIELD: &str = "raftmqBroadcaster";
+/// In the response: the ms since its first pull, or empty if it is unknown. Unlike a time, a
+/// duration does not depend on the difference between two clocks.
+pub(crate) const AGE_FIELD: &str = "raftmqAgeMs";
 
 pub(crate) struct Broadcasts {
     broker: String,
@@ -106,12 +113,63 @@ impl Broadcasts {
         Ok(false)
     }
 
+    /// What each other broker group that may have the topic reports in [`AGE_FIELD`].
+    pub(crate) async fn ages(&self, topic: &str, key: &str) -> Vec<Result<Option<i64>, String>> {
+        if self.nameservers.is_empty() {
+            return Vec::new();
+        }
+        let query = Listing::request(topic);
+        let outcomes =
+            (self.client).invoke_any(&self.nameservers, &query, WITHIN, Listing::is_final);
+        let Some(listing) = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it)) else {
+            return vec![Err("no nameserver responds".to_owned())];
+        };
+        let others = listing.route.broker_datas.into_iter();
+        let others = others.filter(|it| it.broker_name != self.broker);
+        let lookups = Vec::from_iter(others.map(|it| async move {
+            let query = RemotingCommand::request(request::QUERY_TOPIC_CONSUME_BY_WHO)
+                .with_field("topic", topic)
+                .with_field(CONSUMER_FIELD, key);
+            let members = Vec::from_iter(it.broker_addrs.into_values());
+            let response = self.call(&members, query).await?;
+            let age = response.ext_fields.get(AGE_FIELD);
+            if age.is_none() {
+                log_limited!(
+                    warn,
+                    topic,
+                    broker = it.broker_name,
+                    "that broker does not record broadcasting consumers; one that has read only \
+                     there begins the queues here as a new consumer does"
+                );
+            }
+            Ok(age.and_then(|it| it.parse().ok()))
+        }));
+        let mut ages = join_all(lookups).await;
+        for (name, group) in listing.absent {
+            if name != self.broker && group.may_have_topic() {
+                ages.push(Err(absent::explain(&name)));
+            }
+        }
+        ages
+    }
+
     /// The first response, which is empty for an unknown topic or an offline consumer group.
     async fn get<T: DeserializeOwned + Default>(
         &self,
         addresses: &[String],
         query: RemotingCommand,
     ) -> Result<T, String> {
+        match self.call(addresses, query).await? {
+            it if is_absent(it.code) => Ok(T::default()),
+            it => from_json(&it.body.to_bytes()).map_err(|it| it.to_string()),
+        }
+    }
+
+    async fn call(
+        &self,
+        addresses: &[String],
+        query: RemotingCommand,
+    ) -> Result<RemotingCommand, String> {
         let is_final = |it: &RemotingCommand| it.code == response::SUCCESS || is_absent(it.code);
         let mut cause = String::new();
         for (address, outcome) in self
@@ -120,10 +178,7 @@ impl Broadcasts {
             .await
         {
             cause = match outcome {
-                Ok(it) if is_absent(it.code) => return Ok(T::default()),
-                Ok(it) if is_final(&it) => {
-                    return from_json(&it.body.to_bytes()).map_err(|it| it.to_string());
-                }
+                Ok(it) if is_final(&it) => return Ok(it),
                 Ok(it) => format!("{address}: {:.300}", it.remark.unwrap_or_default()),
                 Err(error) => error.to_string(),
             };

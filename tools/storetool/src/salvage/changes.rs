@@ -13,7 +13,7 @@ use raftmq_proto::table;
 const LISTED_MAX: usize = 10_000;
 /// KV namespaces of queue locks, switchovers, consumers' positions, and the tombstones of deletions
 /// that are listed themselves.
-const REBUILT: [&str; 7] = [
+const REBUILT: [&str; 8] = [
     "deletedTopics",
     "deletedGroups",
     "orderLock",
@@ -21,6 +21,7 @@ const REBUILT: [&str; 7] = [
     "raftmq.offsets",
     "raftmq.forks",
     "raftmq.visits",
+    "raftmq.broadcasters",
 ];
 
 #[derive(Default)]

@@ -9,6 +9,7 @@
 
 mod answer;
 mod archived;
+mod broadcast;
 pub(crate) mod checks;
 pub(crate) mod farewell;
 mod gate;
@@ -44,6 +45,7 @@ use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::bounds::check_no_lite_topic;
+use crate::features::messaging::broadcasters::Broadcasters;
 use crate::features::messaging::offsets::{Offsets, add_client_id};
 use crate::features::messaging::quota::Turn;
 use crate::features::messaging::subscriptions::Subscriptions;
@@ -92,6 +94,7 @@ pub(crate) struct PullProcessor {
     pub(crate) config: PullConfig,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
+    pub(crate) broadcasters: Arc<Broadcasters>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
     pub(crate) readers: Readers,
@@ -264,6 +267,9 @@ impl PullProcessor {
             }
             pull = self.admit(pull)?;
         }
+        if self.is_broadcast(&pull) {
+            pull = self.admit_broadcast(pull)?;
+        }
         if let Err(refusal) = self.save_offset(&pull) {
             pull.pending.refuse(refusal);
             return None;
@@ -395,11 +401,9 @@ impl PullProcessor {
     }
 
     /// Writes the group's subscription into a pull that is about to be forwarded: the leader may not have had a heartbeat of the
-    /// client yet. After a takeover or a restore it also needs the client's ID.
+    /// client yet. It may also need the client's ID.
     pub(crate) fn add_subscription(&self, pending: &mut PendingRequest) {
-        if self.offsets.has_forks() {
-            add_client_id(&self.clients, pending);
-        }
+        add_client_id(&self.clients, pending);
         let Ok(mut header) = pending.header::<PullMessageRequestHeader>() else {
             return;
         };
