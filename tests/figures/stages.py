@@ -45,8 +45,8 @@ def stages(bench_binary: Path, is_short: bool) -> list[Stage]:
         # With its `failover/`, a name would also select the cases that begin with it.
         Stage("kill", 170, case("haproxy-kill"), faults),
         Stage("host", 170, case("haproxy-vanish"), faults),
-        Stage("nats", 150, bench(f"--sides ours,nats {works}", 1, 9)),
-        Stage("cloud", 240, bench(f"{cloud} --works none --callers 1,64")),
+        Stage("nats", 190, bench(f"--sides ours,nats {works}", 1, 9)),
+        Stage("cloud", 170, bench(f"{cloud} --works none --callers 1,64")),
         Stage("kafka", 190, bench(f"--sides ours,kafka {works}")),
         Stage("modes", 80, bench(modes)),
         Stage("link", 15, bench("--sides none --link 100", 3)),
