@@ -1,6 +1,7 @@
 """A topic gains queues and a broker group, and no consumer misses their first messages."""
 
 import itertools
+import shutil
 from contextlib import ExitStack
 
 from .. import remoting
@@ -119,11 +120,21 @@ def stopped_broadcast(ctx: Context) -> None:
         second, killed = extend("second"), cluster.leader()
         cluster.kill_leader()
         wait_until(lambda: cluster.leader() not in (None, killed), 60, "a new leader")
-        for name, wanted in ("returning", ["kept", "second"]), ("new", []):
+
+        def expect(name: str, *wanted: str) -> None:
             probe(consumer := start(name), GROUP, 1)
             probe(consumer, "second")
             consumer.finish()
-            check(bodies(consumer) == wanted, f"the {name} consumer got {bodies(consumer)}")
+            check(bodies(consumer) == [*wanted], f"the {name} consumer got {bodies(consumer)}")
+
+        offsets = ctx.work / "returning/.rocketmq_offsets"
+        before = shutil.copytree(offsets, ctx.work / "offsets")
+        expect("returning", "kept", "second")
+        # These are the files of a consumer that was killed before it stored its offsets.
+        shutil.copytree(before, offsets, dirs_exist_ok=True)
+        expect("returning", "kept", "second")
+        expect("new")
+        expect("returning")
 
         third = extend("third")
         second.kill()

@@ -6,11 +6,14 @@
 //! topic, and which queues it has begun.
 //!
 //! Invariant: a consumer reads each queue whose first message is younger than its own first pull,
-//! at any broker group, from that message. Where this cannot be decided, a warning is logged.
+//! at any broker group, from that message, even if it restarts before it has stored an offset.
+//! Where this cannot be decided, a warning is logged.
 
+mod lookups;
 mod row;
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +34,7 @@ use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::propose_in_term;
 use crate::features::messaging::offsets::Consumer;
 use crate::queues;
+use lookups::Lookups;
 use row::{Passed, Row, Verdict};
 
 /// Key: see [`key`]. Value: a [`Row`].
@@ -52,6 +56,7 @@ pub(crate) struct Broadcasters {
     topics: TopicConfigs,
     others: Arc<Broadcasts>,
     unsaved: Mutex<HashMap<String, Row>>,
+    lookups: Mutex<Lookups>,
     changed: Notify,
     asking: Arc<Semaphore>,
 }
@@ -77,6 +82,7 @@ impl Broadcasters {
             topics,
             others,
             unsaved: Mutex::default(),
+            lookups: Mutex::default(),
             changed: Notify::new(),
             asking: Arc::new(Semaphore::new(ASKING_MAX)),
         }
@@ -108,58 +114,84 @@ impl Broadcasters {
         Ok(result)
     }
 
+    /// Records a request that looks up an offset in a queue.
+    pub(crate) fn note_lookup(&self, address: SocketAddr, request: &RemotingCommand) {
+        if !self.topics.get().new_queue_wait.is_zero()
+            && let Some(topic) = request.ext_fields.get("topic")
+            && let Some(Ok(queue_id)) = request.ext_fields.get("queueId").map(str::parse)
+        {
+            self.lookups.lock().note_lookup(address, topic, queue_id);
+        }
+    }
+
+    fn passed(&self, topic: &str, queue_id: i32, offset: i64) -> Option<Passed> {
+        let state = &self.group.store().state;
+        let first = queues::next_stored(state, topic, queue_id, 0);
+        let end = offset.min(wire(state.next_offset(topic, queue_id)));
+        (wire(first) < end).then(|| Passed {
+            offset: first,
+            stored_ms: queues::store_time_at(state, topic, queue_id, first),
+        })
+    }
+
     /// Decides a pull at the leader. One without a client ID is served, and a later one is judged.
-    pub(crate) fn judge(&self, consumer: Consumer<'_>, offset: i64) -> Result<Start, Refusal> {
+    /// `signature` is that of the consumer's last heartbeat.
+    pub(crate) fn judge(
+        &self,
+        consumer: Consumer<'_>,
+        signature: i64,
+        offset: i64,
+    ) -> Result<Start, Refusal> {
         let (group, topic, queue_id) = (consumer.group, consumer.topic, consumer.queue_id);
         let (Some(client), Ok(queue)) = (consumer.id, u16::try_from(queue_id)) else {
             return Ok(Start::Served);
         };
-        let (state, key) = (&self.group.store().state, key(topic, group, client));
-        if self.topics.get().new_queue_wait.is_zero()
-            || self.update(&key, |row, _| row.is_settled(queue))?
-        {
+        if self.topics.get().new_queue_wait.is_zero() {
             return Ok(Start::Served);
         }
-        let first = queues::next_stored(state, topic, queue_id, 0);
-        let end = offset.min(wire(state.next_offset(topic, queue_id)));
-        let passed = (wire(first) < end).then(|| Passed {
-            offset: first,
-            stored_ms: queues::store_time_at(state, topic, queue_id, first),
-        });
-        Ok(
-            match self.update(&key, |row, now_ms| row.judge(queue, passed, now_ms))? {
-                Verdict::Serve => Start::Served,
-                Verdict::Ask => {
-                    let permit = Arc::clone(&self.asking).try_acquire_owned();
-                    permit.map_or(Start::Served, Start::Undecided)
-                }
-                Verdict::MoveBack(first) => {
-                    log_limited!(
-                        info,
-                        group,
-                        client,
-                        topic,
-                        queue_id,
-                        offset,
-                        "moving a broadcasting consumer back to the first message of a new queue"
-                    );
-                    Start::MovedTo(first)
-                }
-                Verdict::Report => {
-                    log_limited!(
-                        warn,
-                        group,
-                        client,
-                        topic,
-                        queue_id,
-                        offset,
-                        "if this queue is new to the broadcasting consumer, it has skipped the messages \
-                     before this offset; mqadmin resetOffsetByTime delivers them"
-                    );
-                    Start::Served
-                }
-            },
-        )
+        let key = key(topic, group, client);
+        let origin = self.lookups.lock().origin(consumer, signature);
+        let verdict = match self.update(&key, |row, now_ms| row.resume(queue, origin, now_ms))? {
+            Some(verdict) => verdict,
+            None => {
+                let passed = self.passed(topic, queue_id, offset);
+                self.update(&key, |row, now_ms| row.judge(queue, passed, now_ms))?
+            }
+        };
+        // A rejected pull is not noted, so that its retry has the same origin.
+        self.lookups.lock().note_pull(consumer, signature);
+        Ok(match verdict {
+            Verdict::Serve => Start::Served,
+            Verdict::Ask => {
+                let permit = Arc::clone(&self.asking).try_acquire_owned();
+                permit.map_or(Start::Served, Start::Undecided)
+            }
+            Verdict::MoveBack(first) => {
+                log_limited!(
+                    info,
+                    group,
+                    client,
+                    topic,
+                    queue_id,
+                    offset,
+                    "moving a broadcasting consumer back to the first message of a new queue"
+                );
+                Start::MovedTo(first)
+            }
+            Verdict::Report => {
+                log_limited!(
+                    warn,
+                    group,
+                    client,
+                    topic,
+                    queue_id,
+                    offset,
+                    "if the broadcasting consumer had stored no offset for this queue, it has \
+                     skipped the messages before this one; mqadmin resetOffsetByTime delivers them"
+                );
+                Start::Served
+            }
+        })
     }
 
     /// Finds out for how long the topic's other broker groups have known a consumer.
@@ -279,12 +311,13 @@ impl LeaderService for Broadcasters {
     }
 }
 
-/// Drops the unsaved rows at the end of a leadership, as they would hide a later leader's changes.
+/// Drops what is in memory at the end of a leadership, as it would hide a later leader's changes.
 struct Leading<'a>(&'a Broadcasters);
 
 impl Drop for Leading<'_> {
     fn drop(&mut self) {
         self.0.unsaved.lock().clear();
+        *self.0.lookups.lock() = Lookups::default();
     }
 }
 

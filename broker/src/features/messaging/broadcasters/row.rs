@@ -1,5 +1,10 @@
 //! What a broker group knows about one broadcasting consumer of a topic, and what follows from it.
 
+use super::lookups::Origin;
+
+/// How long a consumer may take to store its first offset in a queue. Clients do so every 5 s.
+/// Without a limit, one whose offset file does not outlast it would repeat the queue at each start.
+const STORED_WITHIN_MS: u64 = 300_000;
 /// The pause between two attempts to ask the other broker groups.
 const ASK_PERIOD_MS: i64 = 30_000;
 /// A message that is further in the future was stored by a wrong clock, and has no known age.
@@ -10,13 +15,17 @@ const UNSEEN: u8 = 0;
 /// should not have.
 const DOUBTFUL: u8 = 1;
 const SETTLED: u8 = 2;
+/// The consumer has pulled at the queue's first offset, and not beyond it.
+const BEGUN: u8 = 3;
+/// The consumer has continued from there, but may not have stored an offset yet.
+const READING: u8 = 4;
 
 /// Stored as its four times in big-endian order, and then one byte for each queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Row {
     /// Its first pull at this broker group.
     since_ms: i64,
-    /// Roughly its last pull.
+    /// Roughly its last pull, and not before the last one that made a queue [`READING`].
     pub(super) seen_ms: i64,
     /// Its first pull at any other broker group that has responded, by this group's clock.
     elsewhere_ms: i64,
@@ -85,8 +94,21 @@ impl Row {
         self.since_ms.min(self.elsewhere_ms)
     }
 
-    pub(super) fn is_settled(&self, queue: u16) -> bool {
-        self.queues.get(usize::from(queue)) == Some(&SETTLED)
+    /// Decides a pull if the queue's messages do not matter. Otherwise [`Row::judge`] has to.
+    pub(super) fn resume(&mut self, queue: u16, origin: Origin, now_ms: i64) -> Option<Verdict> {
+        let state = self.queues.get_mut(usize::from(queue))?;
+        let has_stored = now_ms.abs_diff(self.seen_ms) >= STORED_WITHIN_MS;
+        let (after, verdict) = match (*state, origin) {
+            (BEGUN | READING, Origin::LookedUp) | (BEGUN, Origin::Unknown) => (UNSEEN, None),
+            (SETTLED, Origin::LookedUp) | (READING, Origin::Unknown) => {
+                (*state, Some(Verdict::Report))
+            }
+            (READING, _) if has_stored => (SETTLED, Some(Verdict::Serve)),
+            (READING | SETTLED, _) => (*state, Some(Verdict::Serve)),
+            _ => (*state, None),
+        };
+        *state = after;
+        verdict
     }
 
     /// Records for how long other broker groups have known the consumer.
@@ -98,14 +120,19 @@ impl Row {
         }
     }
 
-    /// Decides a pull. A queue stays unsettled until the consumer has followed a redirect.
+    /// Decides a pull. A redirect is repeated until the consumer has followed it.
     pub(super) fn judge(&mut self, queue: u16, passed: Option<Passed>, now_ms: i64) -> Verdict {
         let queue = usize::from(queue);
         self.queues.resize(self.queues.len().max(queue + 1), UNSEEN);
-        let before = std::mem::replace(&mut self.queues[queue], SETTLED);
-        let Some(Passed { offset, stored_ms }) = passed.filter(|_| before != SETTLED) else {
+        let before = self.queues[queue];
+        let Some(Passed { offset, stored_ms }) = passed else {
+            self.queues[queue] = BEGUN;
             return Verdict::Serve;
         };
+        if !matches!(before, UNSEEN | DOUBTFUL) {
+            (self.queues[queue], self.seen_ms) = (READING, now_ms);
+            return Verdict::Serve;
+        }
         let is_due = now_ms.abs_diff(self.asked_ms) >= ASK_PERIOD_MS.unsigned_abs();
         let (after, verdict) = match stored_ms.filter(|at| *at < now_ms + AHEAD_MAX_MS) {
             None => (SETTLED, Verdict::Report),
@@ -150,6 +177,29 @@ mod tests {
     }
 
     #[test]
+    fn a_consumer_that_stops_before_it_stores_an_offset_is_moved_back_again() {
+        let later = NOW + STORED_WITHIN_MS.cast_signed();
+        let arrive = |row: &mut Row, origin, at| {
+            let resumed = row.resume(3, origin, at);
+            resumed.unwrap_or_else(|| pull(row, 7, 10, at))
+        };
+        for (pulls, looked_up, unknown) in [
+            (vec![], MoveBack(7), MoveBack(7)),
+            (vec![NOW, later - 1], MoveBack(7), Report),
+            (vec![NOW, later], Report, Serve),
+        ] {
+            let row = &mut Row::new(0);
+            assert_eq!(row.judge(3, None, 0), Serve);
+            for at in pulls {
+                assert_eq!(arrive(row, Origin::Own, at), Serve);
+            }
+            let origins = [Origin::Own, Origin::LookedUp, Origin::Unknown];
+            let verdicts = origins.map(|it| arrive(&mut row.clone(), it, 10 * later));
+            assert_eq!(verdicts, [Serve, looked_up, unknown]);
+        }
+    }
+
+    #[test]
     fn a_message_from_the_future_moves_no_new_consumer_back() {
         assert_eq!(pull(&mut Row::new(NOW), 0, 2 * NOW, NOW), Report);
     }
@@ -166,7 +216,7 @@ mod tests {
             assert_eq!(pull(row, offset, NOW - 100, NOW), Ask);
             row.learn(age, true, NOW);
             assert_eq!(pull(row, offset, NOW - 100, NOW), verdict);
-            assert_eq!(row.is_settled(3), verdict != MoveBack(0));
+            assert_eq!(row.queues[3] == SETTLED, verdict != MoveBack(0));
         }
     }
 

@@ -26,13 +26,25 @@ impl PullProcessor {
         })
     }
 
+    /// The signature of the consumer's last heartbeat at this member.
+    fn signature(&self, pull: &Pull) -> Option<i64> {
+        let registry = self.clients.registry();
+        let group = registry.consumer_group(&pull.group)?;
+        let connection = match pull.pending.session() {
+            Some(session) => session.id(),
+            None => group.sole_member(pull.consumer().id?)?.connection_id,
+        };
+        group.signatures(connection).first().copied()
+    }
+
     /// Returns the pull if it is to be served now.
     pub(super) fn admit_broadcast(self: &Arc<Self>, mut pull: Pull) -> Option<Pull> {
         if pull.role != Role::Leader || !self.group.serves() {
             return Some(pull);
         }
         add_client_id(&self.clients, &mut pull.pending);
-        match (self.broadcasters).judge(pull.consumer(), pull.header.queue_offset) {
+        let signature = self.signature(&pull).unwrap_or(0);
+        match (self.broadcasters).judge(pull.consumer(), signature, pull.header.queue_offset) {
             Ok(Start::Served) => return Some(pull),
             Ok(Start::MovedTo(first)) => {
                 pull.pending.answer(pull_again(wire(first), "OFFSET_RESET"));
