@@ -3,6 +3,7 @@
 import json
 import shutil
 import socket
+import time
 import urllib.request
 from typing import Any
 
@@ -14,7 +15,7 @@ from ..registry import JAVA, Context, plain_case
 
 SEND_MESSAGE_V2, DELETE_TOPIC, HEARTBEAT, REGISTER_BROKER = 310, 215, 34, 103
 PULL_MESSAGE, SEND_BACK, NO_PERMISSION, PULL_AGAIN = 11, 36, 16, 20
-NO_SUCH_GROUP = 26
+NO_SUCH_GROUP, POP_MESSAGE, UPDATE_OFFSET = 26, 200050, 15
 AT_ONCE = ("-w", "0", "--timeoutSeconds", "5")
 SEAL = "startAcceptSendRequestTimeStamp"
 
@@ -48,6 +49,13 @@ def quiet_pull(offset: int) -> dict[str, str]:
 
 def pull(broker: str, offset: int = 0) -> int:
     return code_of(broker, PULL_MESSAGE, quiet_pull(offset))
+
+
+def pop(broker: str) -> bytes:
+    fields = {"consumerGroup": "popping", "topic": "kept", "maxMsgNums": "32"}
+    fields |= dict.fromkeys(("queueId", "pollTime", "initMode"), "0")
+    fields |= {"invisibleTime": "3600000", "bornTime": str(int(time.time() * 1000))}
+    return bytes(remoting.call(broker, POP_MESSAGE, fields, seconds=30))
 
 
 def fill(site: Site, topic: str, *bodies: str) -> None:
@@ -176,6 +184,19 @@ def faults(ctx: Context) -> None:
         check("no adoption" in site.mqadmin("adoptBroker"), "a finished adoption is still listed")
 
 
+def read_on_both_sides(site: Site) -> None:
+    """A group that pulls on both sides holds up the finish. One that pops cannot skip anything."""
+    old, new = site.master_address(), site.addresses[site.leader()]
+    wait_until(lambda: remoting.stored(new, "kept") == 5, 60, "the copy of the late message")
+    pop(old)
+    wait_until(lambda: remoting.committed(old, "popping", "kept", 0) == 2, 30, "the pop's offset")
+    popped = pop(new)
+    check(b"first here" in popped and b"late at the" in popped, f"a pop here got {popped!r}")
+    remoting.call(old, UPDATE_OFFSET, quiet_pull(2) | {"commitOffset": "2"}, seconds=30)
+    wait_until(lambda: "Group:quiet" in str(site.adopt()["issues"]), 60, "the report")
+    check("Group:popping" not in str(site.adopt()["issues"]), "a pop holds up the finish")
+
+
 @plain_case("adopt/late-seal", JAVA, False, "ours", 40)
 def late_seal(ctx: Context) -> None:
     """A consumer reads on at the source between the cut and the seal, and skips nothing here."""
@@ -197,6 +218,7 @@ def late_seal(ctx: Context) -> None:
             return [pull(site.addresses[site.leader()], offset) for offset in (1, 2, 3)]
 
         check(codes() == [0, PULL_AGAIN, PULL_AGAIN], f"offset 1 is skipped: {codes()}")
+        read_on_both_sides(site)
         site.old.settings = usual
         site.kill_master()
         # Only the offset that a consumer can have reached at the source stays in doubt.

@@ -224,7 +224,7 @@ impl Copier {
         self.find_losses(term, &row, &bounds, issues);
         match round.is_exact {
             true => metadata.store_offsets(term).await?,
-            false => issues.extend(self.find_stray_consumers(&metadata)),
+            false => issues.extend(self.find_stray_consumers(term, &metadata)),
         }
         let debt = round.due().saturating_duration_since(Instant::now());
         Ok((
@@ -318,16 +318,22 @@ impl Copier {
         }
     }
 
-    /// A consumer that has read on at the source would skip the messages at those offsets here.
-    fn find_stray_consumers(&self, metadata: &Metadata) -> Vec<Issue> {
+    /// Finds the groups that have pulled on both sides since the cut. Its fork moves a consumer
+    /// back only once, so one that changes sides again skips messages here.
+    ///
+    /// Pops do not count, as they bring no offset along. The source may also serve a relayed pop
+    /// during the cut, after its client was told to poll again.
+    fn find_stray_consumers(&self, term: &Term, metadata: &Metadata) -> Vec<Issue> {
+        let offsets = &term.adoption.sends.offsets;
         let found = metadata.offsets.iter().filter_map(|it| {
             let Progress { cut, cursor, .. } =
                 &self.queues.get(&it.topic)?.get(&it.queue_id)?.progress;
             let (group, topic, id) = (&it.group, &it.topic, it.queue_id);
-            (it.offset > wire(*cut) && cursor.next > *cut).then(|| {
+            let is_beyond = it.offset > wire(*cut) && cursor.next > *cut;
+            (is_beyond && offsets.last_pull(group, topic, id).is_some()).then(|| {
                 let text = format!(
                     "consumer group {group} has read {topic}/{id} at the source beyond the cut; \
-                     reset it here to offset {cut}"
+                     reset it here to offset {cut}, and then abandon this item"
                 );
                 Issue::new(format!("Group:{group}"), text)
             })
