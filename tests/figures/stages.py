@@ -28,7 +28,7 @@ def stages(bench_binary: Path, is_short: bool) -> list[Stage]:
 
     lengths = {
         "SECONDS": size(2),
-        "ROUNDS": size(9, 2),
+        "ROUNDS": size(15, 2),
         "KILLS": size(5, 2),
         "BACKLOG": size(100_000, 3200),
         "WARM_UP": size(150),
@@ -41,7 +41,7 @@ def stages(bench_binary: Path, is_short: bool) -> list[Stage]:
     works = "--works send,drain,latency --callers 1,16,256 --idle"
     cloud = "--flush 2 --round-trip 1 --sides ours,echo-sync,nats-sync,controller-sync"
     return [
-        Stage("clients", 1020, case("benchmark/clients"), clients),
+        Stage("clients", 1170, case("benchmark/clients"), clients),
         # With its `failover/`, a name would also select the cases that begin with it.
         Stage("kill", 170, case("haproxy-kill"), faults),
         Stage("host", 170, case("haproxy-vanish"), faults),

@@ -17,6 +17,8 @@ BODY_BYTES = 1024
 TOPICS = 200
 LATENCY_RATE = 1000
 ROUTE_INTERVAL_MS = 100
+# The README's workloads run in every round, and the others in every third.
+HEADLINES = ("send-1", "send-64", "drain")
 
 
 class Client:
@@ -88,10 +90,10 @@ def compare(ours: Side, theirs: Side, work: Path) -> None:
                     client.measure(side, f"warm-up-{name}", command)
                 if time.monotonic() >= end:
                     break
-        for _ in range(setting("ROUNDS", 3)):
-            for name, command in works.items():
+        for nth in range(setting("ROUNDS", 3)):
+            for name in HEADLINES if nth % 3 else works:
                 for side in sides:
-                    client.measure(side, name, command)
+                    client.measure(side, name, works[name])
             sides.reverse()
     idle(sides, millis / 1000)
 

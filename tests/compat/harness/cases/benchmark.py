@@ -63,6 +63,6 @@ def clients(ctx: Context) -> None:
     with both(ctx.work, "SYNC_FLUSH") as (ours, theirs), ExitStack() as parts:
         # The parts run from the last to the first, and each even if an earlier one has failed.
         parts.callback(remoting.kill_leaders, theirs, setting("KILLS", 3), ctx.work)
-        parts.callback(remoting.kill_leaders, ours, 3 * setting("KILLS", 3), ctx.work)
+        parts.callback(remoting.kill_leaders, ours, 6 * setting("KILLS", 3), ctx.work)
         parts.callback(through_proxy, ours, theirs, ctx.work)
         parts.callback(remoting.compare, ours, theirs, ctx.work)
