@@ -30,13 +30,8 @@ def copy_users(site: Site) -> None:
 
 def commit_orphan(site: Site, workload: Workload) -> None:
     """A transaction holds the old broker, until a producer that never knew that broker ends it."""
-
-    def awaited() -> set[str]:
-        left = site.adopt("--to", "finish", "--timeoutSeconds", "0", succeeds=False)["awaited"]
-        return {it["item"] for it in left} - {"source"}
-
-    left = wait_until(awaited, 60, "the source to count its pending messages")
-    check("transactions" in left, f"the finish waits only for {left}")
+    left = site.adopt("--to", "finish", "--timeoutSeconds", "0", succeeds=False)["awaited"]
+    check("transactions" in [it["item"] for it in left], f"the finish waits only for {left}")
     workload.clients.write("heir")
 
 

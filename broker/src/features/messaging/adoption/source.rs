@@ -20,6 +20,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
+/// RocketMQ 5 scans its whole timer wheel for its runtime info, which takes seconds on a busy host.
+/// It does not stop for a request that has timed out, so an early retry is slower still.
+const RUNTIME_WITHIN: Duration = Duration::from_secs(40);
 /// Most queues of one topic that are looked at.
 const QUEUES_MAX: usize = 65_536;
 
@@ -54,7 +57,11 @@ impl Broker<'_> {
 
     /// Any response.
     pub(super) async fn ask(self, request: RemotingCommand) -> Result<RemotingCommand, String> {
-        self.invoke(request, RESPONSE_WITHIN)
+        let within = match request.code {
+            request::GET_BROKER_RUNTIME_INFO => RUNTIME_WITHIN,
+            _ => RESPONSE_WITHIN,
+        };
+        self.invoke(request, within)
             .await
             .map_err(|it| it.to_string())
     }

@@ -228,6 +228,8 @@ impl Term {
 
     /// What the source may still add to its queues.
     async fn undrained(&self, copier: &mut Copier, change: &Change) -> Vec<Issue> {
+        // A slow count says nothing about the time that it has taken.
+        let asked = Instant::now();
         let counted = async {
             Broker {
                 client: &self.copies,
@@ -252,7 +254,7 @@ impl Term {
             let quiet = quiet
                 .filter(|it| it.0 == end)
                 .unwrap_or_else(|| (end.to_owned(), Instant::now()));
-            if copier.quiet.insert(quiet).1.elapsed() >= QUIET {
+            if asked >= copier.quiet.insert(quiet).1 + QUIET {
                 let found = self.unlisted(copier).await;
                 issues.extend(found.unwrap_or_else(|why| vec![Issue::new(SOURCE, why)]));
             } else {
