@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from . import tables
-from .cells import MISSING, better, number, ratio, rounds, spread, table
+from .cells import MISSING, better, mean, number, ratio, rounds, spread, table
 from .results import Results
 from .tables import RATE, Row
 
@@ -50,7 +50,7 @@ def _cells(results: Results, row: Row, sides: Sequence[str], words: Words) -> li
     if one and other:
         winner = better(one, other, higher_wins=row.unit == RATE)
         verdict = words.overlap if winner is None else sides[winner]
-    numbers = [spread(one), spread(other), ratio(one, other)]
+    numbers = [spread(one, mean), spread(other, mean), ratio(one, other)]
     return [row.label, row.unit, *numbers, verdict, rounds(one, other)]
 
 
@@ -113,11 +113,9 @@ def _faults(results: Results) -> str:
 
 def _readme(results: Results, words: Words) -> dict[str, str]:
     """Selects from the manual's rows, so that the manual has the method of each."""
-    systems = {"RocketMQ": [*tables.CLIENTS, *tables.CLIENT_COSTS, tables.KILL], **tables.OTHERS}
-    by_name = {row.name: (system, row) for system, rows in systems.items() for row in rows}
     lines = []
-    for name, labels in tables.HEADLINES.items():
-        system, row = by_name[name]
+    for row, labels in tables.headlines():
+        system = tables.OTHER_SIDES[row.sides[1]]
         _, unit, ours, theirs, *rest = _cells(results, row, ("RaftMQ", system), words)
         lines.append([labels[words.is_chinese], unit, ours, f"{system} {theirs}", *rest])
     headlines = table(_titles(("RaftMQ", words.other), words), lines)

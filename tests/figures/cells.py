@@ -1,7 +1,7 @@
 """Numbers and tables in Markdown."""
 
-from collections.abc import Iterable, Sequence
-from statistics import median
+from collections.abc import Callable, Iterable, Sequence
+from statistics import geometric_mean, median
 
 MISSING = "–"
 
@@ -13,17 +13,26 @@ def number(value: float) -> str:
     return f"{value:,.{decimals}f}"
 
 
-def spread(values: Sequence[float]) -> str:
-    """The median, with the range if there are several values."""
+def mean(values: Sequence[float]) -> float:
+    """The geometric mean, for sides that take turns.
+
+    A slow minute of the machine scales a round of each side alike, and so cancels out of the ratio
+    of these means. Two medians may come from different minutes.
+    """
+    return geometric_mean(values) if min(values) > 0 else 0
+
+
+def spread(values: Sequence[float], center: Callable[[Sequence[float]], float] = median) -> str:
+    """The center of the values, with their range if there are several."""
     if len(values) < 2:
         return number(values[0]) if values else MISSING
-    return f"{number(median(values))} ({number(min(values))}–{number(max(values))})"
+    return f"{number(center(values))} ({number(min(values))}–{number(max(values))})"
 
 
 def ratio(one: Sequence[float], other: Sequence[float]) -> str:
-    if not one or not other or not median(other):
+    if not one or not other or not mean(one) or not mean(other):
         return MISSING
-    return number(median(one) / median(other))
+    return number(mean(one) / mean(other))
 
 
 def better(one: Sequence[float], other: Sequence[float], higher_wins: bool) -> int | None:

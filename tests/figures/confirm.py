@@ -1,17 +1,16 @@
 """Compares the ratios in the READMEs with those of a second run."""
 
-from statistics import median
-
 from . import tables
+from .cells import mean
 from .results import Results
 
 TOLERANCE = 0.2
-ROWS = [row for row in tables.compared() if row.name in tables.HEADLINES]
+ROWS = [row for row, _ in tables.headlines()]
 STAGES = sorted({row.name.partition("/")[0] for row in ROWS})
 
 
 def _ratio(results: Results, row: tables.Row) -> float:
-    one, other = (median(results.values(name)) for name in row.names())
+    one, other = (mean(results.values(name)) for name in row.names())
     return one / other
 
 

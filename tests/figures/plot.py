@@ -1,9 +1,8 @@
 """The bar chart of the comparison with RocketMQ."""
 
 from html import escape
-from statistics import median
 
-from .cells import number
+from .cells import mean, number
 from .results import Results
 from .tables import CLIENTS, RATE, SYSTEMS
 
@@ -16,7 +15,7 @@ def _text(x: float, y: int, text: str, anchor: str = "start") -> str:
 
 
 def plot(results: Results) -> str:
-    """Each workload has its own scale. A bar is the median, and its line the range."""
+    """Each workload has its own scale. A bar is the mean, and its line the range."""
     shapes, y = [], 10
     for row in CLIENTS:
         sides = [results.values(name) for name in row.names()]
@@ -27,12 +26,12 @@ def plot(results: Results) -> str:
         shapes += [_text(6, y, row.label), _text(6, y + LINE, hint)]
         for system, color, values in zip(SYSTEMS, COLORS, sides, strict=True):
             low, high = (LEFT + end(values) * scale for end in (min, max))
-            size = f'width="{median(values) * scale:.0f}" height="14"'
+            size = f'width="{mean(values) * scale:.0f}" height="14"'
             shapes += [
                 _text(LEFT - 6, y, system, "end"),
                 f'<rect x="{LEFT}" y="{y + 2}" {size} fill="{color}"/>',
                 f'<path d="M{low:.0f} {y + 9}H{high:.0f}" stroke="black"/>',
-                _text(high + 6, y, f"{number(median(values))} {row.unit}"),
+                _text(high + 6, y, f"{number(mean(values))} {row.unit}"),
             ]
             y += LINE
         y += LINE // 2

@@ -39,14 +39,14 @@ def stages(bench_binary: Path, is_short: bool) -> list[Stage]:
     faults = {"RAFTMQ_FAULTS": size(3)}
     modes = "--sides ours,ours-async,tls,grpc,dedup --works send --callers 1,64"
     works = "--works send,drain,latency --callers 1,16,256 --idle"
-    cloud = "--flush 2 --round-trip 1 --sides ours,echo-sync,nats-sync,controller-sync"
+    cloud = "--flush 2 --round-trip 1 --sides ours,nats,echo-sync,nats-sync,controller-sync"
     return [
         Stage("clients", 1170, case("benchmark/clients"), clients),
         # With its `failover/`, a name would also select the cases that begin with it.
         Stage("kill", 170, case("haproxy-kill"), faults),
         Stage("host", 170, case("haproxy-vanish"), faults),
         Stage("nats", 190, bench(f"--sides ours,nats {works}", 1, 9)),
-        Stage("cloud", 170, bench(f"{cloud} --works none --callers 1,64")),
+        Stage("cloud", 240, bench(f"{cloud} --works none --callers 1,64", 2, 5)),
         Stage("kafka", 190, bench(f"--sides ours,kafka {works}")),
         Stage("modes", 80, bench(modes)),
         Stage("link", 15, bench("--sides none --link 100", 3)),

@@ -76,29 +76,38 @@ def _other(system: str) -> list[Row]:
 
 OTHERS = {"NATS": _other("nats"), "Kafka": _other("kafka")}
 
-_FLUSHING = {"controller-sync": "RocketMQ", "nats-sync": "NATS", "echo-sync": "bare quorum"}
+_CLOUD_SIDES = {
+    "controller-sync": "RocketMQ",
+    "nats-sync": "NATS",
+    "nats": "NATS without fsync",
+    "echo-sync": "bare quorum",
+}
 _SENDERS = {1: "1 sender", 64: "64 senders"}
 CLOUD = [
     Row(f"{system}, {senders}", RATE, f"cloud/send-{count}/{{}}/rate", ("ours", side))
-    for side, system in _FLUSHING.items()
+    for side, system in _CLOUD_SIDES.items()
     for count, senders in _SENDERS.items()
 ]
 
-# The rows of the READMEs, by their names in the tables above, with an English and a Chinese label.
+# The rows of the READMEs, by the other system's sample, with an English and a Chinese label.
 HEADLINES = {
-    "clients/send-64/{}/rate": ("send, 64 threads", "发送，64 个线程"),
-    "clients/grpc-send/{}/rate": ("gRPC send, 64 in flight", "gRPC 发送，64 个并发请求"),
-    "clients/send-1/{}/p50": ("send latency, 1 thread, p50", "发送延迟，1 个线程，p50"),
-    "clients/drain/{}/rate": (
+    "clients/send-64/RocketMQ/rate": ("send, 64 threads", "发送，64 个线程"),
+    "clients/grpc-send/RocketMQ/rate": ("gRPC send, 64 in flight", "gRPC 发送，64 个并发请求"),
+    "clients/send-1/RocketMQ/p50": ("send latency, 1 thread, p50", "发送延迟，1 个线程，p50"),
+    "clients/drain/RocketMQ/rate": (
         "consume a backlog from the page cache",
         "消费 Page Cache 中的堆积消息",
     ),
-    KILL.name: (KILL.label, "从 `kill -9` Leader 到下一次发送成功，每 0.1 秒更新路由"),
-    "nats/send-1/{}/rate": (
-        "send, 1 sender, each system's own client",
-        "发送，单并发，各用自带客户端",
+    "clients/kill/RocketMQ/gap": (
+        KILL.label,
+        "从 `kill -9` Leader 到下一次发送成功，每 0.1 秒更新路由",
+    ),
+    "cloud/send-1/nats/rate": (
+        "send, 1 sender, simulated cloud disks and zones",
+        "发送，单并发，模拟云盘和跨可用区",
     ),
 }
+OTHER_SIDES = {"RocketMQ": "RocketMQ", "nats": "NATS"}
 
 _MODES = {
     "ours-async": "`ASYNC_FLUSH`",
@@ -142,6 +151,11 @@ def fault_name(stage: str, application: str, measure: str) -> str:
 
 def compared() -> list[Row]:
     return [*CLIENTS, *CLIENT_COSTS, KILL, *CLOUD, *OPTIONS, *OTHERS["NATS"], *OTHERS["Kafka"]]
+
+
+def headlines() -> list[tuple[Row, tuple[str, str]]]:
+    rows = {row.names()[1]: row for row in compared()}
+    return [(rows[name], labels) for name, labels in HEADLINES.items()]
 
 
 def all_names() -> set[str]:

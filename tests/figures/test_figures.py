@@ -70,19 +70,25 @@ class Figures(unittest.TestCase):
         results = invented()
         samples = results.stages["clients"].samples
         for measure_name in ("send-1/{}/rate", "send-1/{}/p50"):
-            samples[measure_name.format("RaftMQ")] = [900, 1100, 1000]
-            samples[measure_name.format("RocketMQ")] = [2000, 2100, 1999]
+            samples[measure_name.format("RaftMQ")] = [800, 1250, 1000]
+            samples[measure_name.format("RocketMQ")] = [1600, 1600, 3125.1]
         samples["drain/RaftMQ/rate"], samples["drain/RocketMQ/rate"] = [1, 3, 5], [4, 6]
         text = pages.render(results, PROJECT)["docs/performance.md"]
-        numbers = ["1,000 (900–1,100)", "2,000 (2,000–2,100)", "0.500"]
+        numbers = ["1,000 (800–1,250)", "2,000 (1,600–3,130)", "0.500"]
         self.assertEqual(row(text, "send, 1 thread"), ["msg/s", *numbers, "RocketMQ", "3"])
         self.assertEqual(row(text, "send latency, 1 thread, p50"), ["ms", *numbers, "RaftMQ", "3"])
         self.assertEqual(row(text, "consume a backlog")[-2:], ["ranges overlap", "3 / 2"])
 
+    def test_a_slow_minute_does_not_change_a_ratio(self):
+        self.assertEqual(cells.ratio([20, 40, 80], [20, 10, 40]), "2.00")
+        self.assertEqual(cells.ratio([20, 4, 80], [20, 1, 40]), "2.00")
+        self.assertEqual(cells.ratio([20, 40, 8], [20, 10, 4]), "2.00")
+        self.assertEqual(cells.ratio([0, 40], [20, 10]), cells.MISSING)
+
     def test_a_headline_names_the_other_system(self):
         results = invented()
-        results.stages["nats"].samples.update({"send-1/ours/rate": [1], "send-1/nats/rate": [2]})
-        files, labels = pages.render(results, PROJECT), tables.HEADLINES["nats/send-1/{}/rate"]
+        results.stages["cloud"].samples.update({"send-1/ours/rate": [1], "send-1/nats/rate": [2]})
+        files, labels = pages.render(results, PROJECT), tables.HEADLINES["cloud/send-1/nats/rate"]
         expected = ["msg/s", "1.00", "NATS 2.00", "0.500", "NATS", "1"]
         self.assertEqual(row(files["README.md"], labels[0]), expected)
         self.assertEqual(row(files["README.zh-CN.md"], labels[1]), expected)
@@ -90,7 +96,7 @@ class Figures(unittest.TestCase):
     def test_a_second_run_confirms_ratios_within_a_fifth(self):
         for factor, expected in (0.79, False), (0.81, True), (1.19, True), (1.21, False):
             second = invented()
-            rates = second.values("nats/send-1/ours/rate")
+            rates = second.values("cloud/send-1/ours/rate")
             rates[:] = [it * factor for it in rates]
             text, is_confirmed = confirm.compare(invented(), second)
             self.assertEqual(is_confirmed, expected, text)
