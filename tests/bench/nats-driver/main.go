@@ -90,6 +90,15 @@ func run(what, urls string, numbers []int) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
+	// The client picks a random server, and all but the stream's leader add a hop. RaftMQ's client
+	// connects to its leader, so this one does too.
+	if name, found := streamOf[what]; found && strings.Contains(urls, ",") {
+		leader, err := leaderURL(ctx, stream, name, urls)
+		if err != nil {
+			return outcome{}, err
+		}
+		return run(what, leader, numbers)
+	}
 	switch what {
 	case "prepare":
 		return outcome{}, prepare(ctx, stream)
@@ -111,6 +120,27 @@ func run(what, urls string, numbers []int) (outcome, error) {
 		return sharedSends(ctx, stream, numbers[0], numbers[1], numbers[2], numbers[3], numbers[4])
 	}
 	return outcome{}, fmt.Errorf("there is no work %q", what)
+}
+
+// The stream that each measured workload uses.
+var streamOf = map[string]string{
+	"send": "bench", "drain": "backlog", "pop": "backlog", "latency": "steady",
+	"replay": sharedStream, "shared": sharedStream,
+}
+
+// The servers are named n0, n1 and n2, in the order of their URLs.
+func leaderURL(ctx context.Context, client jetstream.JetStream, name, urls string) (string, error) {
+	stream, err := client.Stream(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	cluster := stream.CachedInfo().Cluster
+	for nth, url := range strings.Split(urls, ",") {
+		if cluster != nil && cluster.Leader == fmt.Sprintf("n%d", nth) {
+			return url, nil
+		}
+	}
+	return "", fmt.Errorf("the stream %s has no leader", name)
 }
 
 // Creates the streams, once the three servers have found each other.
