@@ -289,16 +289,12 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         CLONE_GROUP_OFFSET                  => row(Update, both, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.offsets.clone_group(r)))),
         GET_MAX_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| {
-                d.pulls.broadcasters.note_lookup(r.client(), &r.request);
-                d.offsets.note_lookup(r.client(), &r.request, bounds::max_offset(&d.group, r))
-            })),
+            Now(|d, r| d.offsets.note_lookup(r.client(), &r.request, bounds::max_offset(&d.group, r)))),
         GET_MIN_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
             Now(|d, r| d.links.identify(&r.request, bounds::min_offset(&d.group, r)))),
         SEARCH_OFFSET_BY_TIMESTAMP          => row(Query, topic, ConfirmedLeader(Reads),
             For(|d, r, by| Box::pin(async move {
                 let found = bounds::search_offset(&d.pulls.history, r).await;
-                d.pulls.broadcasters.note_lookup(by.address, r);
                 d.offsets.note_lookup(by.address, r, found)
             }))),
         GET_EARLIEST_MSG_STORETIME          => row(Query, topic, ConfirmedLeader(Reads),

@@ -88,7 +88,6 @@ impl Processors {
         let mut services: Vec<Arc<dyn LeaderService>> = vec![
             Arc::new(level),
             Arc::clone(&self.offsets) as _,
-            Arc::clone(&self.pulls.broadcasters) as _,
             Arc::clone(&self.dispatch.pops) as _,
             Arc::clone(&self.dispatch.lites) as _,
             Arc::clone(&self.dispatch.links) as _,

@@ -33,7 +33,6 @@ use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::cluster::withdrawal::api_server::ApiServer;
 use crate::features::messaging::adoption::Adoption;
 use crate::features::messaging::archive::Archive;
-use crate::features::messaging::broadcasters::Broadcasters;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
 use crate::features::messaging::holders::Holders;
@@ -184,11 +183,6 @@ impl Processors {
         });
         let broadcasts = Arc::new(Broadcasts::new(names.broker.clone(), node));
         let pulls = Arc::new(PullProcessor {
-            broadcasters: Arc::new(Broadcasters::new(
-                group.clone(),
-                node.topics.clone(),
-                Arc::clone(&broadcasts),
-            )),
             group: group.clone(),
             subscriptions: Arc::clone(&subscriptions),
             config: node.pull.clone(),

@@ -22,7 +22,6 @@ use crate::base::groups::updated;
 use crate::base::limits::check_length;
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, PendingRequest, Refusal};
-use crate::features::cluster::broadcasts::CONSUMER_FIELD;
 use crate::features::cluster::metadata_writer::{self, Change};
 
 /// Maximum size of one group's settings in JSON.
@@ -152,9 +151,6 @@ impl Admin {
     /// Answers `QUERY_TOPIC_CONSUME_BY_WHO` (300).
     pub(crate) fn groups_of_topic(&self, pending: &PendingRequest) -> Outcome {
         let header: QueryTopicConsumeByWhoRequestHeader = pending.header()?;
-        if let Some(key) = pending.request.ext_fields.get(CONSUMER_FIELD) {
-            return self.pulls.broadcasters.age(key);
-        }
         let mut group_list = self.clients.registry().groups_of_topic(&header.topic);
         group_list.extend(
             self.group

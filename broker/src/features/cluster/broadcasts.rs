@@ -1,13 +1,16 @@
 //! Asks a topic's other broker groups about its broadcasting consumers.
 //!
 //! The requests are RocketMQ's, so that its brokers and earlier versions respond too.
+//!
+//! Invariant: only a consumer that is seen counts, because a wait leaves a new topic without a
+//! writable queue. A failed query holds nothing.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use raftmq_proto::absent::{self, Listing};
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, stream};
 use raftmq_proto::body::{
     ConsumerConnection, GroupList, MessageModel, TopicConfig, TopicRouteData, from_json,
 };
@@ -24,12 +27,6 @@ const WITHIN: Duration = Duration::from_secs(2);
 const PER_TOPIC: Duration = Duration::from_millis(2);
 /// Topics in flight, and consumer groups in flight for each of them.
 const IN_FLIGHT: usize = 16;
-
-/// Extension field of `QUERY_TOPIC_CONSUME_BY_WHO` that asks about one broadcasting consumer.
-pub(crate) const CONSUMER_FIELD: &str = "raftmqBroadcaster";
-/// In the response: the ms since its first pull, or empty if it is unknown. Unlike a time, a
-/// duration does not depend on the difference between two clocks.
-pub(crate) const AGE_FIELD: &str = "raftmqAgeMs";
 
 pub(crate) struct Broadcasts {
     broker: String,
@@ -52,144 +49,86 @@ impl Broadcasts {
             return BTreeSet::new();
         }
         let end = Instant::now() + WITHIN + PER_TOPIC.mul_f64(topics.len() as f64);
-        let searches = Vec::from_iter(topics.into_iter().map(|it| self.search(it, end)));
+        let searches = Vec::from_iter(
+            topics
+                .into_iter()
+                .map(|it| self.search(&it.topic_name, end)),
+        );
         let found = stream::iter(searches).buffer_unordered(IN_FLIGHT);
-        found.filter_map(std::future::ready).collect().await
+        found.filter_map(ready).collect().await
     }
 
-    async fn search(&self, config: &TopicConfig, end: Instant) -> Option<String> {
-        let (topic, mut is_elsewhere) = (&config.topic_name, false);
+    async fn search(&self, topic: &str, end: Instant) -> Option<String> {
         let search = timeout_at(end, async {
             let query = RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC);
             let query = query.with_field("topic", topic);
-            let route: TopicRouteData = self.get(&self.nameservers, query).await?;
-            let others = route
-                .broker_datas
-                .into_iter()
-                .filter(|it| it.broker_name != self.broker);
+            let route: TopicRouteData = self.get(&self.nameservers, query).await;
+            let others = route.broker_datas.into_iter();
+            let others = others.filter(|it| it.broker_name != self.broker);
             let members = others.map(|it| it.broker_addrs.into_values().collect());
-            let checks = Vec::from_iter(members.map(|it| self.is_broadcast_at(it, topic)));
-            is_elsewhere = !checks.is_empty();
-            Ok(try_join_all(checks).await?.contains(&true))
+            let checks =
+                FuturesUnordered::from_iter(members.map(|it| self.is_broadcast_at(it, topic)));
+            checks.any(ready).await
         });
-        let outcome = search
-            .await
-            .unwrap_or_else(|_elapsed| Err("no response".to_owned()));
-        let waits = outcome.unwrap_or_else(|cause| {
-            // A needless wait would leave a new topic without a writable queue, or change the queues
-            // of an ordered topic's keys.
-            let is_fifo = config
-                .attributes
-                .get("message.type")
-                .is_some_and(|it| it == "FIFO");
-            let waits = is_elsewhere && !config.order && !is_fifo;
-            log_limited!(
-                warn,
-                topic,
-                cause,
-                waits,
-                "cannot tell whether new queues have to wait for broadcasting consumers"
-            );
-            waits
+        let is_seen = search.await.unwrap_or_else(|_elapsed| {
+            warn_unknown(&format!("no response about topic {topic}"));
+            false
         });
-        waits.then(|| topic.clone())
+        is_seen.then(|| topic.to_owned())
     }
 
-    async fn is_broadcast_at(&self, members: Vec<String>, topic: &str) -> Result<bool, String> {
+    async fn is_broadcast_at(&self, members: Vec<String>, topic: &str) -> bool {
         let query = RemotingCommand::request(request::QUERY_TOPIC_CONSUME_BY_WHO);
-        let groups: GroupList = self.get(&members, query.with_field("topic", topic)).await?;
+        let groups: GroupList = self.get(&members, query.with_field("topic", topic)).await;
         let lookups = Vec::from_iter(groups.group_list.into_iter().map(|group| {
             let query = RemotingCommand::request(request::GET_CONSUMER_CONNECTION_LIST);
             self.get::<ConsumerConnection>(&members, query.with_field("consumerGroup", group))
         }));
         let mut groups = stream::iter(lookups).buffer_unordered(IN_FLIGHT);
-        while let Some(group) = groups.try_next().await? {
+        while let Some(group) = groups.next().await {
             if group.message_model == MessageModel::Broadcasting
                 && group.subscription_table.contains_key(topic)
             {
-                return Ok(true);
+                return true;
             }
         }
-        Ok(false)
+        false
     }
 
-    /// What each other broker group that may have the topic reports in [`AGE_FIELD`].
-    pub(crate) async fn ages(&self, topic: &str, key: &str) -> Vec<Result<Option<i64>, String>> {
-        if self.nameservers.is_empty() {
-            return Vec::new();
-        }
-        let query = Listing::request(topic);
-        let outcomes =
-            (self.client).invoke_any(&self.nameservers, &query, WITHIN, Listing::is_final);
-        let Some(listing) = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it)) else {
-            return vec![Err("no nameserver responds".to_owned())];
-        };
-        let others = listing.route.broker_datas.into_iter();
-        let others = others.filter(|it| it.broker_name != self.broker);
-        let lookups = Vec::from_iter(others.map(|it| async move {
-            let query = RemotingCommand::request(request::QUERY_TOPIC_CONSUME_BY_WHO)
-                .with_field("topic", topic)
-                .with_field(CONSUMER_FIELD, key);
-            let members = Vec::from_iter(it.broker_addrs.into_values());
-            let response = self.call(&members, query).await?;
-            let age = response.ext_fields.get(AGE_FIELD);
-            if age.is_none() {
-                log_limited!(
-                    warn,
-                    topic,
-                    broker = it.broker_name,
-                    "that broker does not record broadcasting consumers; one that has read only \
-                     there begins the queues here as a new consumer does"
-                );
-            }
-            Ok(age.and_then(|it| it.parse().ok()))
-        }));
-        let mut ages = join_all(lookups).await;
-        for (name, group) in listing.absent {
-            if name != self.broker && group.may_have_topic() {
-                ages.push(Err(absent::explain(&name)));
-            }
-        }
-        ages
-    }
-
-    /// The first response, which is empty for an unknown topic or an offline consumer group.
+    /// The first response. It is empty for an unknown topic, an offline consumer group, or a failure.
     async fn get<T: DeserializeOwned + Default>(
         &self,
         addresses: &[String],
         query: RemotingCommand,
-    ) -> Result<T, String> {
-        match self.call(addresses, query).await? {
-            it if is_absent(it.code) => Ok(T::default()),
-            it => from_json(&it.body.to_bytes()).map_err(|it| it.to_string()),
-        }
-    }
-
-    async fn call(
-        &self,
-        addresses: &[String],
-        query: RemotingCommand,
-    ) -> Result<RemotingCommand, String> {
-        let is_final = |it: &RemotingCommand| it.code == response::SUCCESS || is_absent(it.code);
+    ) -> T {
+        let is_final = |it: &RemotingCommand| {
+            [
+                response::SUCCESS,
+                response::TOPIC_NOT_EXIST,
+                response::CONSUMER_NOT_ONLINE,
+            ]
+            .contains(&it.code)
+        };
+        let outcomes = self.client.invoke_any(addresses, &query, WITHIN, is_final);
         let mut cause = String::new();
-        for (address, outcome) in self
-            .client
-            .invoke_any(addresses, &query, WITHIN, is_final)
-            .await
-        {
+        for (address, outcome) in outcomes.await {
             cause = match outcome {
-                Ok(it) if is_final(&it) => return Ok(it),
+                Ok(it) if is_final(&it) => {
+                    return from_json(&it.body.to_bytes()).unwrap_or_default();
+                }
                 Ok(it) => format!("{address}: {:.300}", it.remark.unwrap_or_default()),
                 Err(error) => error.to_string(),
             };
         }
-        Err(cause)
+        warn_unknown(&cause);
+        T::default()
     }
 }
 
-fn is_absent(code: i32) -> bool {
-    matches!(
-        code,
-        response::TOPIC_NOT_EXIST | response::CONSUMER_NOT_ONLINE
-    )
+fn warn_unknown(cause: &str) {
+    log_limited!(
+        warn,
+        cause,
+        "cannot tell whether new queues have to wait for broadcasting consumers"
+    );
 }

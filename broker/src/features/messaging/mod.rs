@@ -3,7 +3,6 @@
 pub(crate) mod adoption;
 pub(crate) mod archive;
 pub(crate) mod bounds;
-pub(crate) mod broadcasters;
 pub(crate) mod dedup;
 pub(crate) mod expiry;
 pub mod filter;

@@ -1,11 +1,9 @@
 """A topic gains queues and a broker group, and no consumer misses their first messages."""
 
-import itertools
-import shutil
 from contextlib import ExitStack
 
 from .. import remoting
-from ..clusters import CLUSTER, GROUP, MEMBERS, OurCluster
+from ..clusters import CLUSTER, GROUP, OurCluster
 from ..paths import binaries
 from ..plain import leader, mqadmin, query, send
 from ..process import Child, check, free_port_base, wait_until
@@ -73,77 +71,24 @@ def broadcast(ctx: Context) -> None:
                 consumer.wait_for(lambda c: {it["body"] for it in c.of("got")} == wanted, 60, "all")
 
 
-@plain_case("growth/stopped-broadcast", JAVA, False, "ours", 60)
-def stopped_broadcast(ctx: Context) -> None:
-    """A topic grows twice while a broadcasting consumer is stopped. The second time, the only
-    broker groups that know the consumer are down when it returns."""
-    with OurCluster(ctx.work / "cluster") as cluster, ExitStack() as children:
-        ctx, runs = Context(cluster, ctx.work, ctx.scale, ctx.jars), itertools.count()
+@plain_case("growth/restarted-broadcast", JAVA, waits=30)
+def restarted_broadcast(ctx: Context) -> None:
+    """A container keeps its client ID and loses its offset file. No run gets an earlier message."""
+    broker, topic = leader(ctx.cluster), "compat-redeployed"
+    mqadmin(ctx.cluster, f"updateTopic -b {broker} -t {topic} -r 1 -w 1")
+    words = f"--topic {topic} --group {topic} --from last --broadcast true --instance fixed"
+    for run in "first", "second", "third":
+        assert ctx.jars
+        command = ctx.jars.command("Push", words.split(), ctx.work / run, ctx.namesrv)
+        with Child(run, command, ctx.work / f"{run}.log") as consumer:
 
-        def start(name: str) -> Child:
-            """A JVM of its own, whose home directory has the offsets."""
-            words = f"--topic grown --group all --from last --broadcast true --instance {name}"
-            assert ctx.jars
-            command = ctx.jars.command("Push", words.split(), ctx.work / name, ctx.namesrv)
-            children.push(child := Child(name, command, ctx.work / f"{next(runs)}.log"))
-            return child
+            def receives(body: str = run, child: Child = consumer) -> bool:
+                send(broker, topic, body.encode())
+                return any(it["body"] == body for it in child.of("got"))
 
-        def bodies(consumer: Child) -> list[str]:
-            return sorted(it["body"] for it in consumer.of("got") if "probe" not in it["body"])
-
-        def probe(consumer: Child, group: str, queue: int = 0) -> None:
-            body = f"probe-{next(runs)}"
-
-            def receives() -> bool:
-                send(leader(cluster, group), "grown", body.encode(), queue)
-                return any(it["body"] == body for it in consumer.of("got"))
-
-            wait_until(receives, 90, f"a message from queue {queue} of {group}", 0.5)
-
-        def extend(name: str) -> Child:
-            children.push(broker := start_group(ctx, name))
-            wait_until(lambda: 0 in remoting.members(ctx.namesrv, name), 60, name)
-            mqadmin(cluster, f"updateTopic -b {leader(cluster, name)} -t grown -r 1 -w 1")
-            send(leader(cluster, name), "grown", name.encode())
-            return broker
-
-        mqadmin(cluster, "updateTopic -t grown -r 1 -w 1")
-        send(leader(cluster), "grown", b"history")
-        probe(consumer := start("returning"), GROUP)
-        consumer.finish()
-        check(not bodies(consumer), f"a new consumer got {bodies(consumer)}")
-
-        mqadmin(cluster, "alterTopic -t grown -r 2 -w 2")
-        send(leader(cluster), "grown", b"removed", 1)
-        mqadmin(cluster, f"purgeTopic -b {leader(cluster)} -t grown")
-        send(leader(cluster), "grown", b"kept", 1)
-        second, killed = extend("second"), cluster.leader()
-        cluster.kill_leader()
-        wait_until(lambda: cluster.leader() not in (None, killed), 60, "a new leader")
-
-        def expect(name: str, *wanted: str) -> None:
-            probe(consumer := start(name), GROUP, 1)
-            probe(consumer, "second")
-            consumer.finish()
-            check(bodies(consumer) == [*wanted], f"the {name} consumer got {bodies(consumer)}")
-
-        offsets = ctx.work / "returning/.rocketmq_offsets"
-        before = shutil.copytree(offsets, ctx.work / "offsets")
-        expect("returning", "kept", "second")
-        # These are the files of a consumer that was killed before it stored its offsets.
-        shutil.copytree(before, offsets, dirs_exist_ok=True)
-        expect("returning", "kept", "second")
-        expect("new")
-        expect("returning")
-
-        third = extend("third")
-        second.kill()
-        for member in set(MEMBERS) - {killed}:
-            cluster.kill(member)
-        probe(consumer := start("returning"), "third")
-        check("cannot tell yet" in third.log.read_text(encoding="utf-8"), "there was no warning")
-        children.enter_context(start_group(ctx, "second"))
-        consumer.wait_for(lambda it: "third" in bodies(it), 120, "the skipped message")
+            wait_until(receives, 90, f"a message of the {run} run", 0.5)
+            bodies = {it["body"] for it in consumer.of("got")}
+            check(bodies == {run}, f"the {run} run got {bodies}")
 
 
 @plain_case("growth/stopped-group", only="ours")

@@ -9,7 +9,6 @@
 
 mod answer;
 mod archived;
-mod broadcast;
 pub(crate) mod checks;
 pub(crate) mod farewell;
 mod gate;
@@ -45,7 +44,6 @@ use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::cluster::stats::Stats;
 use crate::features::messaging::bounds::check_no_lite_topic;
-use crate::features::messaging::broadcasters::Broadcasters;
 use crate::features::messaging::offsets::{Offsets, add_client_id};
 use crate::features::messaging::quota::Turn;
 use crate::features::messaging::subscriptions::Subscriptions;
@@ -94,7 +92,6 @@ pub(crate) struct PullProcessor {
     pub(crate) config: PullConfig,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
-    pub(crate) broadcasters: Arc<Broadcasters>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
     pub(crate) readers: Readers,
@@ -266,9 +263,6 @@ impl PullProcessor {
                 return Some(pull.pending);
             }
             pull = self.admit(pull)?;
-        }
-        if self.is_broadcast(&pull) {
-            pull = self.admit_broadcast(pull)?;
         }
         if let Err(refusal) = self.save_offset(&pull) {
             pull.pending.refuse(refusal);
