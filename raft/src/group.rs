@@ -31,7 +31,6 @@ use crate::parts::Parts;
 use crate::progress::{MemberProgress, progress};
 use crate::proposer::{Done, ProposeError, ProposerLoad, Stored, Submission, classify};
 use crate::quorum_state::{QuorumLoss, QuorumState, lost};
-use crate::recovery::impose_vote;
 use crate::regions::{RegionStatus, SwitchError};
 use crate::role::{NotLeader, Role, RoleState};
 use crate::start::start;
@@ -39,7 +38,6 @@ use crate::transfer::{TransferError, is_fit};
 use crate::trim::trim;
 use crate::types::store_log_id;
 use crate::upkeep::{DiskTrouble, ScrubStats};
-use crate::vote_keeper::spent_vote;
 use crate::voter_state::VoterState;
 
 /// See [`Group::ask_reachable`].
@@ -219,13 +217,6 @@ impl Group {
     /// member leads.
     pub fn raise_feature_level(&self) -> BoxFuture<'_, u32> {
         Box::pin(async move { self.inner.levels.raise().await })
-    }
-
-    /// Causes an election above `term`, unless this member has passed that term.
-    pub fn raise_term(&self, term: u64) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            impose_vote(&self.inner.raft, spent_vote(term)).await;
-        })
     }
 
     /// This member's role, now and at every change.

@@ -70,14 +70,6 @@ impl CommitLog {
         Ok(self.mark_at(index)?.id)
     }
 
-    /// Whether the entry at `position` has this CRC, which covers all earlier entries too. `None`
-    /// if that part of the log cannot be read. The position must be below the end of the log.
-    pub fn has_entry(&self, position: u64, crc: u32) -> Option<bool> {
-        let segment = self.shared().segment(position)?;
-        let at = self.shared().look(&segment, position).ok()?;
-        Some(matches!(at, At::Entry(header) if header.crc == crc))
-    }
-
     pub(super) fn mark_at(&self, index: u64) -> Result<EntryLocation> {
         self.check_range(index, index)?;
         let (segment, header) = self.find(index)?;

@@ -8,15 +8,14 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
-use raftmq_tests::disk::{Disk, wipe};
+use raftmq_tests::disk::wipe;
 use raftmq_tests::pending::Pending;
 use raftmq_tests::segments::require_identical;
 use raftmq_tests::standby::wait_lag;
-use raftmq_tests::suite::leave_out;
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::{Connection, Request};
 
-const GET_KV_CONFIG: i32 = 101;
+const DELETE_TOPIC_IN_BROKER: i32 = 215;
 const EAST: usize = 0;
 const WEST: usize = 1;
 const TOPIC: &str = "Orders";
@@ -63,16 +62,12 @@ fn two_regions() -> Result<Cluster> {
 /// One member with 10 messages, of which a consumer group has committed 8.
 fn partly_consumed() -> Result<Cluster> {
     let mut cluster = Cluster::start(Options::single())?;
-    consume_partly(&mut cluster)?;
-    Ok(cluster)
-}
-
-fn consume_partly(cluster: &mut Cluster) -> Result<()> {
     cluster.create_topic(TOPIC, 1)?;
-    send(cluster, EAST, 10)?;
-    let broker = &mut connect(cluster, EAST)?;
+    send(&cluster, EAST, 10)?;
+    let broker = &mut connect(&cluster, EAST)?;
     calls::call(broker, &calls::group_request("Shared", 16))?;
-    calls::update_offset(broker, "Shared", TOPIC, 0, 8).map(drop)
+    calls::update_offset(broker, "Shared", TOPIC, 0, 8)?;
+    Ok(cluster)
 }
 
 fn lose_standby(cluster: &mut Cluster) -> Result<()> {
@@ -126,11 +121,7 @@ impl Consumer {
 /// The fork is at offset 10, and the other history had reached 15. The group's offset is 8.
 fn require_no_skips(cluster: &mut Cluster, member: usize) -> Result<()> {
     send(cluster, member, 10)?;
-    require_redirects(cluster, member)
-}
-
-/// As [`require_no_skips`], once this history has reached offset 20.
-fn require_redirects(cluster: &mut Cluster, member: usize) -> Result<()> {
+    ensure!(has_fork(cluster)?, "doctor does not name the fork");
     let mut fresh = Consumer::join(cluster, member, "Shared", "fresh")?;
     ensure!(fresh.pull(8)? == (0, 20) && fresh.commit(12)? == Some(12));
     let mut stale = Consumer::join(cluster, member, "Shared", "stale")?;
@@ -147,11 +138,15 @@ fn require_redirects(cluster: &mut Cluster, member: usize) -> Result<()> {
     let mut late = Consumer::join(cluster, member, "Broadcast", "from the end")?;
     ensure!(calls::max_offset(&mut late.0, TOPIC, 0)? == 20 && late.pull(20)? == (19, 20));
 
-    // A group without an offset may have had one in the other history.
-    for (group, response) in [("Forgotten", (20, 10)), ("Shared", (19, 20))] {
+    for group in ["New", "Shared"] {
         let mut late = Consumer::join(cluster, member, group, "from the end")?;
-        ensure!(calls::max_offset(&mut late.0, TOPIC, 0)? == 20 && late.pull(20)? == response);
+        ensure!(calls::max_offset(&mut late.0, TOPIC, 0)? == 20 && late.pull(20)? == (19, 20));
     }
+
+    // A job with its own offsets returns once, although each run has another client ID.
+    let mut job = Consumer::join(cluster, member, "Job", "first run")?;
+    ensure!(job.pull(15)? == (20, 10) && job.pull(10)? == (0, 20) && job.pull(20)? == (19, 20));
+    ensure!(Consumer::join(cluster, member, "Job", "second run")?.pull(20)? == (19, 20));
 
     // Visits are saved every 100 ms. The next leader then redirects only those who have not come.
     raftmq_tests::wait::pause(5 * STEP);
@@ -160,7 +155,12 @@ fn require_redirects(cluster: &mut Cluster, member: usize) -> Result<()> {
     cluster.wait_serving()?;
     ensure!(Consumer::join(cluster, member, "Broadcast", "old")?.pull(17)? == (0, 20));
     ensure!(Consumer::join(cluster, member, "Broadcast", "other")?.pull(17)? == (20, 10));
+    ensure!(Consumer::join(cluster, member, "Job", "third run")?.pull(20)? == (19, 20));
     Ok(())
+}
+
+fn has_fork(cluster: &Cluster) -> Result<bool> {
+    Ok(String::from_utf8(cluster.run_admin(&["doctor"])?.stdout)?.contains("id: fork_active"))
 }
 
 #[test]
@@ -205,173 +205,84 @@ fn consumers_from_before_a_file_copy_was_put_back_skip_nothing() -> Result<()> {
     cluster.passed()
 }
 
-/// A snapshot keeps the vote and the creation times, so only the nameserver knows what is missing.
+/// A store that was moved looks the same as one that was rolled back, and any client may write to
+/// a nameserver.
 #[test]
-fn consumers_from_before_a_disk_snapshot_was_put_back_skip_nothing() -> Result<()> {
+fn a_copied_store_and_a_nameservers_record_move_no_consumer() -> Result<()> {
     let mut cluster = partly_consumed()?;
-    // An election saves the wait for the next periodic registration.
-    let record = |cluster: &mut Cluster| {
-        cluster.kill_all();
-        cluster.start_all()?;
-        cluster.wait_serving()?;
-        wait_recorded(cluster, EAST)
-    };
-    record(&mut cluster)?;
-    cluster.kill_all();
-    let store = cluster.members[EAST].store.clone();
-    let snapshot = cluster.root().join("snapshot");
-    let copied = Command::new("cp")
-        .arg("-a")
-        .args([&store, &snapshot])
-        .status()?;
-    ensure!(copied.success());
-    fs::remove_file(snapshot.join("birth"))?;
-
-    cluster.start_all()?;
-    cluster.wait_serving()?;
-    send(&cluster, EAST, 5)?;
-    record(&mut cluster)?;
-    cluster.kill_all();
-    fs::remove_dir_all(&store)?;
-    fs::rename(&snapshot, &store)?;
-    // Clients with cached routes reach the leader before it reaches the nameserver.
-    cluster.nameservers[0].process = None;
-    cluster.start_all()?;
-    cluster.wait_leader()?;
-    send(&cluster, EAST, 10)?;
-    let mut early = Consumer::join(&cluster, EAST, "Early", "early")?;
-    ensure!(early.pull(15)? == (0, 20) && early.commit(20)? == Some(20));
-    // After this restart, the log also has the term and the index of the nameserver's record.
     cluster.terminate(EAST, WITHIN)?;
-    cluster.start_all()?;
-    cluster.wait_leader()?;
-    let mut early = Consumer::join(&cluster, EAST, "Early", "early")?;
-    cluster.start_nameserver(0)?;
-    cluster.wait_said(EAST, "stores were replaced or rolled back")?;
-    cluster.wait_serving()?;
-    wait_ok("the skipped messages", WITHIN, STEP, || {
-        ensure!(early.pull(20)? == (21, 10));
-        Ok(())
-    })?;
-    wait_ok("a commit of this history", WITHIN, STEP, || {
-        ensure!(early.pull(10)? == (0, 20) && early.commit(20)? == Some(20));
-        Ok(())
-    })?;
-    require_redirects(&mut cluster, EAST)?;
-    // The leader after that restart does not move the group back again.
-    ensure!(Consumer::join(&cluster, EAST, "Early", "early")?.pull(20)? == (19, 20));
-    cluster.passed()
-}
-
-/// No nameserver knows more than this snapshot, so only the volume shows it.
-#[test]
-fn consumers_from_before_a_snapshot_on_a_new_volume_skip_nothing() -> Result<()> {
-    let mut cluster = Cluster::prepare(Options::single())?;
-    let store = cluster.members[EAST].store.clone();
-    let [original, snapshot] = ["original", "snapshot"].map(|it| cluster.root().join(it));
-    fs::File::create(&original)?.set_len(8 << 30)?;
-    let formatted = Command::new("mkfs.ext4").arg("-q").arg(&original).status();
-    let volume = formatted
-        .ok()
-        .and_then(|_| Disk::attach(&store, &original).ok());
-    if volume.is_none() {
-        return leave_out("mounting a disk image needs root, a loop device and mkfs.ext4");
-    }
-    cluster.launch()?;
-    consume_partly(&mut cluster)?;
-    cluster.kill_all();
-    drop(volume);
-
-    let volume = Disk::attach(&store, &original)?;
-    cluster.start_all()?;
-    cluster.wait_serving()?;
-    ensure!(cluster.said(EAST, "on another volume") == 0);
-    cluster.kill_all();
-    drop(volume);
-
+    let (store, old) = (
+        cluster.members[EAST].store.clone(),
+        cluster.root().join("old"),
+    );
+    fs::rename(&store, &old)?;
     ensure!(
         Command::new("cp")
-            .args([&original, &snapshot])
+            .arg("-a")
+            .args([&old, &store])
             .status()?
             .success()
     );
-    let volume = Disk::attach(&store, &snapshot)?;
+    let record = [
+        "-s",
+        "BROKER_LOG_PROGRESS",
+        "-k",
+        GROUP,
+        "-v",
+        "other:9:9:9:9",
+    ];
+    cluster.admin(&[&["updateKvConfig"], &record[..]].concat())?;
     cluster.start_all()?;
     cluster.wait_serving()?;
-    require_no_skips(&mut cluster, EAST)?;
-    cluster.kill_all();
-    drop(volume);
-    cluster.passed()
-}
-
-#[test]
-fn consumers_skip_nothing_in_a_log_that_gets_its_name_back() -> Result<()> {
-    let mut cluster = partly_consumed()?;
-    let store = cluster.members[EAST].store.clone();
-    let aside = cluster.root().join("aside");
-    let restart = |cluster: &mut Cluster| {
-        release_name(cluster)?;
-        cluster.start_all()?;
-        cluster.wait_serving()?;
-        wait_recorded(cluster, EAST)
-    };
-    // An earlier fork must not pass for the one that is needed now.
-    cluster.kill_all();
-    fs::remove_file(store.join("vote"))?;
-    restart(&mut cluster)?;
-    cluster.kill_all();
-    fs::rename(&store, &aside)?;
-    restart(&mut cluster)?;
-    cluster.create_topic(TOPIC, 1)?;
-    send(&cluster, EAST, 7)?;
-    cluster.kill_all();
-    fs::remove_dir_all(&store)?;
-    fs::rename(&aside, &store)?;
-    restart(&mut cluster)?;
-    ensure!(Consumer::join(&cluster, EAST, "Broadcast", "old")?.pull(7)? == (20, 0));
-    // The group's offset may be from a consumer of the other log.
-    let mut shared = Consumer::join(&cluster, EAST, "Shared", "old")?;
-    wait_ok("the reset", WITHIN, STEP, || {
-        ensure!(shared.pull(8)? == (21, 0));
-        Ok(())
-    })?;
-    cluster.passed()
-}
-
-#[test]
-fn consumers_from_before_all_stores_were_wiped_skip_nothing() -> Result<()> {
-    let mut cluster = Cluster::start(Options::default())?;
-    let leader = cluster.wait_leader()?;
-    wait_recorded(&cluster, leader)?;
-    cluster.kill_all();
-    for member in &cluster.members {
-        wipe(&member.store)?;
+    send(&cluster, EAST, 10)?;
+    for group in ["Shared", "Broadcast", "Job"] {
+        ensure!(Consumer::join(&cluster, EAST, group, "old")?.pull(15)? == (0, 20));
     }
+    ensure!(calls::query_offset(&mut connect(&cluster, EAST)?, "Shared", TOPIC, 0)? == Some(8));
+    ensure!(!has_fork(&cluster)?);
+    cluster.passed()
+}
+
+#[test]
+fn a_pull_beyond_the_end_of_a_wiped_queue_is_moved_back_and_logged() -> Result<()> {
+    let mut cluster = partly_consumed()?;
+    cluster.kill_all();
+    wipe(&cluster.members[EAST].store)?;
     release_name(&cluster)?;
     cluster.start_all()?;
     cluster.wait_serving()?;
     cluster.create_topic(TOPIC, 1)?;
-    let leader = cluster.wait_leader()?;
-    send(&cluster, leader, 20)?;
-    let mut stale = Consumer::join(&cluster, leader, "Shared", "stale")?;
-    ensure!(stale.commit(15)?.is_none(), "its commit has counted");
-    ensure!(stale.pull(15)? == (20, 0) && stale.pull(0)? == (0, 20));
-    ensure!(Consumer::join(&cluster, leader, "Broadcast", "old")?.pull(15)? == (20, 0));
+    send(&cluster, EAST, 3)?;
+    let mut stale = Consumer::join(&cluster, EAST, "Shared", "stale")?;
+    let pulled = calls::pull(&mut stale.0, "Shared", TOPIC, 0, 8, STEP)?;
+    ensure!((pulled.code, pulled.next) == (21, 0));
+    cluster.wait_said(EAST, "pulled beyond the end of its queue")?;
     cluster.passed()
 }
 
-/// Waits until the nameserver has recorded an entry of the leader's term.
-fn wait_recorded(cluster: &Cluster, leader: usize) -> Result<()> {
-    let term = calls::runtime_info(&mut connect(cluster, leader)?, "raftTerm")?;
-    let get = Request::new(GET_KV_CONFIG)
-        .field("namespace", "BROKER_LOG_PROGRESS")
-        .field("key", GROUP);
-    wait_ok("the record", WITHIN, STEP, || {
-        let nameserver = &mut Connection::open(&cluster.nameserver_addresses())?;
-        let response = calls::call(nameserver, &get)?;
-        ensure!(response.text("value")?.contains(&format!(":{term}:")));
-        Ok(())
-    })
+#[test]
+fn a_recreated_topic_moves_only_consumers_that_remember_the_deleted_one() -> Result<()> {
+    let mut cluster = partly_consumed()?;
+    let mut consumers = Vec::new();
+    for group in ["Shared", "Broadcast", "TOOLS_CONSUMER"] {
+        let mut consumer = Consumer::join(&cluster, EAST, group, "running")?;
+        ensure!(consumer.pull(0)? == (0, 10));
+        consumers.push(consumer);
+    }
+    let delete = Request::new(DELETE_TOPIC_IN_BROKER).field("topic", TOPIC);
+    calls::call(&mut connect(&cluster, EAST)?, &delete)?;
+    cluster.create_topic(TOPIC, 1)?;
+    send(&cluster, EAST, 20)?;
+    ensure!(consumers[0].pull(10)? == (21, 0) && consumers[2].pull(10)? == (0, 20));
+    let mut restarted = Consumer::join(&cluster, EAST, "Broadcast", "restarted")?;
+    ensure!(calls::max_offset(&mut restarted.0, TOPIC, 0)? == 20);
+    ensure!(restarted.pull(20)? == (19, 20));
+
+    // An operator's reset is also for a consumer that has looked up its offset.
+    cluster.admin(&["resetOffsetByTime", "-g", "Shared", "-t", TOPIC, "-s", "0"])?;
+    ensure!(calls::max_offset(&mut consumers[0].0, TOPIC, 0)? == 20);
+    ensure!(consumers[0].pull(20)? == (21, 0));
+    cluster.passed()
 }
 
 fn release_name(cluster: &Cluster) -> Result<()> {
@@ -414,7 +325,6 @@ fn a_site_that_was_installed_again_is_fenced_salvaged_and_rejoins() -> Result<()
     fs::write(conf, fs::read_to_string(conf)?.replace("raftJoin=true", ""))?;
     // The site's nameserver was installed again too.
     release_name(&cluster)?;
-    cluster.admin(&["deleteKvConfig", "-s", "BROKER_LOG_PROGRESS", "-k", GROUP])?;
     cluster.start_member(EAST)?;
     cluster.wait_serving()?;
     cluster.create_topic(TOPIC, 1)?;

@@ -18,6 +18,7 @@ use crate::base::runtime::Runtime;
 use crate::base::time::{local_hour, now_ms};
 use crate::config::later::DelayConfig;
 use crate::config::running::Live;
+use crate::features::cluster::forks;
 use crate::features::cluster::stats::{Key, Totals};
 use crate::queues;
 
@@ -71,6 +72,8 @@ impl Admin {
             ("otherLog", text)
         }));
         if self.group.serves() {
+            let forks = forks::report(&self.group.store().state);
+            table.extend(forks.map(|text| ("activeForks", text)));
             table.extend(self.expiry.warnings());
             table.extend(self.lite_warnings());
             table.extend(self.pulls.subscriptions.quotas.warnings());

@@ -1,5 +1,5 @@
-//! Where this log has left another history: at a takeover, a restore, or after entries or whole
-//! stores were lost.
+//! Where this log has left another history: at a takeover, a restore or an adoption, or at an
+//! election despite lost entries or deleted votes. Nothing outside the log begins a fork.
 //!
 //! Every member finds a recent fork in its applied terms, so no request precedes its discovery. The
 //! leader also records it, because a trim removes those terms.
@@ -7,16 +7,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use raftmq_proto::command::Op;
 use raftmq_raft::era_of;
 use raftmq_store::{LogId, State};
 
-/// Key: the last term before a fork, that of [`found_late`], or `cut`. Value: the fork's position
-/// as a big-endian `u64`, then the time in ms at which it was recorded.
+/// Key: the last term before a fork, [`CUT`], or `TERM@POSITION` from 0.10.0. Value: the fork's
+/// position as a big-endian `u64`, then the time in ms at which it was recorded.
 const NAMESPACE: &str = "raftmq.forks";
-/// The rollbacks whose consumer groups are still to be moved back. Key: the position of the fork.
-/// Value: the term in which it was found, as a big-endian `u64`.
-const ROLLBACKS: &str = "raftmq.rollbacks";
+const CUT: &str = "cut";
 /// A fork counts for at least this long, and for as long as it is in the log.
 const KEPT_MS: i64 = 3 * 24 * 3600 * 1000;
 
@@ -56,40 +55,30 @@ pub(crate) fn positions(state: &State) -> Vec<u64> {
     all(state).into_values().map(|(at, _)| at).collect()
 }
 
+/// Describes the forks that still count, for `doctor`.
+pub(crate) fn report(state: &State) -> Option<String> {
+    let describe = |(key, (position, recorded)): (Arc<str>, (u64, Option<i64>))| {
+        let kind = if *key == *CUT {
+            "an adoption's cut"
+        } else {
+            "a fork"
+        };
+        let time = recorded.and_then(|ms| Timestamp::from_second(ms / 1000).ok());
+        let time = time.map_or_else(|| "just now".to_owned(), |it| it.to_string());
+        format!("{kind} at log position {position} ({time})")
+    };
+    let forks = Vec::from_iter(all(state).into_iter().map(describe));
+    (!forks.is_empty()).then(|| forks.join(", "))
+}
+
 fn record(key: &str, position: u64, now_ms: i64) -> Op {
     let value = [position.to_be_bytes(), now_ms.to_be_bytes()].concat();
     Op::set_kv(NAMESPACE, key, Some(value))
 }
 
-/// The operation that records a fork which the terms do not show. It counts from the next term on.
-pub(crate) fn found_late(term: u64, position: u64, now_ms: i64) -> Op {
-    record(&format!("{term}@{position}"), position, now_ms)
-}
-
 /// The operation that records the cut of an adoption. It replaces that of an earlier attempt.
 pub(crate) fn at_cut(position: u64, now_ms: i64) -> Op {
-    record("cut", position, now_ms)
-}
-
-/// The operation that makes the next term's leader reset all consumer offsets beyond `position`.
-pub(crate) fn begin_rollback(term: u64, position: u64) -> Op {
-    let value = term.to_be_bytes().to_vec();
-    Op::set_kv(ROLLBACKS, &position.to_string(), Some(value))
-}
-
-/// The operation that records that those offsets are reset.
-pub(crate) fn end_rollback(position: u64) -> Op {
-    Op::set_kv(ROLLBACKS, &position.to_string(), None)
-}
-
-/// The earliest position of the rollbacks that were begun before `term`, and have not ended.
-pub(crate) fn open_rollback(state: &State, term: u64) -> Option<u64> {
-    let position = |(key, value): (Arc<str>, Arc<[u8]>)| {
-        let found_in = u64::from_be_bytes(*value.first_chunk()?);
-        key.parse().ok().filter(|_| found_in < term)
-    };
-    let rollbacks = state.kv_of(ROLLBACKS).into_iter();
-    rollbacks.filter_map(position).min()
+    record(CUT, position, now_ms)
 }
 
 /// The operations that record new forks, and forget those that no longer count.

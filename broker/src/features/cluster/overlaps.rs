@@ -5,10 +5,13 @@
 //! name other messages here. An offset outside the overlap means the same on both sides, or can only
 //! come from this one.
 
+use std::collections::BTreeSet;
+
 use raftmq_proto::command::Op;
 use raftmq_store::State;
 
-/// Key: `topic@queue`. Value: the end of its overlap, as a big-endian `u64`.
+/// Key: `topic@queue`. Value: the end of its overlap, as a big-endian `u64`. The key `topic@` has
+/// the fork's position instead, and marks a topic whose offsets are all in doubt.
 const NAMESPACE: &str = "raftmq.overlaps";
 /// The key of the fork's position.
 const FORK: &str = "fork";
@@ -25,13 +28,14 @@ fn put(key: &str, number: u64) -> Op {
     Op::set_kv(NAMESPACE, key, Some(number.to_be_bytes().to_vec()))
 }
 
-/// The operation that narrows the fork at this position.
-pub(crate) fn narrow(fork: u64) -> Op {
-    put(FORK, fork)
+/// The operations that narrow the fork at this position, except in topics that were not copied.
+pub(crate) fn narrow(fork: u64, abandoned: &BTreeSet<String>) -> Vec<Op> {
+    let rows = abandoned.iter().map(|it| put(&format!("{it}@"), fork));
+    rows.chain([put(FORK, fork)]).collect()
 }
 
-pub(crate) fn is_narrow(state: &State, fork: u64) -> bool {
-    number(state, FORK) == Some(fork)
+pub(crate) fn is_narrow(state: &State, fork: u64, topic: &str) -> bool {
+    number(state, FORK) == Some(fork) && number(state, &format!("{topic}@")) != Some(fork)
 }
 
 /// The operations that store the ends of all overlaps. They may be split into entries, in order.
@@ -47,7 +51,7 @@ pub(crate) fn are_measured(state: &State) -> bool {
 /// Whether a fork concerns a consumer at this offset. Below an overlap it does, so that a consumer
 /// is known by the time that it enters the overlap.
 pub(crate) fn concerns(state: &State, fork: u64, (topic, id): (&str, i32), offset: i64) -> bool {
-    !is_narrow(state, fork)
+    !is_narrow(state, fork, topic)
         || !are_measured(state)
         || number(state, &format!("{topic}@{id}")).is_some_and(|end| offset <= end.cast_signed())
 }

@@ -1,5 +1,6 @@
 //! The figures of one member. They are read from its counters whenever the page is requested.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -189,6 +190,12 @@ impl MemberFigures {
                 "raftmq_delivered_bytes_total",
                 "Bytes of the messages that this member delivered to consumers.",
                 totals.transferred_bytes,
+            ),
+            (
+                "raftmq_pulls_beyond_end_total",
+                "Pulls beyond the end of their queue. They may show that stores were wiped or \
+                 rolled back.",
+                stats.beyond_end.load(Relaxed),
             ),
         ] {
             page.counter(name, help, &[], value);

@@ -1,6 +1,6 @@
 //! `deleteTopic`: deletes a topic at a cluster's brokers and in the nameservers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftmq_client::Admin;
 use raftmq_proto::code::request;
@@ -14,6 +14,7 @@ use crate::command::rollout::{Rollout, naming};
 use crate::options::{Need, Opt};
 
 const DELETED_WITHIN: Duration = Duration::from_secs(5);
+const TURN_WITHIN: Duration = Duration::from_secs(60);
 
 pub(crate) const COMMAND: Command = Command {
     name: "deleteTopic",
@@ -43,7 +44,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let changes = [naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic)];
     let mut rollout = Rollout::begin(admin, brokers, &changes, name_servers).await?;
     let what = format!("deletion of topic {topic} and its messages");
-    let delete = |address| admin.invoke(address, changes[0].clone(), DELETED_WITHIN);
+    let delete = |address| delete_in_turn(admin, address, &changes[0]);
     let (done, responses): (Vec<_>, Vec<_>) = rollout
         .each(&what, brokers, delete)
         .await
@@ -79,6 +80,26 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
     }
     rollout.finish_at(&leaders)
+}
+
+/// Repeats a deletion while an earlier deletion or reset keeps the broker from beginning it. The
+/// broker waits a few seconds each time, and no longer, so that it never acts after a timeout.
+pub(super) async fn delete_in_turn(
+    admin: &Admin,
+    address: &str,
+    request: &RemotingCommand,
+) -> raftmq_client::Result<RemotingCommand> {
+    let began = Instant::now();
+    loop {
+        match admin.invoke(address, request.clone(), DELETED_WITHIN).await {
+            Err(error)
+                if error
+                    .to_string()
+                    .contains("another offset reset is in progress")
+                    && began.elapsed() < TURN_WITHIN => {}
+            outcome => return outcome,
+        }
+    }
 }
 
 /// Returns whether every nameserver has deleted the route.

@@ -13,7 +13,6 @@ mod known_topics;
 mod nameserver;
 mod ownership;
 mod pages;
-mod progress;
 mod registration;
 mod session;
 mod sessions;

@@ -39,8 +39,6 @@ pub(super) enum Failure {
     NameTaken(String),
     #[error("registration waits until this member has replicated the log's ID")]
     CatchingUp,
-    #[error("registration waits for an election: the nameserver knows entries that this log lacks")]
-    Outdated,
 }
 
 impl Failure {

@@ -11,11 +11,11 @@ use raftmq_remoting::{Client, Connection};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::KnownTopics;
 use super::nameserver::{Failure, has_version, merges_topics, register, unregister};
 use super::ownership::Claim;
 use super::pages::Update;
 use super::registration::{RegisteredRole, Registration};
-use super::{KnownTopics, progress};
 use crate::base::runtime::spawn_blocking;
 use crate::config::NameserverConfig;
 use crate::features::cluster::{lifecycle, permission};
@@ -75,7 +75,6 @@ impl Session {
         let mut advertised: Option<Arc<Registration>> = None;
         let mut sent: Option<Sent> = None;
         let mut last: Option<Arc<Registration>> = None;
-        let mut compared = None;
         loop {
             let registration = current.borrow_and_update().clone();
             let name = registration.as_ref().map(|now| &now.info.names.broker);
@@ -100,11 +99,7 @@ impl Session {
             }
             let mut next = Instant::now() + self.config.period;
             if let Some(registration) = registration {
-                let checked = async {
-                    self.check_owner(&registration).await?;
-                    self.check_progress(&registration, &mut compared).await
-                };
-                let outcome = match checked.await {
+                let outcome = match self.check_owner(&registration).await {
                     Ok(()) => {
                         // Before the registration, which gives producers their route.
                         known.confirm_name();
@@ -202,27 +197,6 @@ impl Session {
         Err(Failure::NameTaken(conflict))
     }
 
-    /// Fails if the nameserver has witnessed another history. `last` is the term and the time of
-    /// the last comparison, which limit the writes to the nameserver's disk.
-    async fn check_progress(
-        &self,
-        registration: &Registration,
-        last: &mut Option<(u64, Instant)>,
-    ) -> Result<(), Failure> {
-        let Registration { info, role, log_id } = registration;
-        let is_due = last
-            .is_none_or(|(term, at)| term != role.term || at.elapsed() >= self.config.period / 2);
-        if let Some(log_id) = log_id
-            && role.broker_id == 0
-            && is_due
-        {
-            let name = &info.names.broker;
-            progress::compare(&self.client, &self.address, &self.group, name, log_id).await?;
-            *last = Some((role.term, Instant::now()));
-        }
-        Ok(())
-    }
-
     async fn send(&self, registration: &Registration, last: Option<Sent>) -> Result<Sent, Failure> {
         let (client, address) = (&*self.client, &*self.address);
         let (role, state) = (registration.role, &self.group.store().state);
@@ -294,9 +268,7 @@ impl Session {
         let nameserver = &self.address;
         match failure {
             None => tracing::info!(nameserver, "registered"),
-            Some(why @ (Failure::CatchingUp | Failure::Outdated)) => {
-                tracing::info!(nameserver, "{why}")
-            }
+            Some(why @ Failure::CatchingUp) => tracing::info!(nameserver, "{why}"),
             Some(Failure::NameTaken(why)) => tracing::error!(nameserver, "not registered: {why}"),
             Some(error) => {
                 let error = error.to_string();

@@ -182,7 +182,7 @@ impl Term {
             paused_ms,
             ..self.adoption.row()
         };
-        let may_be_ahead = change.abandoned.contains(CLIENTS) || !row.abandoned_topics.is_empty();
+        let may_be_ahead = change.abandoned.contains(CLIENTS);
         self.commit(row, may_be_ahead, &abandoned).await
     }
 
@@ -204,8 +204,9 @@ impl Term {
             self.adoption.state().applied_position(),
         );
         let fork = forks::at_cut(position, sends.group.clock().now_ms());
-        let narrow = (!may_be_ahead).then(|| overlaps::narrow(position));
-        self.apply([fork].into_iter().chain(narrow)).await?;
+        let narrow = (!may_be_ahead).then(|| overlaps::narrow(position, &row.abandoned_topics));
+        self.apply([fork].into_iter().chain(narrow.into_iter().flatten()))
+            .await?;
         sends.offsets.note_fork();
         if !self.gate.is_closed() {
             return Err(Refusal::not_leader(

@@ -48,7 +48,7 @@ impl Offsets {
     pub(crate) fn follow_reset(self: &Arc<Self>, group: &Arc<str>, topic: &Arc<str>, queue: i32) {
         if let Some(offset) = self.reset_of(&OffsetKey::new(group, topic, queue)) {
             self.note_next(group, topic, queue, offset);
-            self.redirected_offset(group, topic, queue, offset);
+            self.redirected_offset(group, topic, queue, offset, None);
         }
     }
 

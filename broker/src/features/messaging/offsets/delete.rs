@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use raftmq_lite::rows::parse_id_key;
 use raftmq_proto::command::{DeleteTopic, Op, Step, Write};
+use raftmq_proto::message::name;
 use raftmq_proto::table;
 
 use super::pending_offsets::OffsetKey;
@@ -53,12 +54,14 @@ impl Offsets {
             this.forget(|key| *key.topic == *topic);
             this.open_resets(term, late).await?;
             this.pulled.lock().remove_topic(&topic);
+            this.lookups.lock().retain(|(_, of, _), _| *of != topic);
             Ok(())
         })
         .await
     }
 
-    /// The groups and queues with a committed offset, a pending one, or a pull in a topic.
+    /// The groups and queues with a committed offset, a pending one, or a pull in a topic. Tools
+    /// are left out, because they name their offsets on purpose.
     fn consumers_of(&self, topic: &str) -> BTreeSet<OffsetKey> {
         let state = &self.group.store().state;
         let mut keys: BTreeSet<_> = self.pulled.lock().of_topic(topic).collect();
@@ -69,6 +72,7 @@ impl Offsets {
             let of_topic = of_group.filter(|(name, ..)| **name == *topic);
             keys.extend(of_topic.map(|(_, queue_id, _)| OffsetKey::new(&group, topic, queue_id)));
         }
+        keys.retain(|key| !name::is_system_group(&key.group));
         keys
     }
 

@@ -6,6 +6,7 @@ pub(crate) const SAVE_WITHIN: Duration = Duration::from_secs(1);
 mod broadcast;
 mod cursors;
 mod delete;
+mod lookups;
 mod marks;
 mod pass_on;
 mod passed;
@@ -13,7 +14,6 @@ pub(crate) mod pending_offsets;
 mod pulled;
 mod reset;
 mod reset_state;
-mod rollback;
 mod starts;
 mod strangers;
 mod usage;
@@ -88,6 +88,7 @@ pub(crate) struct Offsets {
     settled: watch::Sender<()>,
     pulled: Mutex<Pulled>,
     passed: Mutex<passed::Passed>,
+    lookups: Mutex<lookups::Lookups>,
     resets: Resets,
     strangers: Strangers,
     recent_bytes: u64,
@@ -117,6 +118,7 @@ impl Offsets {
             settled: watch::Sender::default(),
             pulled: Mutex::default(),
             passed: Mutex::default(),
+            lookups: Mutex::default(),
             resets: Resets::default(),
             strangers: Strangers::default(),
             recent_bytes,
@@ -499,6 +501,7 @@ impl Offsets {
             if !self.group.role().borrow().serving {
                 self.leave_to_next_leader();
                 *self.pulled.lock() = Pulled::default();
+                self.lookups.lock().clear();
                 self.strangers.forget_forks();
                 continue;
             }

@@ -6,8 +6,8 @@
 //! `resetOffsetTable` of `ConsumerOffsetManager`, which is lost in a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -26,7 +26,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::pending_offsets::{self, OffsetKey};
-use super::reset_state::{PullDuringReset, Reset, SWEEP_PERIOD};
+use super::reset_state::{PullDuringReset, SWEEP_PERIOD};
 use super::usage::MeteredMap;
 use super::{Offsets, broadcast};
 use crate::base::limits;
@@ -89,8 +89,9 @@ impl Offsets {
         topic: &Arc<str>,
         queue_id: i32,
         offset: i64,
+        client: Option<SocketAddr>,
     ) -> Option<i64> {
-        if self.resets.count.load(Ordering::Acquire) == 0 {
+        if self.resets.is_empty() {
             return None;
         }
         let key = OffsetKey {
@@ -98,7 +99,12 @@ impl Offsets {
             topic: Arc::clone(topic),
             queue_id,
         };
-        let comes = self.resets.rows.lock().get_mut(&key)?.pulled_from(offset);
+        self.resets.get(&key)?;
+        // Only the reset of a deleted topic has no stored offset. It is for consumers that remember
+        // an offset of that topic, unlike an operator's reset, which is for all.
+        let is_exempt = client.is_some_and(|it| self.has_looked_up(it, topic, queue_id, offset))
+            && self.stored(&key).is_none();
+        let comes = (self.resets.rows.lock().get_mut(&key)?).pulled_from(offset, is_exempt);
         match comes {
             PullDuringReset::Unaffected => None,
             PullDuringReset::Elsewhere(offset) => Some(offset),
@@ -375,66 +381,62 @@ impl Offsets {
         propose_in_term(&self.group, term, ops).await
     }
 
-    /// Ends a reset: a consumer has pulled at the new offset, or ignores it. From now on consumers' saves count again.
+    /// Ends a reset: a consumer has pulled at the new offset, or ignores it. From now on consumers'
+    /// commits count again. Resets end in batches, or thousands of queues would keep the next reset
+    /// or deletion waiting for as many entries.
     async fn end_reset(self: Arc<Self>, key: OffsetKey) {
         let one_at_a_time = self.resets.writing.lock().await;
         let term = self.group.role().borrow().term;
         // A newer reset may have taken the place of the one that was to end.
-        let Some(Reset {
-            offset,
-            came,
-            before,
-            ..
-        }) = self.resets.ending(&key)
-        else {
+        let ending = self.resets.ending(&key);
+        if ending.is_empty() {
             return;
-        };
-        let mut ops = Vec::from_iter(self.delete_rows([row_key(&key)]));
-        let stored = self.stored(&key);
-        if came {
-            let mut pulled = self.pulled.lock();
-            pulled.update(&key.group, &key.topic, key.queue_id, |at| at.floor = offset);
         }
-        // A deleted topic has no offsets, and a new leader may accept a commit before it has
-        // loaded the resets.
-        if came && stored != Some(offset) {
-            ops.push(overwrite(&[(key.clone(), offset)]));
+        let mut ops = Vec::from_iter(self.delete_rows(ending.iter().map(|(key, _)| row_key(key))));
+        let mut offsets = Vec::new();
+        for (key, reset) in ending.iter().filter(|(_, reset)| reset.came) {
+            (self.pulled.lock()).update(&key.group, &key.topic, key.queue_id, |at| {
+                at.floor = reset.offset;
+            });
+            // A deleted topic has no offsets, and a new leader may accept a commit before it has
+            // loaded the resets.
+            let stored = self.stored(key);
+            if stored != Some(reset.offset) {
+                offsets.push((key.clone(), reset.offset));
+            }
             if stored.is_none() {
                 self.quota.lock().charge(key.usage());
             }
         }
-        match self.propose(term, ops).await {
-            Ok(()) if came && before > Some(offset) => {
-                self.resets.change(|rows| {
-                    if let Some(reset) = rows.get_mut(&key) {
+        ops.extend((!offsets.is_empty()).then(|| overwrite(&offsets)));
+        let outcome = self.propose(term, ops).await;
+        if let Err(error) = &outcome {
+            tracing::debug!(%error, "cannot complete an offset reset; retrying at the next pull");
+        }
+        let mut rewound = Vec::new();
+        self.resets.change(|rows| {
+            for (key, ended) in ending {
+                match rows.get_mut(&key) {
+                    Some(reset) if outcome.is_err() => reset.is_ending = false,
+                    Some(reset) if ended.came && ended.before > Some(ended.offset) => {
                         reset.is_over = true;
+                        rewound.push(key);
                     }
-                });
-                drop(one_at_a_time);
-                if self.follower_reads {
-                    // A strong reference would keep the store from being opened again after this member has stopped.
-                    let this = Arc::downgrade(&self);
-                    drop(self);
-                    tokio::time::sleep(OLD_POSITIONS_FOR).await;
-                    if let Some(this) = this.upgrade() {
-                        this.resets.forget_old_position(&key);
-                    }
+                    _ => rows.remove(&key),
                 }
             }
-            Ok(()) => self.resets.change(|rows| {
-                rows.remove(&key);
-            }),
-            Err(error) => {
-                tracing::debug!(
-                    %error,
-                    "cannot complete an offset reset; retrying at the next pull"
-                );
-                // The next pull tries again.
-                self.resets.change(|rows| {
-                    if let Some(reset) = rows.get_mut(&key) {
-                        reset.is_ending = false;
-                    }
-                });
+        });
+        drop(one_at_a_time);
+        if self.follower_reads && !rewound.is_empty() {
+            // A strong reference would keep the store from being opened again after this member
+            // has stopped.
+            let this = Arc::downgrade(&self);
+            drop(self);
+            tokio::time::sleep(OLD_POSITIONS_FOR).await;
+            if let Some(this) = this.upgrade() {
+                for key in &rewound {
+                    this.resets.forget_old_position(key);
+                }
             }
         }
     }
@@ -455,7 +457,7 @@ impl Offsets {
         let now = Instant::now();
         self.resets
             .change(|rows| rows.retain(|_, reset| !reset.is_expired(0, now)));
-        if self.resets.count.load(Ordering::Acquire) > 0 {
+        if !self.resets.is_empty() {
             // Consumers pull from a new leader at once. A pull that is held since before the resets were known ends now.
             self.resets.told.send_replace(());
         }
@@ -515,9 +517,7 @@ impl LeaderService for Offsets {
                     tokio::time::sleep(SWEEP_PERIOD).await;
                 }
             };
-            let term = leadership.term();
-            let rollbacks = self.complete_rollbacks(term);
-            tokio::join!(sweep, self.record_visits(term), rollbacks);
+            tokio::join!(sweep, self.record_visits(leadership.term()));
         })
     }
 }

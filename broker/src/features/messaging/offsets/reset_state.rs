@@ -18,6 +18,8 @@ pub(super) const SWEEP_PERIOD: Duration = Duration::from_secs(3600);
 /// How many pulls from other offsets are answered with the new one. A consumer that still pulls
 /// elsewhere ignores it, and the reset ends.
 const SENT_MAX: u32 = 3;
+/// Resets that end in one entry: with the longest names they fit the smallest segment.
+const ENDS_PER_ENTRY: usize = 512;
 
 /// The open resets, as the leader knows them.
 #[derive(Default)]
@@ -52,8 +54,12 @@ pub(super) struct Reset {
 }
 
 impl Resets {
+    pub(super) fn is_empty(&self) -> bool {
+        self.count.load(Ordering::Acquire) == 0
+    }
+
     pub(super) fn get(&self, key: &OffsetKey) -> Option<i64> {
-        if self.count.load(Ordering::Acquire) == 0 {
+        if self.is_empty() {
             return None;
         }
         let rows = self.rows.lock();
@@ -63,7 +69,7 @@ impl Resets {
 
     /// The offset that a group had before a reset, while it has not come as far again.
     pub(super) fn old_position(&self, key: &OffsetKey) -> Option<i64> {
-        if self.count.load(Ordering::Acquire) == 0 {
+        if self.is_empty() {
             return None;
         }
         let rows = self.rows.lock();
@@ -79,10 +85,16 @@ impl Resets {
         });
     }
 
-    /// The reset of a queue if it is to end.
-    pub(super) fn ending(&self, key: &OffsetKey) -> Option<Reset> {
-        let reset = self.rows.lock().get(key).copied();
-        reset.filter(|reset| reset.is_ending && !reset.is_over)
+    /// If the reset of a queue is to end: it, and others that can end in the same entry.
+    pub(super) fn ending(&self, key: &OffsetKey) -> Vec<(OffsetKey, Reset)> {
+        let rows = self.rows.lock();
+        let ends = |(_, reset): &(&OffsetKey, &Reset)| reset.is_ending && !reset.is_over;
+        let Some(own) = rows.get_key_value(key).filter(ends) else {
+            return Vec::new();
+        };
+        let others = rows.iter().filter(ends).filter(|it| it.0 != key);
+        let all = std::iter::once(own).chain(others).take(ENDS_PER_ENTRY);
+        all.map(|(key, reset)| (key.clone(), *reset)).collect()
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut MeteredMap<Reset>)) {
@@ -137,14 +149,15 @@ impl Reset {
         known_for >= SWEEP_PERIOD && age.max(known_for) > AGE_MAX
     }
 
-    pub(super) fn pulled_from(&mut self, offset: i64) -> PullDuringReset {
+    /// With `is_exempt`, the consumer may stay at its offset.
+    pub(super) fn pulled_from(&mut self, offset: i64, is_exempt: bool) -> PullDuringReset {
         if self.is_ending {
             return PullDuringReset::Unaffected;
         }
         // Once a consumer has come, its next pulls are from further on. They find the reset still
         // open if its row could not be deleted.
         self.came |= offset == self.offset;
-        if self.came || self.sent >= SENT_MAX {
+        if self.came || is_exempt || self.sent >= SENT_MAX {
             self.is_ending = true;
             return PullDuringReset::Ends;
         }
@@ -168,17 +181,17 @@ mod tests {
     #[test]
     fn a_consumer_is_sent_until_it_comes() {
         let mut reset = Reset::new(3, None);
-        assert_eq!(reset.pulled_from(9), PullDuringReset::Elsewhere(3));
-        assert_eq!(reset.pulled_from(3), PullDuringReset::Ends);
-        assert_eq!(reset.pulled_from(4), PullDuringReset::Unaffected);
+        assert_eq!(reset.pulled_from(9, false), PullDuringReset::Elsewhere(3));
+        assert_eq!(reset.pulled_from(3, false), PullDuringReset::Ends);
+        assert_eq!(reset.pulled_from(4, false), PullDuringReset::Unaffected);
     }
 
     #[test]
     fn a_consumer_that_came_is_not_sent_back_when_the_reset_could_not_be_ended() {
         let mut reset = Reset::new(3, None);
-        assert_eq!(reset.pulled_from(3), PullDuringReset::Ends);
+        assert_eq!(reset.pulled_from(3, false), PullDuringReset::Ends);
         reset.is_ending = false;
-        assert_eq!(reset.pulled_from(4), PullDuringReset::Ends);
+        assert_eq!(reset.pulled_from(4, false), PullDuringReset::Ends);
         assert!(reset.came);
     }
 
@@ -187,23 +200,36 @@ mod tests {
         let (resets, key) = (Resets::default(), OffsetKey::new("g", "t", 0));
         let pulled_from = |offset| {
             let mut rows = resets.rows.lock();
-            rows.get_mut(&key).unwrap().pulled_from(offset)
+            rows.get_mut(&key).unwrap().pulled_from(offset, false)
         };
         resets.put(key.clone(), 3, None);
         assert_eq!(pulled_from(3), PullDuringReset::Ends);
-        assert_eq!(resets.ending(&key).map(|reset| reset.offset), Some(3));
+        assert_eq!(resets.ending(&key)[0].1.offset, 3);
         resets.put(key.clone(), 7, None);
-        assert!(resets.ending(&key).is_none());
+        assert!(resets.ending(&key).is_empty());
         assert_eq!(pulled_from(4), PullDuringReset::Elsewhere(7));
+    }
+
+    #[test]
+    fn resets_end_in_batches() {
+        let (resets, key) = (Resets::default(), |id| OffsetKey::new("g", "t", id));
+        for id in 0..1000 {
+            resets.put(key(id), 0, None);
+            resets.change(|rows| rows.get_mut(&key(id)).unwrap().is_ending = id > 0);
+        }
+        assert!(resets.ending(&key(0)).is_empty());
+        let batch = resets.ending(&key(999));
+        assert_eq!((batch.len(), &batch[0].0), (ENDS_PER_ENTRY, &key(999)));
+        assert!(batch.iter().all(|(_, reset)| reset.is_ending));
     }
 
     #[test]
     fn a_consumer_that_takes_no_notice_is_left_alone_in_the_end() {
         let mut reset = Reset::new(3, None);
         for _ in 0..SENT_MAX {
-            assert_eq!(reset.pulled_from(9), PullDuringReset::Elsewhere(3));
+            assert_eq!(reset.pulled_from(9, false), PullDuringReset::Elsewhere(3));
         }
-        assert_eq!(reset.pulled_from(9), PullDuringReset::Ends);
+        assert_eq!(reset.pulled_from(9, false), PullDuringReset::Ends);
         assert!(!reset.came);
     }
 }

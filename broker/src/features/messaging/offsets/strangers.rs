@@ -3,12 +3,14 @@
 //! After a [fork](forks), the queue offsets of the other history are assigned again, and a
 //! request does not say in which history its offset was reached. So each consumer is a *stranger*
 //! to a queue until it has pulled at an offset that is safe in every history: up to its consumer
-//! group's offset or, if the group has none, up to the fork.
+//! group's offset or, if the group has none, up to the fork. An offset that the consumer has just
+//! [looked up](super::lookups) is safe too.
 //!
 //! Invariant: a stranger's pull beyond that offset is redirected, and its commit has no effect.
 //!
 //! A [`Visit`] records that a consumer has come. It is replicated, so that a failover redirects no
-//! consumer again. Losing one only repeats messages.
+//! consumer again. Losing one only repeats messages. Consumers that share a queue and store its
+//! offset themselves come once for their whole group, because each restart changes their client ID.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,23 +19,25 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use raftmq_proto::body::MessageModel;
 use raftmq_proto::command::Op;
-use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_remoting::log_limited;
 use tokio::sync::Notify;
 
 use super::Offsets;
 use super::reset::DELETES_PER_ENTRY;
-use crate::base::request::{Outcome, Refusal, wire};
+use crate::base::request::{Refusal, wire};
 use crate::features::cluster::{forks, overlaps};
 use crate::queues;
 
 /// Key: see [`Consumer::key`]. Value: a [`Visit`].
 const NAMESPACE: &str = "raftmq.visits";
+/// The rows of mechanisms that 0.10.0 had. A leader deletes them.
+const OBSOLETE: [&str; 2] = ["raftmq.broadcasters", "raftmq.rollbacks"];
 /// Beyond this many visits half are deleted, first those of connections.
 const VISITS_MAX: usize = 262_144;
-/// Bounds the visits that wait for their entry, and the offsets that were looked up.
+/// Bounds the visits that wait for their entry.
 const UNSAVED_MAX: usize = 65_536;
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
 const SWEEP_PERIOD: Duration = Duration::from_secs(600);
@@ -48,8 +52,6 @@ pub(super) struct Strangers {
     /// A fork was recorded during a leadership.
     forked: Notify,
     unsaved: Mutex<HashMap<String, Visit>>,
-    /// The last offset that each connection has looked up in a queue.
-    looked_up: Mutex<HashMap<String, i64>>,
 }
 
 impl Strangers {
@@ -110,9 +112,8 @@ impl Consumer<'_> {
         self.id.map(|id| self.key('c', id))
     }
 
-    /// A lookup names no consumer group.
-    fn lookup_key(&self) -> String {
-        Consumer { group: "", ..*self }.connection_key()
+    fn group_key(&self) -> String {
+        self.key('g', "")
     }
 }
 
@@ -149,16 +150,6 @@ impl Offsets {
             self.strangers.unforked_in.store(term, Relaxed);
         }
         known.1.iter().copied().filter(|at| counts(*at)).min()
-    }
-
-    /// Where a group without an offset starts if it asks for `offset`: not beyond a fork, because
-    /// it may have consumed in the other history only, and is then owed all messages since.
-    pub(crate) fn safe_start(&self, topic: &str, queue: i32, offset: u64) -> Result<u64, Refusal> {
-        let Some(fork) = self.fork_after(0, (topic, queue), wire(offset)) else {
-            return Ok(offset);
-        };
-        let at_fork = queues::offset_at(&self.group.store().state, topic, queue, fork)?;
-        Ok(offset.min(at_fork))
     }
 
     fn visit(&self, key: &str) -> Visit {
@@ -200,13 +191,15 @@ impl Offsets {
             .is_none_or(|(fork, visit)| fork.is_none() && visit.stale == 0 && consumer.id.is_none())
     }
 
-    /// Decides a pull at `offset`. Only the leader records the visit.
+    /// Decides a pull at `offset`. Only the leader records the visit. `model` is unknown until a
+    /// heartbeat of the consumer group has arrived.
     pub(crate) fn admit_pull(
         &self,
         consumer: Consumer<'_>,
         offset: i64,
-        is_broadcasting: bool,
+        model: Option<MessageModel>,
     ) -> Result<Admission, Refusal> {
+        let is_broadcasting = model == Some(MessageModel::Broadcasting);
         let Some((fork, before)) = self.standing(consumer, offset) else {
             return Ok(Admission::Served);
         };
@@ -229,6 +222,9 @@ impl Offsets {
                 if let Some(key) = consumer.client_key() {
                     self.note_visit(key, visit);
                 }
+                if model == Some(MessageModel::Clustering) {
+                    self.note_visit(consumer.group_key(), visit);
+                }
             }
         }
         if visit != before {
@@ -245,28 +241,26 @@ impl Offsets {
         fork: u64,
     ) -> Result<Admission, Refusal> {
         let (group, topic, queue_id) = (consumer.group, consumer.topic, consumer.queue_id);
-        let committed = self.known(group, topic, queue_id);
-        let at_fork =
-            || queues::offset_at(&self.group.store().state, topic, queue_id, fork).map(wire);
-        // A group whose offsets are only in the other history looks up its start as a new one does.
-        // So a lookup takes a group beyond the fork only once it has consumed in this history.
-        let looked_up = self
-            .strangers
-            .looked_up
-            .lock()
-            .get(&consumer.lookup_key())
-            .copied();
-        if looked_up == Some(offset) {
-            let at_fork = at_fork()?;
-            if is_broadcasting || offset <= at_fork || committed > Some(at_fork) {
-                return Ok(Admission::Served);
-            }
+        if self.has_looked_up(consumer.address, topic, queue_id, offset) {
+            return Ok(Admission::Served);
         }
-        // Not the fork, even if that is later: the retries of what the consumer has sent back since
-        // the group's offset may be in the other history only.
+        let committed = self.known(group, topic, queue_id);
         let (safe, redirect): (_, fn(i64) -> Admission) = match committed {
+            // Not the fork, even if that is later: the retries of what the consumer has sent back
+            // since the group's offset may be in the other history only.
             Some(committed) if !is_broadcasting => (committed, Admission::ToCommitted),
-            _ => (at_fork()?, Admission::ToFork),
+            _ => {
+                let since = match is_broadcasting {
+                    true => fork,
+                    false => fork.max(self.visit(&consumer.group_key()).since),
+                };
+                let Some(fork) = self.fork_after(since, (topic, queue_id), offset) else {
+                    return Ok(Admission::Served);
+                };
+                let state = &self.group.store().state;
+                let at_fork = queues::offset_at(state, topic, queue_id, fork)?;
+                (wire(at_fork), Admission::ToFork)
+            }
         };
         if offset <= safe || self.precedes_cut(consumer, offset, fork) {
             return Ok(Admission::Served);
@@ -294,7 +288,7 @@ impl Offsets {
     /// beyond it. An adoption copies later retries too, so such a consumer misses nothing.
     fn precedes_cut(&self, consumer: Consumer<'_>, offset: i64, fork: u64) -> bool {
         let state = &self.group.store().state;
-        overlaps::is_narrow(state, fork)
+        overlaps::is_narrow(state, fork, consumer.topic)
             && self.first_fork(|at| at > fork).is_none()
             && queues::offset_at(state, consumer.topic, consumer.queue_id, fork)
                 .is_ok_and(|cut| offset <= wire(cut))
@@ -312,37 +306,6 @@ impl Offsets {
         offset > (safe.max(self.known(group, topic, queue_id))).unwrap_or(0)
     }
 
-    /// Passes on the response to a lookup of an offset, at which its connection may then pull. So a
-    /// new consumer starts where it has chosen to.
-    pub(crate) fn note_lookup(
-        &self,
-        address: SocketAddr,
-        request: &RemotingCommand,
-        outcome: Outcome,
-    ) -> Outcome {
-        let found = || {
-            let consumer = Consumer {
-                group: "",
-                topic: request.ext_fields.get("topic")?,
-                queue_id: request.ext_fields.get("queueId")?.parse().ok()?,
-                address,
-                id: None,
-            };
-            let offset = outcome.as_ref().ok()?.ext_fields.get("offset")?;
-            Some((consumer.lookup_key(), offset.parse().ok()?))
-        };
-        if self.has_forks()
-            && let Some((key, offset)) = found()
-        {
-            let mut looked_up = self.strangers.looked_up.lock();
-            if looked_up.len() >= UNSAVED_MAX {
-                looked_up.clear();
-            }
-            looked_up.insert(key, offset);
-        }
-        outcome
-    }
-
     /// Replicates forks and visits during one leadership.
     pub(super) async fn record_visits(&self, term: u64) {
         let state = &self.group.store().state;
@@ -354,6 +317,9 @@ impl Offsets {
                     swept = Some(Instant::now());
                 }
                 self.strangers.forget_forks();
+                for namespace in OBSOLETE {
+                    self.delete_first_keys(term, namespace, 0).await;
+                }
                 count = self.evict_visits(term).await;
                 while count == 0 && !self.has_forks() {
                     self.strangers.forked.notified().await;
@@ -390,16 +356,21 @@ impl Offsets {
 
     /// Deletes the visits beyond the limit, and all once no fork counts. Returns how many are left.
     async fn evict_visits(&self, term: u64) -> usize {
-        let visits = self.group.store().state.kv_of(NAMESPACE).into_iter();
-        let mut keys: Vec<_> = visits.map(|(key, _)| key).collect();
-        let kept = match keys.len() {
+        let kept = match self.group.store().state.kv_of(NAMESPACE).len() {
             _ if !self.has_forks() => 0,
             count @ ..=VISITS_MAX => return count,
             _ => VISITS_MAX / 2,
         };
+        self.delete_first_keys(term, NAMESPACE, kept).await
+    }
+
+    /// Deletes all but the `kept` last keys of a namespace. Returns at most how many are left.
+    async fn delete_first_keys(&self, term: u64, namespace: &str, kept: usize) -> usize {
+        let rows = self.group.store().state.kv_of(namespace).into_iter();
+        let mut keys: Vec<_> = rows.map(|(key, _)| key).collect();
         keys.sort_unstable();
-        let delete = |key: &Arc<str>| Op::set_kv(NAMESPACE, key, None);
-        for chunk in keys[..keys.len() - kept].chunks(DELETES_PER_ENTRY) {
+        let delete = |key: &Arc<str>| Op::set_kv(namespace, key, None);
+        for chunk in keys[..keys.len().saturating_sub(kept)].chunks(DELETES_PER_ENTRY) {
             let ops = chunk.iter().map(delete).collect();
             if self.propose(term, ops).await.is_err() {
                 return keys.len();

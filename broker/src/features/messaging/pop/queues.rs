@@ -54,7 +54,7 @@ impl Owner {
                 Some(saved) => saved.clamp(min, max),
                 None if from_min || id >= RETRY_QUEUES || offsets.is_young(&self.topic, id) => min,
                 // As in RocketMQ, with the last message.
-                None => min.max(offsets.safe_start(&self.topic, id, max.saturating_sub(1))?),
+                None => min.max(max.saturating_sub(1)),
             };
             if id < RETRY_QUEUES {
                 // This also applies the limit on offsets to cursors.

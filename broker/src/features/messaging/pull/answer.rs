@@ -1,6 +1,7 @@
 //! Answers a pull with the messages that were read, or with the offset at which the client goes on.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raftmq_proto::code::response;
@@ -100,6 +101,20 @@ impl PullProcessor {
             // The client may save this offset before it pulls again.
             self.offsets
                 .note_next(&group, &topic, header.queue_id, next);
+        }
+        if role == Role::Leader && code == response::PULL_OFFSET_MOVED && reading.status.is_behind()
+        {
+            self.stats.beyond_end.fetch_add(1, Relaxed);
+            log_limited!(
+                warn,
+                %group,
+                %topic,
+                queue_id = header.queue_id,
+                offset = header.queue_offset,
+                end = reading.max,
+                next,
+                "a consumer has pulled beyond the end of its queue"
+            );
         }
         if role == Role::Leader
             && reading.status == Status::OffsetTooSmall

@@ -98,8 +98,8 @@ impl PullProcessor {
             return None;
         }
         let (queue_id, offset) = (pull.header.queue_id, pull.header.queue_offset);
-        self.offsets
-            .redirected_offset(&pull.group, &pull.topic, queue_id, offset)
+        let client = Some(pull.pending.client());
+        (self.offsets).redirected_offset(&pull.group, &pull.topic, queue_id, offset, client)
     }
 
     /// Answers a pull with the offset that its group was reset to, if this member still leads.

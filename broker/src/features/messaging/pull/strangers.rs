@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use raftmq_proto::body::MessageModel;
 use raftmq_proto::message::{name, pull_sys_flag};
 
 use super::farewell::pull_again;
@@ -59,10 +58,9 @@ impl PullProcessor {
             return Some(pull);
         }
         let registered = self.clients.registered(&pull.group, &pull.topic);
-        let is_broadcasting =
-            registered.is_some_and(|it| it.message_model == MessageModel::Broadcasting);
+        let model = registered.map(|it| it.message_model);
         let offset = pull.header.queue_offset;
-        match (self.offsets).admit_pull(pull.consumer(), offset, is_broadcasting) {
+        match (self.offsets).admit_pull(pull.consumer(), offset, model) {
             Ok(Admission::Served) => return Some(pull),
             Err(refusal) => pull.pending.refuse(refusal),
             Ok(_) if pull.role == Role::Follower => pull.pending.refuse(Refusal::busy(

@@ -93,6 +93,11 @@ findings! {
     event_loop_saturated(group, address, report):
         "the event loop of {group} at {address} has lately been busy for {report} of the time",
         "send in batches, or add a broker group; if the host has no idle core, add cores first";
+    fork_active(group, forks):
+        "{group} has {forks}: offsets were assigned again from there, so consumers that may have \
+         read further are moved back once",
+        "expect duplicates from consumers that return; this ends once three days have passed and \
+         retention has deleted that position";
     checks_incomplete(checks, cause):
         "these checks have no result: {checks}; the first cause: {cause}",
         "remove that cause, and run doctor again";

@@ -160,7 +160,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     if info.broker_addr_table.is_empty() {
         findings.push(catalog::no_broker());
     }
-    let mut without_endpoint = Vec::new();
+    let (mut without_endpoint, mut forks) = (Vec::new(), Vec::new());
     for ((name, group), members) in info.broker_addr_table.iter().zip(&groups) {
         let addresses: Vec<&String> = group.broker_addrs.values().collect();
         if addresses.iter().any(|it| locked_out.contains_key(*it))
@@ -172,6 +172,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         if lacks_endpoint(members) {
             without_endpoint.push(name.as_str());
         }
+        let mut tables = members.iter().filter_map(|it| it.runtime.as_ref());
+        let report = tables.find_map(|it| it.table.get("activeForks"));
+        forks.extend(report.map(|it| catalog::fork_active(name, it)));
     }
     let members = groups.iter().flatten();
     findings.extend(alternates::findings(
@@ -226,6 +229,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
         let advice = spread
             .iter()
+            .chain(&forks)
             .chain(&link_advice)
             .chain(&adoption_advice)
             .chain(&region_advice);
