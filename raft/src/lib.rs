@@ -97,7 +97,7 @@ pub use proposer::{
     Done, Messages, PhysicalOffsets, ProposeError, ProposerLoad, Step, Stored, Submission,
 };
 pub use quorum_state::{QuorumLoss, QuorumState};
-pub use recovery::{era_of, next_era};
+pub use raftmq_store::term::era_of;
 pub use regions::{RegionMember, RegionStatus, SwitchError};
 pub use role::{NotLeader, Role, RoleState, until_role};
 pub use seed::{SeedClient, SeedCopy, SeedStream, open_store};

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_store::LogId;
+use raftmq_store::term::next_history;
 
 use crate::pb;
 use crate::read_index::is_quorum;
@@ -74,6 +75,15 @@ impl Census {
             (Some((candidate, _)), None) => Vote::new(highest, *candidate),
             _ => spent_vote(highest),
         })
+    }
+
+    /// The floor if no other voter has a vote either, which is how an operator marks a clone or a
+    /// rollback. The first member to save a vote sees that, and the others adopt its term.
+    pub(super) fn floor_of_new_history(&self) -> Option<Vote> {
+        let has_no_vote = |id| (self.replies.get(&id)).is_some_and(|it| it.saved_term == Some(0));
+        let is_marked = self.group_exists() && self.other_voters().all(has_no_vote);
+        let highest = self.floor().filter(|_| is_marked)?.leader_id.term;
+        next_history(highest).map(spent_vote)
     }
 
     /// The floor for a group that has had elections, and has lost all its entries before any was
@@ -206,6 +216,20 @@ mod tests {
         assert_eq!(census.floor_of_lost_start(), Some(spent_vote(2)));
         census.replies.values_mut().for_each(|it| it.term = 0);
         assert_eq!(census.floor_of_lost_start(), None);
+    }
+
+    #[test]
+    fn a_new_history_needs_the_response_of_every_voter_and_no_vote() {
+        let floor = |saved_terms: &[u64]| {
+            let mut census = census(&[&[0, 1, 2]], &[]);
+            for (id, term) in (1..).zip(saved_terms) {
+                let reply = census.replies.entry(id).or_insert_with(|| intact(*term));
+                reply.saved_term = Some(*term);
+            }
+            census.floor_of_new_history()
+        };
+        assert_eq!(floor(&[0, 0]), Some(spent_vote(1 << 24)));
+        assert_eq!([floor(&[0]), floor(&[0, 2])], [None; 2]);
     }
 
     #[test]

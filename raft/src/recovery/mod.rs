@@ -1,7 +1,6 @@
 //! The task that takes a member through the [`VoterState`]s after a start.
 
 mod census;
-mod era;
 mod rollback;
 mod term;
 mod witness;
@@ -13,14 +12,13 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
+use raftmq_store::term::next_era;
 use raftmq_store::{LogId, Store};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::census::Census;
-pub use self::era::{era_of, next_era};
 pub(crate) use self::rollback::RollbackCheck;
-pub(crate) use self::term::impose_vote;
 pub(crate) use self::witness::Witness;
 use crate::encoding::newest_membership;
 use crate::network::{Network, RepairSource};
@@ -119,12 +117,15 @@ impl VotingRecovery {
         }
         let census = self.conclusive_census().await?;
         let exists = census.group_exists();
+        // A vote that was corrupt or outdated has left this mark; a deleted one has not.
+        let is_deleted = !self.vote.recovering();
         // Before the floor: with a vote, a log and no mark, a restart would make this member vote.
         if self.vote.recovering() != exists {
             let vote = self.vote.clone();
             save(move || vote.set_recovering(exists)).await?;
         }
-        if let (None, Some(floor)) = (self.vote.vote(), census.floor()) {
+        let floor = census.floor_of_new_history().filter(|_| is_deleted);
+        if let (None, Some(floor)) = (self.vote.vote(), floor.or_else(|| census.floor())) {
             self.save_floor(floor).await?;
         }
         if let (None, Some(floor)) = (self.vote.vote(), census.floor_of_lost_start())
@@ -265,6 +266,9 @@ impl VotingRecovery {
 
     /// Lets this member vote again, but only for candidates with the longest log, if the members
     /// that have lost nothing are no quorum. With `raftVoteDespiteLoss`, any log will do.
+    ///
+    /// Invariant: a leader that needs such a vote leads a later era than that of the longest log.
+    /// Queue offsets may be assigned again, and every member finds that fork in its log.
     async fn salvage(&self) -> Option<()> {
         let census = self.census().await?;
         let (longest, is_overridden) = (census.longest_log(), self.options.vote_despite_loss);

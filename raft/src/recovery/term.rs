@@ -24,7 +24,7 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 const LISTEN_FOR: Duration = Duration::from_millis(250);
 
 /// Has the Raft core take `vote`, unless it has a higher one. `None` if the core has stopped.
-pub(crate) async fn impose_vote(raft: &Raft, vote: Vote) -> Option<()> {
+async fn impose_vote(raft: &Raft, vote: Vote) -> Option<()> {
     // Neither this member's log nor a lease may cause a rejection.
     let last = LogId::new(vote.leader_id.term, u64::MAX);
     let request = VoteRequest::new(vote, Some(log_id(last)));
