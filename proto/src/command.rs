@@ -315,10 +315,19 @@ impl Command {
             (3..(1 << 14) + 3).contains(&bytes),
             "padding of {bytes} bytes"
         );
-        let zeros = bytes - 3;
-        // Field 15, whose length always takes two bytes.
-        encoded.extend([15 << 3 | 2, zeros as u8 | 0x80, (zeros >> 7) as u8]);
-        encoded.resize(encoded.len() + zeros, 0);
+        encoded.extend(padding_head(bytes - 3));
+        encoded.resize(encoded.len() + bytes - 3, PADDING);
+    }
+
+    /// How many bytes at the end of an encoded command are padding that was written as zeros, as
+    /// versions up to 0.10.0 did. The command may be corrupt.
+    pub fn zero_padding(encoded: &[u8]) -> usize {
+        let padding = (0..encoded.len().min(1 << 14)).find_map(|bytes| {
+            let (before, padding) = encoded.split_at(encoded.len() - bytes);
+            before.ends_with(&padding_head(bytes)).then_some(padding)
+        });
+        let is_zeros = |padding: &&[u8]| !padding.windows(2).any(|two| two == [PADDING; 2]);
+        padding.filter(is_zeros).map_or(0, <[u8]>::len)
     }
 
     /// The time of an encoded command, if it has one. The operations are not decoded.
@@ -340,6 +349,14 @@ impl Command {
             ops: ops.collect::<Result<_, _>>()?,
         })
     }
+}
+
+/// Not zero, because recovery takes a sector of zeros for a torn write.
+const PADDING: u8 = b'.';
+
+/// Field 15, whose length always takes two bytes.
+fn padding_head(bytes: usize) -> [u8; 3] {
+    [15 << 3 | 2, bytes as u8 | 0x80, (bytes >> 7) as u8]
 }
 
 #[cfg(test)]

@@ -132,6 +132,7 @@ impl LogRepair {
             let mut peers = self.network.links.others();
             let is_silent = |peer: &u64| answers.iter().all(|(id, _)| id != peer);
             peers.sort_by_key(|peer| (is_silent(peer), self.network.links.is_distant(*peer)));
+            let responding = peers.partition_point(|peer| !is_silent(peer));
             // Set at the first hole that stays. The log is not truncated at a hole behind it.
             let mut stays = false;
             for hole in &holes {
@@ -142,6 +143,9 @@ impl LogRepair {
                 };
                 let outcome = match no_room {
                     Some(why) => Outcome::Hindered(why),
+                    None if self.is_torn(hole) => {
+                        self.repair_hole(hole, &peers[..responding]).await
+                    }
                     None => self.repair_hole(hole, &peers).await,
                 };
                 match outcome {
@@ -188,7 +192,8 @@ impl LogRepair {
                         let trimmed = hole.first_index < trimmed_to;
                         if before_start
                             && !stays
-                            && self.cannot_be_committed(hole, &missing, &answers)
+                            && (self.is_torn(hole)
+                                || self.cannot_be_committed(hole, &missing, &answers))
                             && self.cut(hole, tell, trimmed)
                         {
                             break;
@@ -222,6 +227,12 @@ impl LogRepair {
     /// Whether a hole has only entries that the group has trimmed and that are applied here.
     fn is_unneeded(&self, hole: &Hole, trimmed_to: u64) -> bool {
         hole.next_index <= trimmed_to && !needs(&self.store, hole)
+    }
+
+    /// Whether a hole is a torn write. An applied entry was flushed, whatever its bytes look like.
+    fn is_torn(&self, hole: &Hole) -> bool {
+        let is_torn = hole.torn || crate::sim::skips(crate::sim::Safeguard::LostTail);
+        is_torn && !self.has_applied(hole.first_index)
     }
 
     /// Whether some entries of a hole are applied here, and others have still to be.
@@ -489,14 +500,16 @@ impl LogRepair {
         is_obsolete || voters.len().saturating_sub(missing.lacking) < voters.len() / 2 + 1
     }
 
-    /// Truncates the log at a hole; false if that fails. Some of the removed entries may have been
-    /// acknowledged and be on a member that did not answer, so this member does not vote until it
-    /// has caught up.
+    /// Truncates the log at a hole; false if that fails. Unless it is a torn write, some of the
+    /// removed entries may have been acknowledged and be on a member that did not answer. This
+    /// member then does not vote until it has caught up.
     fn cut(&self, hole: &Hole, tell: bool, trimmed: bool) -> bool {
-        let noted = self.vote.set_recovering(true);
+        let is_torn = self.is_torn(hole);
+        let noted = (self.vote).set_recovering(!is_torn || self.vote.recovering());
         match noted.and_then(|()| self.store.log.truncate_hole(hole)) {
             Ok(()) => {
                 let why = match trimmed {
+                    _ if is_torn => "it is a torn write. No action is needed".to_owned(),
                     true => trimmed_elsewhere(hole) + ". No action is needed",
                     false => "the following entries are not on a quorum".to_owned(),
                 };

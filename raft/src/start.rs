@@ -191,10 +191,15 @@ pub(crate) async fn start(
     store.log.on_hole(move |_| tell_damage.notify_one());
 
     let (raft, applied_term_seen) = loop {
+        let last = store.log.last();
         log_repair
             .run(true)
             .await
             .map_err(|reason| storage(&reason))?;
+        if store.log.last() < last && !vote.recovering() {
+            let checked = rollback.after_truncation().await;
+            checked.map_err(|error| storage(&error))?;
+        }
         // After a takeover, the members that could repair this log may be gone.
         if !store.log.holes().is_empty() && generations.hold_again().await {
             let settled = generations.settle().await;

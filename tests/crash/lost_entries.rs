@@ -70,13 +70,11 @@ fn lose_power(cluster: &Cluster, member: usize) -> Result<()> {
     Ok(file.set_len(8192)?)
 }
 
-/// As a disk snapshot, the copy does not show that it is one.
 fn snapshot(cluster: &mut Cluster, member: usize) -> Result<PathBuf> {
     cluster.kill(member)?;
     let (store, copy) = (&cluster.members[member].store, cluster.root().join("copy"));
     let copied = Command::new("cp").arg("-a").args([store, &copy]).status()?;
     ensure!(copied.success(), "cp failed");
-    std::fs::remove_file(copy.join("birth"))?;
     cluster.start_member(member)?;
     Ok(copy)
 }
@@ -135,20 +133,20 @@ fn a_member_that_waits_for_a_repair_counts_for_no_quorum() -> Result<()> {
 }
 
 #[test]
-fn torn_writes_after_a_power_loss_of_all_members_need_no_operator() -> Result<()> {
-    let (mut cluster, leader, _) = start()?;
+fn torn_writes_after_a_power_loss_need_neither_an_operator_nor_every_member() -> Result<()> {
+    let (mut cluster, leader, [follower, _]) = start()?;
     let offset = store(&cluster, leader, b"before")?;
     cluster.kill_all();
-    for member in 0..3 {
+    for member in [leader, follower] {
         let log = cluster.members[member].commit_log();
-        let (last, end) = last_entry(&log)?;
-        scribble(&log, end, &last[..last.len() / 2])?;
+        // Only a later sector of the next entry was written.
+        let end = last_entry(&log)?.1;
+        scribble(&log, (end + 1).next_multiple_of(512), &[7; 512])?;
         lose_power(&cluster, member)?;
+        cluster.start_member(member)?;
     }
-    cluster.start_all()?;
     ensure!(store(&cluster, leader, b"after")? > offset);
     require_stored(&cluster, leader, offset, b"before")?;
-    cluster.wait_all_vote()?;
     cluster.passed()
 }
 

@@ -39,6 +39,12 @@ impl RollbackCheck {
         Ok(())
     }
 
+    /// Asks again after a torn write was cut off. A witness of those entries refutes that verdict.
+    pub(crate) async fn after_truncation(&self) -> Result<()> {
+        self.own_log.forget();
+        self.before_start().await
+    }
+
     /// Checks a request, for a witness that was out of reach at the start. On evidence, no later
     /// request reaches the Raft core, and the member is restarted without its vote.
     pub(crate) fn on_request(&self, hello: &pb::Hello) {

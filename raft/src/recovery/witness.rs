@@ -70,6 +70,11 @@ impl Witness {
 pub(crate) struct OwnLog(Mutex<Option<LogId>>);
 
 impl OwnLog {
+    /// To be called when entries were removed by anything but a leader.
+    pub(super) fn forget(&self) {
+        *self.0.lock() = None;
+    }
+
     /// An entry that this member had according to `witnessed`, and has lost with its store. To be
     /// called for every request, so also before a leader's stream truncates the log.
     pub(super) fn lost_entry(

@@ -1,12 +1,15 @@
 //! Members that lost what they had, and members that failed.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, open_store, submit};
 use raftmq_raft::{ProposeError, era_of};
-use raftmq_store::{ApplyObserver, Arrival};
+use raftmq_store::term::is_new_history;
+use raftmq_store::{ApplyObserver, Arrival, EntryKind, LogId, NewEntry};
 
 /// Puts a stopped member's store aside.
 async fn wipe(cluster: &Cluster, id: u64) {
@@ -199,6 +202,64 @@ async fn only_a_vote_despite_a_loss_begins_an_era() {
     cluster.start(0).await;
     cluster.store("t", 0, b"after").await;
     assert_eq!(era(&cluster, cluster.leader().await), 1);
+}
+
+/// The manual's procedure for a clone or a rollback.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleting_every_vote_file_begins_a_history() {
+    for (name, members) in [("novote1", 1), ("novote3", 3)] {
+        let mut cluster = Cluster::started(name, members).await;
+        cluster.store("t", 0, b"before").await;
+        cluster.settled().await;
+        // All but one, and then all.
+        for first in [1, 0] {
+            for id in 0..members {
+                cluster.put_down(id).await;
+            }
+            for id in first..members {
+                std::fs::remove_file(cluster.folder(id).join("vote")).unwrap();
+            }
+            cluster.start_all().await;
+            cluster.store("t", 0, b"after").await;
+            cluster.assert_equal().await;
+            assert_eq!(is_new_history(0, era(&cluster, 0)), first == 0, "{name}");
+        }
+        assert_eq!(bodies(&cluster, 0).len(), 3);
+    }
+}
+
+/// Later entries have reached the disk, but no member has the torn one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_torn_hole_needs_no_absent_member_and_begins_no_era() {
+    let mut cluster = Cluster::started("tornhole", 3).await;
+    cluster.store("t", 0, b"before").await;
+    cluster.settled().await;
+    for id in 0..3 {
+        cluster.put_down(id).await;
+    }
+    let store = open_store(&cluster.options(0), cluster.folder(0)).await;
+    let (last, end) = (store.log.last().unwrap(), store.log.end_position());
+    let log = cluster.folder(0).join("commitlog");
+    let checkpoint = std::fs::read(log.join("checkpoint")).unwrap();
+    let entries = [1, 2].map(|nth| NewEntry::Fresh {
+        id: LogId::new(last.term, last.index + nth),
+        kind: EntryKind::Membership,
+        command_len: 2000,
+        body: [7; 2000][..].into(),
+    });
+    store.log.append(entries, Box::new(drop)).unwrap();
+    drop(store);
+    // The power loss drops a sector, and all that the flush has recorded.
+    drop(open_store(&cluster.options(0), cluster.folder(0)).await);
+    std::fs::write(log.join("checkpoint"), &checkpoint[..8192]).unwrap();
+    let segment = File::options().write(true).open(log.join("0".repeat(20)));
+    let sector = (end + 512).next_multiple_of(512);
+    segment.unwrap().write_all_at(&[0; 512], sector).unwrap();
+
+    cluster.start(0).await;
+    cluster.start(1).await;
+    assert_eq!(cluster.store("t", 0, b"after").await.queue_offset, 1);
+    assert_eq!(era(&cluster, cluster.leader().await), 0);
 }
 
 fn era(cluster: &Cluster, id: u64) -> u64 {

@@ -1,7 +1,8 @@
 //! A disk in memory that forgets unsynced bytes when told to crash, and fails when told to.
 //!
 //! Every file keeps two images: what readers see, and what survives a power cut. Unsynced writes
-//! are remembered one by one, so that a crash may keep any subset of their 512-byte sectors.
+//! are remembered one by one, so that a crash may leave each 512-byte sector as it was after any of
+//! them, independently of the other sectors.
 //! Creations, removals and renames are kept as an ordered list per disk until the folder is
 //! synced; a crash keeps a prefix of it, as a journalling file system does.
 //!
@@ -483,13 +484,14 @@ impl MemoryFile {
     fn after_crash(&self, choose: &mut impl FnMut(u64) -> u64) -> MemoryFile {
         let state = self.state.lock();
         let mut image = state.durable.clone();
-        // 0: all lost, 1: all kept, 2: a prefix of the writes, 3: any subset of sectors.
+        // 0: all lost, 1: all kept, 2: a prefix of the writes, 3: a prefix for each sector.
         let fate = choose(4);
         let prefix = if fate == 2 {
             choose(state.unsynced.len() as u64 + 1)
         } else {
             0
         };
+        let mut stale_sectors = BTreeSet::new();
         for (i, change) in state.unsynced.iter().enumerate() {
             match fate {
                 0 => break,
@@ -507,7 +509,10 @@ impl MemoryFile {
                     while done < bytes.len() {
                         let here = at + done;
                         let step = (SECTOR - here % SECTOR).min(bytes.len() - done);
-                        if fate != 3 || choose(2) == 1 {
+                        if fate == 3 && choose(2) == 0 {
+                            stale_sectors.insert(here / SECTOR);
+                        }
+                        if !stale_sectors.contains(&(here / SECTOR)) {
                             write_into(&mut image, &bytes[done..done + step], here);
                         }
                         done += step;
@@ -564,11 +569,11 @@ impl DiskFile for Handle {
             .disk
             .before(Operation::Write { offset, size }, &self.path);
         let mut state = self.file.state.lock();
-        let mut at = offset as usize;
+        let at = offset as usize;
         if fault.is_ok() {
             state.overwrite(at..at + size as usize)?;
         }
-        let mut left = match &fault {
+        let done = match &fault {
             Ok(()) => size as usize,
             // A failed write has done half of its work.
             Err(error) if error.raw_os_error().is_some() => size as usize / 2,
@@ -576,13 +581,9 @@ impl DiskFile for Handle {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => size as usize,
             Err(_) => 0,
         };
-        for buffer in buffers {
-            let part = &buffer[..buffer.len().min(left)];
-            if !part.is_empty() {
-                state.write(part, at);
-            }
-            at += part.len();
-            left -= part.len();
+        // One change, because a crash does not separate the buffers within a sector.
+        if done > 0 {
+            state.write(&buffers.concat()[..done], at);
         }
         fault
     }

@@ -285,7 +285,9 @@ impl Flusher {
         // Invariant: nothing counts as flushed, and so is acknowledged, before the mark covers it.
         checkpoint.flush_mark.set(mark.end)?;
         self.set_flushed(Some(mark));
-        let rolled = dirty.iter().any(|segment| segment.end() <= mark.position);
+        // Invariant: nor is an entry acknowledged before a durable checkpoint lies in its segment.
+        let is_new = |start| start > 0 && start >= checkpoint.saved_end();
+        let rolled = (dirty.iter()).any(|it| it.end() <= mark.position || is_new(it.start));
         if rolled {
             checkpoint.save_synced(Some(mark))?;
         } else if mark.end >= checkpoint.saved_end() + CHECKPOINT_EVERY {

@@ -1,15 +1,16 @@
 //! The flush mark: tells a torn write at the end of the log from a lost entry.
 //!
-//! Both look alike in the log, but a torn write was never acknowledged. So every flush records the
-//! end of the log here before it is reported. The mark itself is not flushed, which would double
-//! the cost of an append. It is therefore *exact* only until the machine stops, and afterwards a
-//! lower bound.
+//! Both can look alike in the log, but a torn write was never acknowledged. So every flush records
+//! the end of the log here before it is reported. The mark itself is not flushed, which would
+//! double the cost of an append. It is therefore *exact* only until the machine stops, and
+//! afterwards a lower bound.
 //!
 //! | at startup | verdict |
 //! |---|---|
 //! | the log ends before the mark | entries are lost |
 //! | the mark is exact | nothing is lost: what follows the log is a torn write |
-//! | otherwise, data follows the log or a segment is short | entries may be lost |
+//! | the log ends in a [torn write](super::torn) | nothing is lost |
+//! | other data follows the log, or a segment is short | entries may be lost |
 //!
 //! Invariant: a verdict of loss is durable before recovery removes its evidence, and stays until
 //! [`FlushMark::clear_loss`].
@@ -42,6 +43,8 @@ pub(crate) struct FlushMark {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     lost: bool,
+    /// This start has taken the end of the log for a torn write.
+    pub(super) torn: bool,
     end: u64,
     boot: u32,
 }
@@ -58,6 +61,7 @@ impl FlushMark {
             file,
             path,
             lost,
+            torn: false,
             end,
             boot,
         })
@@ -71,6 +75,11 @@ impl FlushMark {
     /// Whether nothing after [`end`](Self::end) can have been acknowledged.
     pub(crate) fn is_exact(&self, boot_id: &str) -> bool {
         self.boot != 0 && self.boot == crc32c::crc32c(boot_id.as_bytes())
+    }
+
+    /// Whether the last process acknowledged entries only after their flush.
+    pub(crate) fn flushed_first(&self) -> bool {
+        self.boot != 0
     }
 
     /// Whether entries that were acknowledged may be lost.
@@ -103,6 +112,14 @@ impl FlushMark {
     /// Records durably that entries may be lost.
     pub(crate) fn record_loss(&mut self) -> Result<()> {
         self.save_lost(true)
+    }
+
+    /// See [`CommitLog::confirm_loss`](super::CommitLog::confirm_loss).
+    pub(crate) fn confirm_loss(&mut self) -> Result<bool> {
+        if self.torn {
+            self.record_loss()?;
+        }
+        Ok(self.lost)
     }
 
     /// Withdraws [`record_loss`](Self::record_loss), durably.
@@ -217,15 +234,17 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_write_is_harmless_only_while_the_mark_is_exact() {
+    fn a_torn_write_is_no_loss() {
         for power_loss in [false, true] {
             // The sector with the header was written, or only a later one.
             for offset in [0, 2000] {
                 let disk = stopped(power_loss);
-                write(&disk, 3 * ENTRY + offset, &[1; 100]);
+                let mut head = disk.content(Path::new(SEGMENT)).unwrap()[..100].to_vec();
+                head[24..32].copy_from_slice(&(3 * ENTRY).to_be_bytes());
+                write(&disk, 3 * ENTRY + offset, &head);
                 let log = open(&disk);
                 assert_eq!(log.next_index(), 3);
-                assert_eq!(log.may_have_lost_entries(), power_loss);
+                assert!(!log.may_have_lost_entries(), "{power_loss} {offset}");
             }
         }
     }

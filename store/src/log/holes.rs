@@ -31,6 +31,9 @@ pub struct Hole {
     /// Whether the missing entries are known to have been flushed. If not, a power cut may have
     /// taken them before any member could rely on this copy.
     pub flushed: bool,
+    /// Whether the start found it to be a torn write. This member has then acknowledged neither its
+    /// entries nor later ones.
+    pub torn: bool,
     /// What is wrong.
     pub what: String,
 }
@@ -99,6 +102,7 @@ pub(super) fn join(list: &mut Vec<Hole>, mut hole: Hole) -> bool {
                 hole.next_index = other.next_index;
             }
             hole.flushed |= other.flushed;
+            hole.torn &= other.torn;
         }
         apart
     });
@@ -364,6 +368,7 @@ pub(super) fn hole_of(segment: &Segment, gap: Gap, flushed: bool) -> Hole {
         first_index: gap.first_index,
         next_index: gap.next_index,
         flushed,
+        torn: false,
         what: gap.what,
     }
 }

@@ -38,6 +38,7 @@ mod shortened;
 mod syncs;
 #[cfg(test)]
 mod tests;
+mod torn;
 mod walk;
 
 use std::collections::VecDeque;
@@ -405,6 +406,12 @@ impl CommitLog {
     /// the same, until [`clear_loss`](Self::clear_loss).
     pub(crate) fn may_have_lost_entries(&self) -> bool {
         self.shared().flusher.turn().flush_mark.lost()
+    }
+
+    /// To be called with proof that the log was longer. Returns whether recovery has seen damage
+    /// that explains it, and then records the loss even if the damage looked like a torn write.
+    pub(crate) fn confirm_loss(&self) -> Result<bool> {
+        self.shared().flusher.turn().flush_mark.confirm_loss()
     }
 
     /// To be called once the loss is recorded elsewhere.

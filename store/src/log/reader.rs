@@ -72,7 +72,7 @@ impl Reader {
     }
 
     /// At least `want` bytes at a position, fewer only at the segment's end.
-    fn bytes(&mut self, position: u64, want: usize) -> Result<Bytes> {
+    pub(super) fn bytes(&mut self, position: u64, want: usize) -> Result<Bytes> {
         let left = usize::try_from(self.segment.end() - position).unwrap_or(usize::MAX);
         let want = want.min(left);
         let skip = position

@@ -20,7 +20,8 @@ use super::holes::{Hole, hole_of, join};
 use super::index::Index;
 use super::reader::Reader;
 use super::segment::{self, Segment, file_name};
-use super::walk::{Gap, Step, Walk};
+use super::torn;
+use super::walk::{End, Gap, Step, Walk};
 use super::{EntryLocation, FlushMode, LogOptions};
 
 /// Most segment files that may be missing between others. If more are, the log is refused: a stray
@@ -87,7 +88,12 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
     }
     let boot_id = disk.boot_id();
     let is_exact = checkpoint.flush_mark.is_exact(&boot_id);
-    if !is_exact && let Some(path) = short_segment(&**disk, options, &starts, flushed)? {
+    // The first flush in a segment saves a checkpoint. So with `SYNC_FLUSH`, nothing was acknowledged
+    // in a segment that begins after the checkpoint, and a crash may have interrupted its creation.
+    let flushed_first = checkpoint.flush_mark.flushed_first();
+    let is_unused = |start| flushed_first && start > 0 && start >= flushed;
+    let used = starts.iter().copied().filter(|start| !is_unused(*start));
+    if !is_exact && let Some(path) = short_segment(&**disk, options, used, flushed)? {
         let what = format!("{} is truncated", path.display());
         record_loss(&mut checkpoint.flush_mark, &what)?;
     }
@@ -101,18 +107,23 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
     if let Some(known) = known {
         finding.begin(known, suspects)?;
     }
-    let ended_by = finding.walk(known)?;
-    let RecoveryScan { index, holes, .. } = finding;
+    let ended = finding.walk(known)?;
+    let flush_mark = &mut checkpoint.flush_mark;
+    let mut holes = std::mem::take(&mut finding.holes);
+    for hole in &mut holes {
+        let is_recent = !hole.flushed && hole.position >= flush_mark.end();
+        hole.torn = is_recent && finding.is_torn(hole.position, is_unused)?;
+    }
+    let index = &finding.index;
     let last = index.last;
     let end = index.end();
     // Number of the segment that holds the last entry.
     let tail = last.map_or(0, |last| (last.position - base.position) / size) as usize;
     let first_walked = (known.map_or(0, |known| known.position - base.position) / size) as usize;
-    if let Some(what) = ended_by {
+    if let Some(what) = ended.what {
         tracing::info!(last = ?last.map(|l| l.id), position = end, what,
             "ignoring invalid bytes after the end of the commit log");
     }
-    let flush_mark = &mut checkpoint.flush_mark;
     if end < flush_mark.end() {
         let what = format!(
             "it was flushed up to {}, and ends at {end}",
@@ -120,8 +131,11 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
         );
         record_loss(flush_mark, &what)?;
     } else if !is_exact && has_data_after(&segments, end)? {
-        let what = format!("the bytes after position {end} are a torn write or corruption");
-        record_loss(flush_mark, &what)?;
+        flush_mark.torn = finding.is_torn(ended.position, is_unused)?;
+        if !flush_mark.torn {
+            let what = format!("the bytes after position {end} are corrupt");
+            record_loss(flush_mark, &what)?;
+        }
     }
 
     // From here on, what was found is made durable, with only zeros behind it. If a failed fsync
@@ -150,7 +164,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
     disk.sync_dir(dir).map_err(Error::io("flush", dir))?;
     let flushes_first = options.flush == FlushMode::Sync;
     let exact_in = flushes_first.then_some(&*boot_id);
-    checkpoint.flush_mark.begin(end, exact_in)?;
+    flush_mark.begin(torn::mark_of(&holes, end), exact_in)?;
     // A checkpoint would say that all before it was flushed. So none is saved while there is a hole
     // that may never have been: every start finds it and knows that, until it is repaired or
     // truncated.
@@ -162,7 +176,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
     }
     Ok(Recovered {
         segments,
-        index,
+        index: finding.index,
         checkpoint,
         base: base_file,
         holes,
@@ -178,12 +192,12 @@ fn record_loss(flush_mark: &mut FlushMark, what: &str) -> Result<()> {
 fn short_segment(
     disk: &dyn Disk,
     options: &LogOptions,
-    starts: &[u64],
+    starts: impl Iterator<Item = u64>,
     checkpoint: u64,
 ) -> Result<Option<PathBuf>> {
     let size = options.segment_bytes;
-    for start in starts.iter().filter(|start| **start + size > checkpoint) {
-        let path = options.dir.join(file_name(*start));
+    for start in starts.filter(|start| start + size > checkpoint) {
+        let path = options.dir.join(file_name(start));
         let file = disk.open(&path, crate::disk::Open::Existing);
         let found = file.and_then(|file| file.size());
         if found.map_err(Error::io("read", &path))? < size {
@@ -383,7 +397,7 @@ impl RecoveryScan {
     }
 
     /// Walks from the checkpointed entry, or from the base, to the end.
-    fn walk(&mut self, known: Option<EntryLocation>) -> Result<Option<String>> {
+    fn walk(&mut self, known: Option<EntryLocation>) -> Result<End> {
         let (from, before) = match known {
             Some(known) => (known.end, Some(known)),
             None => (self.base.position, self.base.mark()),
@@ -405,8 +419,17 @@ impl RecoveryScan {
                     self.index.push(EntryLocation::of(&header));
                 }
                 Step::Gap(gap) => self.gap(gap, false)?,
-                Step::End(end) => return Ok(end.what),
+                Step::End(end) => return Ok(end),
             }
+        }
+    }
+
+    /// Whether an interrupted write explains why the log does not continue at `position`.
+    fn is_torn(&self, position: u64, is_unused: impl Fn(u64) -> bool) -> Result<bool> {
+        match self.segment(position) {
+            None => Ok(false),
+            Some(segment) if torn::is_closed_at(segment, position)? => Ok(is_unused(segment.end())),
+            Some(segment) => torn::is_torn(segment, position),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use super::holes::{Hole, join};
 use super::segment::PAGE;
 use super::walk::before;
-use super::{CommitLog, EntryLocation};
+use super::{CommitLog, EntryLocation, torn};
 
 impl CommitLog {
     /// Writes entries into a hole: consecutive ones, beginning with the first that is missing. They
@@ -74,9 +74,16 @@ impl CommitLog {
             shared.holes.repaired.fetch_add(1, Ordering::Relaxed);
             tracing::info!(path = %hole.path.display(), first = hole.first_index,
                 next = hole.next_index, "repaired corruption in the commit log");
+            let mark = torn::mark_of(&list, self.flushed_position());
+            drop(list);
+            if hole.torn {
+                let marked = shared.flusher.turn().flush_mark.set(mark);
+                marked.map_err(|error| shared.poison.poison(error))?;
+            }
             return Ok(None);
         }
         let mut left = hole.clone();
+        left.torn = false;
         left.position = until;
         left.first_index = next;
         if let Some(segment) = shared.segment(until) {

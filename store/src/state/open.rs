@@ -282,7 +282,7 @@ fn check_log(tables: &Tables, log: &CommitLog, path: &Path) -> Result<()> {
                 "state has applied entry {applied}, but the commit log in {dir} {last}: the log lost entries"
             );
             // Recovery has explained the loss, so this is the state's own log and not a wrong one.
-            return match log.may_have_lost_entries() {
+            return match log.confirm_loss()? {
                 true => Err(damaged(path, what)),
                 false => inconsistent(what),
             };
