@@ -10,6 +10,7 @@
 //! | | `t`, topic | the topic's ID, a big-endian `u64`. Applying a topic's deletion removes it |
 //! | | `q`, ID, queue | [`QueueRow`] |
 //! | | `f`, ID, queue | the minimum that `Expire` has set, a big-endian `u64`. Apply writes it |
+//! | | `r`, ID, 0 | the seconds for which the topic is being archived, a big-endian `u64` |
 //! | `ARCHIVE_CHUNKS` | ID, queue, offset after the chunk | [`ChunkRow`] |
 //! | `ARCHIVE_PACKS` | [`PackId`] | [`PackRow`] |
 //! | `ARCHIVE_DEAD` | time at which the pack's last chunk expired, [`PackId`] | empty |
@@ -41,6 +42,8 @@ pub const TOPICS: &[u8] = b"t";
 pub const QUEUES: &[u8] = b"q";
 /// Prefix of the keys of expired minimums.
 pub const FLOORS: &[u8] = b"f";
+/// Prefix of the keys of the retentions with which topics are being archived.
+pub const RETENTIONS: &[u8] = b"r";
 
 /// The key of a topic's ID.
 pub fn topic_key(topic: &str) -> Vec<u8> {
@@ -72,6 +75,9 @@ pub struct Settings {
     /// A backup series with a lower index began under another prefix.
     #[prost(uint64, tag = "21")]
     pub since_index: u64,
+    /// The prefixes that the group has left and no longer needs, until they are deleted.
+    #[prost(string, repeated, tag = "22")]
+    pub former: Vec<String>,
 }
 
 impl Settings {
@@ -107,8 +113,8 @@ impl Settings {
             .collect()
     }
 
-    /// Whether a topic's messages must be in the bucket before the log may lose them.
-    pub fn archives(&self, topic: &TopicConfig) -> bool {
+    /// Whether a topic's retention is longer than the log's, which begins its archive.
+    pub fn outlasts_log(&self, topic: &TopicConfig) -> bool {
         self.retention(topic).as_secs() > self.local_seconds
     }
 }
@@ -189,12 +195,18 @@ impl QueueKey {
         self.key(FLOORS, &[])
     }
 
+    /// The key of the retention with which its topic is being archived.
+    pub fn retention_key(mut self) -> Vec<u8> {
+        self.queue_id = 0;
+        self.key(RETENTIONS, &[])
+    }
+
     /// The key of the [`ChunkRow`] that ends before the offset `end`.
     pub fn chunk_key(self, end: u64) -> Vec<u8> {
         self.key(&[], &end.to_be_bytes())
     }
 
-    /// Reads a [`row_key`](Self::row_key) or a [`floor_key`](Self::floor_key).
+    /// Reads one of its keys in the table `ARCHIVE`.
     pub fn of_key(key: &[u8]) -> Option<QueueKey> {
         Self::read(&mut Reader::new(key.get(1..)?))
     }
@@ -361,6 +373,8 @@ pub struct ArchiveStatus {
     pub dropped_messages: u64,
     /// Packs that the group has not copied from a former prefix yet.
     pub inherited_packs: u64,
+    /// The prefixes that the group has left, and that are still in the bucket.
+    pub former_prefixes: Vec<String>,
     /// Bytes of sealed segments that wait for the archive, and cannot be trimmed.
     pub backlog_bytes: u64,
     /// For how long the oldest of them has been sealed.
@@ -387,6 +401,8 @@ pub struct ArchivedTopic {
     pub messages: u64,
     /// The store time of the oldest archived message; 0 without one.
     pub oldest_timestamp: i64,
+    /// Whether its new messages are no longer archived.
+    pub has_ended: bool,
 }
 
 /// The continuous backup in an [`ArchiveStatus`]. Only the leader reports more than the window.
@@ -432,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_retention_beyond_the_local_one_is_archived() {
+    fn a_topics_own_retention_or_the_default_may_outlast_the_log() {
         let topic = |name: &str, time: Option<&str>| {
             let mut topic = TopicConfig::new(name, 1, 6);
             if let Some(time) = time {
@@ -446,12 +462,12 @@ mod tests {
             local_seconds: 3600,
             ..Settings::default()
         };
-        assert!(settings.archives(&topic("a", Some("61m"))));
-        assert!(!settings.archives(&topic("a", Some("1"))));
-        assert!(!settings.archives(&topic("a", None)));
+        assert!(settings.outlasts_log(&topic("a", Some("61m"))));
+        assert!(!settings.outlasts_log(&topic("a", Some("1"))));
+        assert!(!settings.outlasts_log(&topic("a", None)));
         settings.default_seconds = 7200;
-        assert!(settings.archives(&topic("a", None)));
-        assert!(settings.archives(&topic("a", Some("-1"))));
-        assert!(!settings.archives(&topic(name::SCHEDULE_TOPIC, None)));
+        assert!(settings.outlasts_log(&topic("a", None)));
+        assert!(settings.outlasts_log(&topic("a", Some("-1"))));
+        assert!(!settings.outlasts_log(&topic(name::SCHEDULE_TOPIC, None)));
     }
 }

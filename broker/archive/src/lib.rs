@@ -18,6 +18,7 @@ mod host;
 pub mod marker;
 mod memory;
 pub mod pack;
+pub mod prefixes;
 mod reader;
 mod remote;
 pub mod rows;

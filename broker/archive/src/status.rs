@@ -64,10 +64,12 @@ pub fn status(reader: &Reader, now_ms: i64, with_topics: bool) -> Result<Archive
             }
         }
         summary.oldest_timestamp = oldest.into_iter().min().unwrap_or(0);
-        if summary.messages > 0 || settings.archives(topic) {
+        summary.has_ended = !state.archives(&settings, topic);
+        if summary.messages > 0 || !summary.has_ended {
             status.topics.push(summary);
         }
     }
+    status.former_prefixes = [settings.former, settings.origins].concat();
     status.prefix = settings.prefix;
     Ok(status)
 }

@@ -128,7 +128,7 @@ impl History {
         let settings = rows::settings(state).ok().flatten();
         let known = state.archived(topic, queue_id);
         let is_archived = settings.zip(state.topic(topic));
-        is_archived.is_some_and(|(settings, topic)| settings.archives(&topic))
+        is_archived.is_some_and(|(settings, topic)| state.archives(&settings, &topic))
             && known.is_none_or(|it| offset >= it.offsets.end)
     }
 

@@ -62,6 +62,17 @@ impl Tables {
         floor.and_then(|floor| u64_at(floor, 0)).unwrap_or(0)
     }
 
+    fn archive_retention(&self, topic: &str) -> Option<u64> {
+        let key = self.archive_key(topic, 0)?.retention_key();
+        u64_at(self.archive.get(&*key)?, 0)
+    }
+
+    fn archives(&self, settings: &Settings, topic: &TopicConfig) -> bool {
+        let continues = |seconds| settings.retention(topic).as_secs() >= seconds;
+        settings.outlasts_log(topic)
+            || (self.archive_retention(&topic.topic_name)).is_some_and(continues)
+    }
+
     fn archive_queue(&self, key: QueueKey) -> Option<QueueRow> {
         QueueRow::decode(&**self.archive.get(&*key.row_key())?).ok()
     }
@@ -120,6 +131,19 @@ impl State {
         self.tables().archive_key(topic, queue_id)
     }
 
+    /// Whether a topic's messages must be in the bucket before the log may lose them.
+    ///
+    /// Invariant: only a shorter retention of the topic ends that. A longer `fileReservedTime` does
+    /// not, because forced cleaning trims the log whatever that is.
+    pub fn archives(&self, settings: &Settings, topic: &TopicConfig) -> bool {
+        self.tables().archives(settings, topic)
+    }
+
+    /// The retention with which the leader last found a topic archived, in seconds.
+    pub fn archive_retention(&self, topic: &str) -> Option<u64> {
+        self.tables().archive_retention(topic)
+    }
+
     /// The name of the topic that has an ID in the archive, unless it is deleted.
     pub fn archived_topic(&self, id: u64) -> Option<String> {
         let (tables, id) = (self.tables(), id.to_be_bytes());
@@ -165,7 +189,7 @@ impl State {
             return Ok(Vec::new());
         };
         let mut all = Vec::new();
-        for topic in self.topics().iter().filter(|it| settings.archives(it)) {
+        for topic in (self.topics().iter()).filter(|it| self.archives(&settings, it)) {
             for queue_id in 0..=self.last_queue_id(&topic.topic_name).unwrap_or(-1) {
                 all.extend(self.first_unarchived(topic, queue_id)?);
             }
@@ -218,7 +242,7 @@ impl State {
             return 0;
         };
         let tables = self.tables();
-        let topics = tables.topics.iter().filter(|it| settings.archives(it.1));
+        let topics = (tables.topics.iter()).filter(|it| tables.archives(&settings, it.1));
         let queues = topics.filter_map(|(name, _)| tables.queues.get(name));
         queues.map(|queues| queues.iter().count() as u64).sum()
     }

@@ -104,15 +104,15 @@ pub(super) fn expire(
     Ok(step)
 }
 
-/// Deletes at most `max` floors of deleted topics, and IDs that were assigned after a deletion.
+/// Deletes at most `max` rows of deleted topics, and IDs that were assigned after a deletion.
 pub(super) fn leftovers(state: &State, max: usize) -> Result<Vec<Write>> {
     let topics = rows::topics(state)?;
-    let floors = state.archive_rows(archive::FLOORS).into_iter();
+    let rows = [archive::FLOORS, archive::RETENTIONS].map(|it| state.archive_rows(it));
     let is_void =
         |key: &Vec<u8>| QueueKey::of_key(key).is_none_or(|it| !topics.contains_key(&it.topic));
-    let floors = floors.map(|(key, _)| key).filter(is_void);
+    let void = (rows.concat().into_iter().map(|(key, _)| key)).filter(is_void);
     let names = topics.values().filter(|name| state.topic(name).is_none());
-    let keys = floors.chain(names.map(|name| archive::topic_key(name)));
+    let keys = void.chain(names.map(|name| archive::topic_key(name)));
     let deletions = keys.map(|key| Write::delete(table::ARCHIVE, key));
     Ok(deletions.take(max).collect())
 }

@@ -129,6 +129,8 @@ struct Progress {
     is_pinned: bool,
     /// When the claim was renewed, and the applied position; `None` if packs were committed since.
     claimed: Option<(Instant, u64)>,
+    /// Whether this leader has searched the bucket for former prefixes.
+    has_searched: bool,
     /// The prefix to which the group is about to move.
     next_prefix: Option<String>,
 }
@@ -226,7 +228,7 @@ impl<H: Host> Archiver<H> {
         self.failures
             .note(Job::Upload, &failure.map_or(Ok(()), Err));
         if progress.next_expiry.is_none_or(|at| at <= Instant::now()) {
-            let expired = self.expire().await;
+            let expired = self.expire(progress).await;
             if expired == Err(Error::Deposed) {
                 return Err(Error::Deposed);
             }
@@ -311,6 +313,10 @@ impl<H: Host> Archiver<H> {
             settings.default_seconds = default;
         }
         if known.as_ref() != Some(&settings) {
+            // The topics that are archived until now stay so under a longer local retention.
+            if let Some(known) = &known {
+                self.register(known).await?;
+            }
             self.apply(vec![rows::put(archive::SETTINGS, &settings)])
                 .await?;
         }
@@ -494,13 +500,13 @@ impl<H: Host> Archiver<H> {
         let state = &self.storage.state;
         let settings = rows::settings(state).ok().flatten().unwrap_or_default();
         let topics = state.topics();
-        let archived = topics.iter().filter(|it| settings.archives(it));
+        let archived = topics.iter().filter(|it| state.archives(&settings, it));
         let periods = archived.map(|it| settings.retention(it) / 10);
         let period = periods.fold(self.host.options().delete_delay, Duration::min);
         period.clamp(RETRY_PAUSE, EXPIRY_PERIOD_MAX)
     }
 
-    async fn expire(&self) -> Result<()> {
+    async fn expire(&self, progress: &mut Progress) -> Result<()> {
         let (settings, now_ms) = (rows::settings(&self.storage.state)?, self.host.now_ms());
         let mut from = None;
         loop {
@@ -517,10 +523,11 @@ impl<H: Host> Archiver<H> {
         self.apply(expiry::leftovers(&self.storage.state, STEP_ROWS)?)
             .await?;
         self.delete_dead(settings.as_ref()).await?;
-        match &settings {
-            Some(settings) => self.unless_urgent(self.tidy_prefix(settings)).await,
-            None => Ok(()),
-        }
+        let Some(settings) = settings else {
+            return Ok(());
+        };
+        self.unless_urgent(self.tidy_prefix(&settings)).await?;
+        self.review_former(settings, progress).await
     }
 
     /// The rows of the topics become void, and expire as those of deleted topics do.

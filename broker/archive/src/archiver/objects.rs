@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::{Archiver, EXPIRY_PERIOD_MAX, Job, Progress, RETRY_PAUSE, UPLOADS};
 use crate::host::millis;
-use crate::{Error, Host, Listed, Result, Storage, claim, marker, pack, rows};
+use crate::{Error, Host, Listed, Result, Storage, claim, marker, pack, prefixes, rows};
 
 /// Objects that are deleted concurrently, and whose rows are one step.
 const BATCH: usize = 16;
@@ -159,9 +159,15 @@ impl<H: Host> Archiver<H> {
             let copies = async { Ok(join_all(copies).await) };
             let mut writes = Vec::new();
             let copied = self.unless_urgent(copies).await?;
-            for ((id, pack), copied) in packs.iter().zip(copied) {
-                let mut pack = pack.clone();
+            for ((id, row), copied) in packs.iter().zip(copied) {
+                let mut pack = row.clone();
                 pack.prefix.clone_from(&settings.prefix);
+                if matches!(copied, Err(Error::Missing(_)))
+                    && self.add_origin(settings, *id, row).await?
+                {
+                    progress.is_pinned = false;
+                    return Ok(true);
+                }
                 match copied {
                     Ok(()) => writes.push(rows::put_pack(*id, &pack)),
                     Err(bad @ (Error::Missing(_) | Error::Corrupt { .. })) => {
@@ -177,6 +183,7 @@ impl<H: Host> Archiver<H> {
         if foreign.is_empty() && progress.not_adopted.is_none() && !settings.origins.is_empty() {
             let done = Settings {
                 origins: Vec::new(),
+                former: [&settings.former[..], &settings.origins].concat(),
                 ..settings.clone()
             };
             self.apply(vec![rows::put(archive::SETTINGS, &done)])
@@ -186,6 +193,27 @@ impl<H: Host> Archiver<H> {
             self.unless_urgent(self.unpin(&done)).await?;
         }
         Ok(progress.adopt_from.is_some())
+    }
+
+    /// Looks for a missing pack under the other prefixes of its log, and makes the one that has it
+    /// an origin. The original may have moved since the backup, and its former prefix may be gone.
+    async fn add_origin(&self, settings: &Settings, id: PackId, row: &PackRow) -> Result<bool> {
+        let others = prefixes::of_log(&self.storage.bucket, &row.prefix);
+        for other in self.unless_urgent(others).await? {
+            if other == settings.prefix || settings.origins.contains(&other) {
+                continue;
+            }
+            let mut wider = settings.clone();
+            wider.former.retain(|it| *it != other);
+            wider.origins.push(other);
+            // Another history may have given the name to another pack.
+            if (self.unless_urgent(self.check(&wider, id, row)).await?).is_none() {
+                self.apply(vec![rows::put(archive::SETTINGS, &wider)])
+                    .await?;
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Not a copy within the bucket, because the operator deletes the source afterwards: a corrupt

@@ -1,24 +1,26 @@
 //! Gives each history of a broker group a prefix of its own.
 //!
-//! A group leaves its prefix after a restore, in a new era, and when it finds another history
-//! there. All three are the same move: the former prefix becomes an origin, whose packs it copies.
+//! A group leaves its prefix after a restore, a takeover or the deletion of all vote files, and when
+//! it finds another history's object there. A loss of entries alone is no reason. All are the same
+//! move: the former prefix becomes an origin, whose packs the group copies.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, future};
+use futures::{TryStreamExt, future};
 use raftmq_proto::archive::{self, BackupRow, Claim, PackId, Settings};
 use raftmq_proto::command::Write;
 use raftmq_proto::random::random;
 use raftmq_proto::table;
-use raftmq_store::term::{era_of, generation_of};
+use raftmq_store::term::{era_of, generation_of, is_new_history};
 use tokio::time::Instant;
 
 use super::{Archiver, Progress};
 use crate::backup::Directory;
 use crate::claim::{self, Standing};
 use crate::marker::{self, Marker};
-use crate::{Error, Host, Result, rows};
+use crate::{Error, Host, Result, prefixes, rows};
 
 /// A group whose log grows renews its claim this often. A snapshot of its disks then finds a rival,
 /// and it is the snapshot that moves.
@@ -61,12 +63,18 @@ impl<H: Host> Archiver<H> {
         }
     }
 
-    /// Fails unless the bucket has the archive from which this group was restored, if any.
+    /// Fails unless the bucket has the archive from which this group was restored, if any. The
+    /// original may have moved it since.
     async fn require_origin(&self, settings: &Settings) -> Result<()> {
-        match marker::check(&self.storage.bucket, settings).await {
-            Err(Error::Unusable(_)) if self.used(&settings.prefix).await?.is_some() => Ok(()),
-            checked => checked,
+        let checked = marker::check(&self.storage.bucket, settings).await;
+        if let Err(Error::Unusable(_)) = checked {
+            for prefix in prefixes::of_log(&self.storage.bucket, &settings.prefix).await? {
+                if self.used(&prefix).await?.is_some() {
+                    return Ok(());
+                }
+            }
         }
+        checked
     }
 
     /// An object that shows that a prefix is in use. A deposed leader may have left a marker.
@@ -80,12 +88,10 @@ impl<H: Host> Archiver<H> {
     /// See [`Marker::replaces`].
     async fn backup_ends(&self, log_id: &str) -> Result<Vec<String>> {
         let (bucket, mut ends) = (&self.storage.bucket, Vec::new());
-        for prefix in bucket.directories().await? {
-            if prefix.split('-').next() == Some(log_id) {
-                let bucket = bucket.clone();
-                let directory = Directory { bucket, prefix };
-                ends.extend(directory.catalog().await?.last_name(&directory.prefix));
-            }
+        for prefix in prefixes::of_log(bucket, log_id).await? {
+            let bucket = bucket.clone();
+            let directory = Directory { bucket, prefix };
+            ends.extend(directory.catalog().await?.last_name(&directory.prefix));
         }
         Ok(ends)
     }
@@ -100,10 +106,11 @@ impl<H: Host> Archiver<H> {
         let known = claim::row(state)?;
         // The former site or the original stores may still run, or start again later. No bucket can
         // show that they do not.
-        if let Some(claim) = known.as_ref().filter(|it| era_of(it.term) != era_of(term)) {
+        let is_new = |it: &&Claim| is_new_history(era_of(it.term), era_of(term));
+        if let Some(claim) = known.as_ref().filter(is_new) {
             self.unless_urgent(self.require_origin(settings)).await?;
             let cause = match generation_of(claim.term) == generation_of(term) {
-                true => "this group runs on copied stores, or may have lost entries",
+                true => "the vote files of all members were deleted",
                 false => "this site has taken over",
             };
             return Ok(Some(cause.to_owned()));
@@ -111,8 +118,7 @@ impl<H: Host> Archiver<H> {
         let mut rival = self.unless_urgent(self.rival(settings)).await?;
         let is_made = claim::is_made(state, term);
         if rival.is_none() && !is_made {
-            let foreign = self.foreign_upload(settings, known.is_none());
-            rival = self.unless_urgent(foreign).await?;
+            rival = self.unless_urgent(self.foreign_upload(settings)).await?;
         }
         let is_old = progress.claimed.is_none_or(|(at, position)| {
             at.elapsed() >= RENEWAL_PERIOD && position < state.applied_position() && !self.is_full()
@@ -123,7 +129,7 @@ impl<H: Host> Archiver<H> {
             progress.claimed = Some((Instant::now(), state.applied_position()));
             rival = self.unless_urgent(self.rival(settings)).await?;
         }
-        Ok(rival.map(|it| format!("{it} is from a copy of this broker group")))
+        Ok(rival.map(|it| format!("{it} is from a copy of this broker group, or of lost entries")))
     }
 
     fn claim(&self, prefix: &str, previous: &Claim) -> Write {
@@ -144,20 +150,19 @@ impl<H: Host> Archiver<H> {
         }
     }
 
-    /// An upload that this log cannot have made. It shows a history that has no claim yet, or has
-    /// not renewed it since this one was copied.
-    async fn foreign_upload(&self, settings: &Settings, is_first: bool) -> Result<Option<String>> {
+    /// An upload that this log cannot have made. It shows a history that has not renewed its claim
+    /// since this one was copied from it, or since a power loss took its last entries.
+    async fn foreign_upload(&self, settings: &Settings) -> Result<Option<String>> {
         let (state, bucket) = (&self.storage.state, &self.storage.bucket);
-        if is_first {
-            let own = generation_of(self.host.term());
-            let is_later =
-                |id: PackId| generation_of(id.term) == own && id.segment > state.applied_position();
-            let directory = format!("{}/pack", settings.prefix);
-            let mut packs = bucket.list(&directory);
-            while let Some(pack) = packs.next().await.transpose()? {
-                if PackId::of_object(&pack.name).is_some_and(is_later) {
-                    return Ok(Some(pack.name));
-                }
+        let directory = format!("{}/pack", settings.prefix);
+        let name = |segment: u64| format!("{directory}/{segment:020}");
+        let later = name(state.applied_position() + 1)..name(u64::MAX);
+        let mut packs = bucket.list_range(&directory, later);
+        // Below feature level 14, the other side of a takeover shares the prefix.
+        let is_own = |id: PackId| generation_of(id.term) == generation_of(self.host.term());
+        while let Some(pack) = packs.try_next().await? {
+            if PackId::of_object(&pack.name).is_some_and(is_own) {
+                return Ok(Some(pack.name));
             }
         }
         let Some(row) = state.archive_row::<BackupRow>(archive::BACKUP)? else {
@@ -165,7 +170,10 @@ impl<H: Host> Archiver<H> {
         };
         let (bucket, prefix) = (bucket.clone(), settings.prefix.clone());
         let directory = Directory { bucket, prefix };
-        directory.foreign_end(&self.storage, row).await
+        match directory.foreign_end(&self.storage, row).await? {
+            None => directory.foreign_checkpoint(&self.storage, row).await,
+            found => Ok(found),
+        }
     }
 
     /// Creates the archive under the log ID. With a `cause` it takes a random prefix instead.
@@ -260,6 +268,38 @@ impl<H: Host> Archiver<H> {
         for name in earlier {
             bucket.delete(&name).await?;
         }
+        Ok(())
+    }
+
+    /// Keeps the former prefixes that are still in the bucket in the settings, for operators.
+    pub(super) async fn review_former(
+        &self,
+        settings: Settings,
+        progress: &mut Progress,
+    ) -> Result<()> {
+        let (bucket, has_searched) = (&self.storage.bucket, progress.has_searched);
+        let review = async {
+            let mut known = BTreeSet::from_iter(settings.former.clone());
+            if !has_searched {
+                known.extend(prefixes::earlier(bucket, &settings).await?);
+            }
+            let mut former = Vec::new();
+            for prefix in known
+                .into_iter()
+                .filter(|it| !settings.origins.contains(it))
+            {
+                let first = bucket.list(&prefix).try_next().await?;
+                former.extend(first.map(|_| prefix));
+            }
+            Ok(former)
+        };
+        let former = self.unless_urgent(review).await?;
+        if former != settings.former {
+            let settings = Settings { former, ..settings };
+            self.apply(vec![rows::put(archive::SETTINGS, &settings)])
+                .await?;
+        }
+        progress.has_searched = true;
         Ok(())
     }
 

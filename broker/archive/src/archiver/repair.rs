@@ -99,7 +99,12 @@ impl<H: Host> Archiver<H> {
     }
 
     /// What is wrong with a pack's object, if anything.
-    async fn check(&self, settings: &Settings, id: PackId, row: &PackRow) -> Result<Option<Error>> {
+    pub(super) async fn check(
+        &self,
+        settings: &Settings,
+        id: PackId,
+        row: &PackRow,
+    ) -> Result<Option<Error>> {
         let footer = pack::footer_range(row);
         let footer = footer.ok_or_else(|| Error::Store(format!("pack {id:?} has no footer")))?;
         let (prefixes, ends) = (

@@ -195,19 +195,32 @@ pub(super) fn commit(state: &State, pack: &Pack) -> Result<Vec<Write>> {
     Ok(writes)
 }
 
-/// Gives IDs to at most `max` archived topics that have none. An ID is a position within the step
-/// that assigns it or before, and after all earlier such steps, so none is used twice.
+/// At most `max` rows: IDs for archived topics that have none, and the retentions by which
+/// [`State::archives`] knows them. An ID is a position within the step that assigns it or before,
+/// and after all earlier such steps, so none is used twice.
 pub(super) fn register(state: &State, settings: &Settings, max: usize) -> Vec<Write> {
-    let topics = state.topics();
-    let new = topics.iter().filter(|topic| {
-        settings.archives(topic) && state.archive_key(&topic.topic_name, 0).is_none()
-    });
-    let ids = state.applied_position()..;
-    let put = |(topic, id): (&std::sync::Arc<raftmq_proto::body::TopicConfig>, u64)| {
-        let key = archive::topic_key(&topic.topic_name);
-        Write::put(table::ARCHIVE, key, id.to_be_bytes())
-    };
-    new.zip(ids).take(max).map(put).collect()
+    let put = |key, value: u64| Write::put(table::ARCHIVE, key, value.to_be_bytes());
+    let mut writes = Vec::new();
+    for topic in state.topics() {
+        if writes.len() >= max {
+            break;
+        }
+        let name = &topic.topic_name;
+        let seconds = settings.retention(&topic).as_secs();
+        let wanted = state.archives(settings, &topic).then_some(seconds);
+        if wanted == state.archive_retention(name) {
+            continue;
+        }
+        writes.push(match (state.archive_key(name, 0), wanted) {
+            (Some(key), Some(seconds)) => put(key.retention_key(), seconds),
+            (Some(key), None) => Write::delete(table::ARCHIVE, key.retention_key()),
+            (None, _) => {
+                let id = state.applied_position() + writes.len() as u64;
+                put(archive::topic_key(name), id)
+            }
+        });
+    }
+    writes
 }
 
 /// Gives up the unarchived messages below the position `end`, for at most `max` queues. Also

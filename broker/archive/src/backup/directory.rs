@@ -25,6 +25,15 @@ pub struct Directory {
     pub prefix: String,
 }
 
+/// Whether the log has another entry at an index, or ends before it. A trimmed entry proves nothing.
+fn lacks(storage: &Storage, index: u64, is_same: impl Fn(&StoredEntry) -> bool) -> Result<bool> {
+    let log = &storage.log;
+    if index >= log.next_index() {
+        return Ok(true);
+    }
+    Ok(index >= log.first_index() && !log.read(index, index + 1, None)?.iter().any(is_same))
+}
+
 impl Directory {
     /// Lists them.
     pub async fn catalog(&self) -> Result<Catalog> {
@@ -65,14 +74,42 @@ impl Directory {
             if object.end > it.state.applied_position() {
                 return Ok(true);
             }
-            let Some(last) = last.filter(|last| last.id.index >= it.log.first_index()) else {
-                return Ok(false);
-            };
-            let (index, end) = (last.id.index, it.log.next_index());
-            let own = it.log.read(index, end.min(index.saturating_add(1)), None)?;
-            Ok(own.first().is_none_or(|own| own.raw != last.raw))
+            last.map_or(Ok(false), |last| {
+                lacks(it, last.id.index, |own| own.raw == last.raw)
+            })
         };
         let name = Object::Log(object).name(&self.prefix);
+        Ok(storage.blocking(differs).await?.then_some(name))
+    }
+
+    /// The last checkpoint of the row's series, if a leader's own log does not lead to its state.
+    /// A checkpoint can be ahead of the log objects.
+    pub(crate) async fn foreign_checkpoint(
+        &self,
+        storage: &Storage,
+        row: BackupRow,
+    ) -> Result<Option<String>> {
+        let Series { term, index } = Series::of(&row);
+        let directory = format!("{}/backup/{term}-{index}/manifest", self.prefix);
+        let known = |it: crate::Listed| match Object::of_name(&self.prefix, &it.name) {
+            Some(Object::Manifest(checkpoint)) => future::ok(Some(checkpoint)),
+            _ => future::ok(None),
+        };
+        let all = self.bucket.list(&directory).try_filter_map(known);
+        let all: Vec<_> = all.try_collect().await?;
+        let Some(last) = all.into_iter().max_by_key(|it| it.id) else {
+            return Ok(None);
+        };
+        let (term, index) = match self.manifest(last).await {
+            Err(Error::Missing(_) | Error::Corrupt { .. }) => return Ok(None),
+            manifest => manifest?.last,
+        };
+        let differs = move |it: &Storage| {
+            lacks(it, index, |own| {
+                (own.id.term, own.end()) == (term, last.end)
+            })
+        };
+        let name = Object::Manifest(last).name(&self.prefix);
         Ok(storage.blocking(differs).await?.then_some(name))
     }
 

@@ -40,6 +40,36 @@ pub(crate) async fn collect(member: &Arc<Member>, count: usize) {
 }
 
 #[tokio::test]
+async fn only_a_shorter_retention_of_the_topic_ends_its_archive() {
+    let member = archived(1).await;
+    // Version 0.10.0 stored no retention.
+    let key = member.state().archive_key("T", 0).unwrap().retention_key();
+    member.write(vec![Write::delete(table::ARCHIVE, key)]);
+    member.options.lock().local_retention = Duration::from_secs(100 * 3600);
+    let local = || {
+        rows::settings(member.state())
+            .unwrap()
+            .unwrap()
+            .local_seconds
+    };
+    member.lead_until("the new setting", || local() > 0).await;
+    for time in ["10h", "20h"] {
+        member.put_topic("T", time);
+        member.fill("T", 5);
+        member.archive().await;
+        assert_eq!(member.history("T").await, member.sent("T", 0));
+    }
+
+    let before = member.sent("T", 0);
+    member.put_topic("T", "19h");
+    member.fill("T", 5);
+    member.archive().await;
+    assert_eq!(member.history("T").await, before);
+    let status = raftmq_archive::status(&member.reader(0), 0, true).unwrap();
+    assert!(status.topics[0].has_ended);
+}
+
+#[tokio::test]
 async fn topics_expire_independently_and_packs_wait_for_the_delay() {
     let member = Member::new(64 << 10);
     member.put_topic("short", "2h");

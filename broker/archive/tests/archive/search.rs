@@ -50,10 +50,12 @@ fn query(member: &Member, topic: &str, key: &str) -> Query {
 /// In some segments no topic is archived, which leaves gaps.
 async fn make_history(member: &Arc<Member>, random: &mut Random) -> (Vec<Bytes>, Vec<Bytes>) {
     let mut gone = BTreeSet::new();
+    member.options.lock().local_retention = Duration::from_secs(3600);
     for segment in 0..8 {
         let is_gap = segment % 4 == 2;
-        member.options.lock().local_retention =
-            std::time::Duration::from_secs(u64::from(is_gap) << 30);
+        for (topic, time) in TOPICS {
+            member.put_topic(topic, if is_gap { "1h" } else { time });
+        }
         for _ in 0..random.below(40) + 5 {
             let (topic, queue) = (TOPICS[random.below(3) as usize].0, random.below(2) as i32);
             let (one, two) = (random.below(6), random.below(6));

@@ -7,7 +7,7 @@ use raftmq_client::local_time::now_ms;
 use raftmq_proto::body::ClusterInfo;
 use raftmq_proto::table::FEATURE_LEVEL_ARCHIVE;
 
-use super::{Group, Member, survey};
+use super::{Group, Member, survey, within};
 use crate::command::findings::{Finding, catalog};
 use crate::command::live::unchecked::Unchecked;
 
@@ -32,6 +32,7 @@ pub(crate) async fn findings(
         groups
             .iter()
             .flat_map(|it| advice(it).into_iter().chain(versions(it)))
+            .chain(former_prefixes(&groups))
             .collect(),
     )
 }
@@ -114,6 +115,18 @@ fn advice(group: &Group) -> Option<Finding> {
     (count > 0).then(|| catalog::archive_dropped(name, &count))
 }
 
+/// Advice, because the original of a restore may go on using its prefix, in a cluster that this one
+/// cannot see. A prefix that a known group uses is left out.
+fn former_prefixes(groups: &[Group]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for Group { name, status, .. } in groups {
+        let is_unused = |prefix: &&String| groups.iter().all(|it| it.status.prefix != **prefix);
+        let unused = status.former_prefixes.iter().filter(is_unused);
+        found.extend(unused.map(|it| catalog::archive_former_prefix(name, &within(status, it))));
+    }
+    found
+}
+
 /// The bucket's lifecycle rules cannot be read, so this is advice too.
 fn versions(group: &Group) -> Option<Finding> {
     group
@@ -194,6 +207,16 @@ mod tests {
             it.upload_error = Some("other".into());
             it.bad_objects = vec!["x".into()];
         });
+    }
+
+    #[test]
+    fn a_former_prefix_is_named_unless_another_group_uses_it() {
+        let mut groups = [Group::default(), Group::default()];
+        groups[0].status.prefix = "original".into();
+        groups[1].status.url = "s3://b".into();
+        groups[1].status.former_prefixes = vec!["original".into(), "left".into()];
+        let found = former_prefixes(&groups);
+        assert!(found.len() == 1 && found[0].what.contains("s3://b/left/"));
     }
 
     #[test]

@@ -179,11 +179,16 @@ async fn survey(
 
 /// Where a group's objects are; `None` if it has no archive.
 pub(super) fn place(status: &ArchiveStatus) -> Option<String> {
+    (!status.prefix.is_empty()).then(|| within(status, &status.prefix))
+}
+
+/// The URL of a prefix in a group's bucket.
+fn within(status: &ArchiveStatus, prefix: &str) -> String {
     let url = match status.url.trim_end_matches('/') {
         "" => "<archiveUrl>",
         url => url,
     };
-    (!status.prefix.is_empty()).then(|| format!("{url}/{}/", status.prefix))
+    format!("{url}/{prefix}/")
 }
 
 fn size(bytes: u64) -> String {

@@ -6,7 +6,7 @@ use raftmq_proto::archive::ArchivedTopic;
 use raftmq_proto::body::BrokerData;
 use serde_json::{Value, json};
 
-use super::{Group, Member, place, size, survey, time};
+use super::{Group, Member, place, size, survey, time, within};
 use crate::command::message_text::visible;
 use crate::command::{Call, Command, Running, clusters, regions};
 use crate::options::{Need, Opt};
@@ -101,6 +101,7 @@ fn as_json(
         "packs": status.packs,
         "bytes": status.bytes,
         "inheritedPacks": status.inherited_packs,
+        "formerPrefixes": status.former_prefixes,
         "backlogBytes": status.backlog_bytes,
         "backlogMs": status.backlog_ms,
         "droppedMessages": status.dropped_messages,
@@ -133,6 +134,12 @@ fn lines(group: &Group) -> Vec<String> {
         add(
             "inherited",
             format!("{count} pack(s) are not copied yet: keep the original's objects"),
+        );
+    }
+    for prefix in &status.former_prefixes {
+        add(
+            "former",
+            format!("{} is still in the bucket", within(status, prefix)),
         );
     }
     let (backlog, seconds) = (size(status.backlog_bytes), status.backlog_ms / 1000);
@@ -168,10 +175,13 @@ fn lines(group: &Group) -> Vec<String> {
         }
     }
     for Member { address, status } in &group.members {
-        let state = match &status.bucket_error {
+        // A check only reads the marker. The leader also knows whether it can write.
+        let backup_error = status.backup.as_ref().and_then(|it| it.error.as_deref());
+        let error = status.bucket_error.as_deref();
+        let state = match error.or(status.upload_error.as_deref()).or(backup_error) {
             _ if status.url.is_empty() => "no archiveUrl",
             None if status.prefix.is_empty() => "not checked",
-            error => error.as_deref().unwrap_or("ok"),
+            error => error.unwrap_or("ok"),
         };
         add(
             "member",
@@ -209,7 +219,10 @@ pub(super) fn write_topics(out: &mut dyn Write, topics: &[ArchivedTopic]) -> io:
     topics.iter().try_for_each(|it| {
         row([
             &it.topic,
-            &period(it.retention_seconds),
+            &match it.has_ended {
+                true => "ended".to_owned(),
+                false => period(it.retention_seconds),
+            },
             &it.queues.to_string(),
             &it.messages.to_string(),
             &time(it.oldest_timestamp),
@@ -238,5 +251,17 @@ mod tests {
         ] {
             assert!(text.contains(words), "{text}");
         }
+    }
+
+    #[test]
+    fn a_leader_that_can_read_but_not_write_is_not_ok() {
+        let mut member = Member::default();
+        (member.status.url, member.status.prefix) = ("s3://b".into(), "id".into());
+        member.status.upload_error = Some("denied".into());
+        let group = Group {
+            members: vec![member],
+            ..Group::default()
+        };
+        assert!(lines(&group).pop().unwrap().ends_with("MiB: denied"));
     }
 }

@@ -272,6 +272,10 @@ findings! {
         "the member of {group} at {address} cannot use the archive: {cause}",
         "check the bucket, and the member's archive keys; if the archive is permanently lost: \
          mqadmin detachArchive";
+    archive_former_prefix(group, prefix):
+        "{group} has left the prefix {prefix}, which is still in the bucket",
+        "delete it once archiveStatus shows no inherited packs, and you need no backup or salvage \
+         from it; keep it while the original of a restore, takeover or copy may still run";
     archive_versioned(group):
         "the bucket of {group} is versioned, so deleted messages and passwords stay in it",
         "unless it has one, add a lifecycle rule for noncurrent versions and expired delete markers";

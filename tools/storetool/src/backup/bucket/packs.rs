@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
-use raftmq_archive::{Bucket, Error, rows};
+use raftmq_archive::{Bucket, Error, Listed, prefixes, rows};
 use raftmq_client::local_time::now_ms;
-use raftmq_proto::archive::{PackId, Settings};
+use raftmq_proto::archive::{PackId, PackRow, Settings};
 use raftmq_store::State;
 
 use super::Remote;
@@ -58,11 +58,26 @@ fn require(remote: &Remote, state: &State, skip_damaged: bool) -> anyhow::Result
         // The group uploads the packs of its local segments again.
         let is_needed = pack.live > 0 && id.segment <= state.log_start();
         if is_needed && !settings.prefixes(&pack).iter().any(is_there) {
-            missing.insert(id, id.object(&pack.prefix));
+            missing.insert(id, pack);
         }
         true
     })?;
-    let Some(first) = missing.values().next() else {
+    // The original may have moved its packs since the backup. The new group finds them there.
+    let named = BTreeSet::from_iter(missing.values().map(|it| it.prefix.clone()));
+    for prefix in named {
+        for other in remote.wait(prefixes::of_log(&remote.bucket, &prefix))? {
+            for listed in remote.each(remote.bucket.list(&format!("{other}/pack"))) {
+                let Listed { name, bytes } = listed?;
+                let is_same = |it: &PackRow| it.prefix == prefix && u64::from(it.bytes) == bytes;
+                if let Some(id) = PackId::of_object(&name)
+                    && missing.get(&id).is_some_and(is_same)
+                {
+                    missing.remove(&id);
+                }
+            }
+        }
+    }
+    let Some(first) = missing.iter().next().map(|(id, it)| id.object(&it.prefix)) else {
         return Ok(());
     };
     let (lost, expired) = count(state, &settings, &missing)?;
@@ -83,7 +98,7 @@ fn require(remote: &Remote, state: &State, skip_damaged: bool) -> anyhow::Result
 fn count(
     state: &State,
     settings: &Settings,
-    packs: &BTreeMap<PackId, String>,
+    packs: &BTreeMap<PackId, PackRow>,
 ) -> anyhow::Result<(u64, u64)> {
     let (mut retained, mut expired) = (0, 0);
     for topic in state.topics() {

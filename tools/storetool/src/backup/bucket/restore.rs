@@ -29,7 +29,7 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
     let conf = read_conf(&path(given, "conf"))?;
     let remote = Remote::open(url, given)?;
     let groups = remote.selected(given, Some(&conf.group.broker_name))?;
-    let group = only(&groups, given.contains_id("log-id"))?;
+    let group = only(&groups, at_ms, given.contains_id("log-id"))?;
     let directory = &group.directory;
     let skip_damaged = given.get_flag("skip-damaged");
     let span = choose(group, at_ms, position, skip_damaged)?;
@@ -123,13 +123,25 @@ pub(crate) fn restore(url: &str, given: &ArgMatches, out: &mut Output) -> anyhow
     out.flush()
 }
 
-/// The one history that the operator can mean. An attempt that a rollback has discarded is none.
-fn only(groups: &[Group], has_log_id: bool) -> anyhow::Result<&Group> {
+/// The one history that the operator can mean. An attempt that a rollback has discarded is none,
+/// and neither is one of several that lacks the time.
+fn only(groups: &[Group], at_ms: Option<i64>, has_log_id: bool) -> anyhow::Result<&Group> {
     let is_discarded = |group: &&Group| {
         let end = group.catalog.last_name(&group.directory.prefix);
         end.is_some_and(|end| groups.iter().any(|it| it.marker.replaces.contains(&end)))
     };
-    let (discarded, others): (Vec<_>, Vec<_>) = groups.iter().partition(is_discarded);
+    let (discarded, mut others): (Vec<_>, Vec<_>) = groups.iter().partition(is_discarded);
+    let mut lacking = Vec::new();
+    if let Some(at_ms) = at_ms.filter(|_| others.len() > 1) {
+        let covers = |it: &Span<'_>| (it.from_ms..=it.to_ms).contains(&at_ms);
+        (others, lacking) = (others.iter()).partition(|it| it.catalog.spans().iter().any(covers));
+        ensure!(
+            !others.is_empty(),
+            "--at {} is in none of the backups: {}",
+            time(at_ms),
+            joined(groups)
+        );
+    }
     let [group] = others[..] else {
         bail!(
             "several backups match; choose one with --log-id: {}",
@@ -143,6 +155,8 @@ fn only(groups: &[Group], has_log_id: bool) -> anyhow::Result<&Group> {
     warn(discarded.iter().map(|it| {
         format!("this backup was rolled back by a later restore, and is not used: {it}")
     }));
+    let unused = |it: &&Group| format!("this backup lacks that time, and is not used: {it}");
+    warn(lacking.iter().map(unused));
     Ok(group)
 }
 
