@@ -5,13 +5,14 @@ import json
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 
 from . import grpc, remoting
 from .ledger import Ledger, Message, Subscription
-from .remoting import Connections, Frame, Queue
-from .sites import Cluster
+from .remoting import Connections, Frame, Queue, Record
+from .sites import Cluster, first_name
 
 # A topic's name determines its message type.
 TYPES = {
@@ -21,11 +22,18 @@ TYPES = {
     "Chat": "LITE",
     "Payments": "TRANSACTION",
     "Reminders": "DELAY",
+    "Invoices": "NORMAL",
+    "Readings": "NORMAL",
 }
+# Each invoice is sent several times. All readings have one key, and differ in their bodies.
+DEDUP_WINDOWS = {"Invoices": "1d", "Readings": "1s"}
 _KEYS = ("alice", "bob", "carol", "dave")
 _HALF, _COMMIT = 4, 8
+_TOOLS = "TOOLS_CONSUMER"
 # A consumer stops polling a topic after so many batches, and continues in the next round.
 _BATCHES_MAX = 50
+# A body, and the call that acknowledges it.
+_Received = tuple[str, Callable[[], bool]]
 
 
 @dataclass(eq=False)
@@ -50,6 +58,12 @@ class Topic:
     declared: int = 0
     # Its nameserver was wiped while one of its broker groups was down, so a client may create it.
     forgotten: bool = False
+    # Whether `resizeTopic` has ever run on it.
+    resized: bool = False
+    # Whether it has ever had a quota.
+    throttled: bool = False
+    # Why a send of the last round failed; empty if none did.
+    rejection: str = ""
 
     @property
     def id(self) -> str:
@@ -58,6 +72,9 @@ class Topic:
     @property
     def type(self) -> str:
         return TYPES[self.name]
+
+    def home(self, queue: Queue) -> str:
+        return f"{self.cluster.name}/{first_name(queue.broker)}"
 
     def route(self, permission: int) -> list[Queue]:
         return remoting.queues(self.cluster.nameserver.address, self.name, permission)
@@ -68,17 +85,19 @@ def message_id(body: str) -> str:
 
 
 class Producer:
-    """Sends each message once, and waits for the response."""
+    """Waits for each response, and repeats only messages that their topic deduplicates."""
 
     def __init__(self, ledger: Ledger) -> None:
         self.connections = Connections()
         self._ledger = ledger
         self._turn = 0
         self._open: dict[Topic, tuple[Message, str, Frame]] = {}
+        self._invoices: dict[Topic, tuple[Message, int]] = {}
 
     def produce(self, topic: Topic, step: int) -> None:
         """Sends a few messages. Each body names the step after which it was sent."""
         self._turn += 1
+        topic.rejection = ""
         if topic.type in ("FIFO", "LITE"):
             for key in _KEYS * 2:
                 # During a resize, each send could take the whole timeout to fail.
@@ -87,11 +106,26 @@ class Producer:
             if topic.producer != "keyless":
                 return
         queues = topic.route(remoting.WRITABLE)
+        if not queues and not topic.rejection:
+            topic.rejection = "its route has no writable queue"
         if topic.type == "TRANSACTION":
             self.commit(topic)
             queues = queues and [queues[self._turn % len(queues)]]
+        elif topic.name == "Readings":
+            queues = queues[:1]
+        self._repeat_invoice(topic, queues)
         for queue in queues:
             self._send(topic, queue, self._new(topic, step))
+
+    def _repeat_invoice(self, topic: Topic, queues: list[Queue]) -> None:
+        """Sends a message of the previous round again, so every step lies between two attempts."""
+        message, queue_id = self._invoices.pop(topic, (None, 0))
+        # The window may have gone with a message that was given up.
+        if message and not message.excuses:
+            for queue in queues:
+                if (topic.home(queue), queue.id) == (message.home, queue_id):
+                    key = {"DEDUP_KEY": message.body}
+                    self.connections.send(queue, topic.name, message.body.encode(), key)
 
     def commit(self, topic: Topic) -> None:
         """Commits the transaction of the previous round, so every step finds one open."""
@@ -115,27 +149,48 @@ class Producer:
         body = f"#{len(self._ledger.messages)} after step {step} {key}".strip()
         pending = topic.type in ("TRANSACTION", "DELAY")
         message = Message(topic.id, body, key, bool(key) and topic.ordered, pending)
+        message.unique = topic.name == "Invoices" and not topic.forgotten
         return self._ledger.sending(message)
 
     def _send_keyed(self, topic: Topic, message: Message) -> bool:
         endpoint = topic.cluster.grpc_endpoint(self._turn)
         lite, body = topic.type == "LITE", message.body
-        if endpoint and grpc.send(endpoint, topic.name, body, message_id(body), message.key, lite):
+        rejection = "no member runs"
+        if endpoint:
+            rejection = grpc.send(endpoint, topic.name, body, message_id(body), message.key, lite)
+        if rejection:
+            topic.rejection = rejection
+        else:
             self._ledger.acknowledged(message)
         return message.acknowledged
 
     def _send(self, topic: Topic, queue: Queue, message: Message) -> None:
-        message.home = f"{topic.cluster.name}/{queue.broker}"
+        message.home = topic.home(queue)
         properties, flags = {"UNIQ_KEY": message_id(message.body)}, 0
         if topic.type == "TRANSACTION":
             properties, flags = properties | {"TRAN_MSG": "true", "PGROUP": "producer"}, _HALF
         elif topic.type == "DELAY":
             properties["TIMER_DELIVER_MS"] = str(int(time.time() * 1000) + 700)
+        elif topic.name in DEDUP_WINDOWS:
+            properties["DEDUP_KEY"] = message.body if topic.name == "Invoices" else "sensor"
         sent = self.connections.send(queue, topic.name, message.body.encode(), properties, flags)
-        if sent and flags:
+        if not sent:
+            # The parent of lite topics has to reject a message without one.
+            if topic.type != "LITE":
+                topic.rejection = self.connections.rejection
+        elif flags:
             self._open[topic] = message, queue.address, sent
-        elif sent:
+        elif topic.name != "Readings" or self._is_first(topic, queue, message, sent):
             self._ledger.acknowledged(message)
+            if message.unique:
+                self._invoices[topic] = message, queue.id
+
+    def _is_first(self, topic: Topic, queue: Queue, message: Message, sent: Frame) -> bool:
+        """A duplicate is acknowledged too, with the offset of the first message with its key."""
+        offset = int(sent.fields["queueOffset"])
+        pulled = self.connections.pull(queue, topic.name, _TOOLS, offset)
+        found = pulled and next(remoting.records(pulled.body), None)
+        return found is not None and found.body == message.body
 
 
 class Consumer(ABC):
@@ -152,6 +207,13 @@ class Consumer(ABC):
         self.subscribed = 0
         # Whether the last poll got a response for every queue.
         self.reached = False
+        # The bodies of the last poll that it no longer has in flight.
+        self.completed: list[str] = []
+
+    @property
+    def starts_at_end(self) -> bool:
+        """Whether it may skip a queue's messages if its group has no offset there."""
+        return self.kind not in ("pull", "broadcast", "external")
 
     def options(self) -> tuple[str, ...]:
         """Those of `updateSubGroup`. Without any, the group is auto-created."""
@@ -184,6 +246,7 @@ class PullConsumer(Consumer):
         self._commits = self.kind in ("pull", "latest")
         self._connections = Connections()
         self._offsets: dict[tuple[str, str, int], int] = {}
+        self.client_id = self.id
 
     def subscription(self, topic: Topic) -> Subscription:
         return Subscription(ordered=self._commits, tracked=self._commits)
@@ -196,7 +259,18 @@ class PullConsumer(Consumer):
     def forget(self, topic: Topic) -> None:
         self._offsets = {key: it for key, it in self._offsets.items() if key[0] != topic.name}
 
+    def seek_to_end(self, topic: Topic) -> None:
+        """Starts as with `CONSUME_FROM_LAST_OFFSET` and no offset file."""
+        for queue in topic.route(remoting.READABLE):
+            self._heartbeat(queue.address)
+            names = {"topic": topic.name, "queueId": queue.id}
+            end = self._connections.call(queue.address, remoting.MAX_OFFSET, b"", **names)
+            if end and end.code == remoting.SUCCESS:
+                key = topic.name, first_name(queue.broker), queue.id
+                self._offsets[key] = int(end.fields["offset"])
+
     def poll(self, topic: Topic, turn: int) -> Iterator[str]:
+        self.completed = []
         queues = topic.route(remoting.READABLE)
         self.reached = bool(queues)
         for address in sorted({it.address for it in queues}):
@@ -217,7 +291,7 @@ class PullConsumer(Consumer):
             "consumeFromWhere": "CONSUME_FROM_FIRST_OFFSET",
             "subscriptionDataSet": topics,
         }
-        body = json.dumps({"clientID": self.id, "consumerDataSet": [consumer]}).encode()
+        body = json.dumps({"clientID": self.client_id, "consumerDataSet": [consumer]}).encode()
         return self._connections.call(address, remoting.HEARTBEAT, body) is not None
 
     def _apply_resets(self, address: str) -> bool:
@@ -230,11 +304,12 @@ class PullConsumer(Consumer):
             # The keys of this map are objects, so it is not JSON.
             for key, offset in re.findall(rb"({[^{}]*})\s*[:,]\s*(\d+)", reset.body):
                 queue = json.loads(key)
-                self._offsets[queue["topic"], queue["brokerName"], queue["queueId"]] = int(offset)
+                broker = first_name(queue["brokerName"])
+                self._offsets[queue["topic"], broker, queue["queueId"]] = int(offset)
         return bool(resets)
 
     def _drain(self, topic: str, queue: Queue) -> Iterator[str]:
-        key, call = (topic, queue.broker, queue.id), self._connections.call
+        key, call = (topic, first_name(queue.broker), queue.id), self._connections.call
         names = {"consumerGroup": self.name, "topic": topic, "queueId": queue.id}
         self._apply_resets(queue.address)
         if key not in self._offsets and self._commits:
@@ -245,20 +320,25 @@ class PullConsumer(Consumer):
                 self.reached = False
                 return
             self._offsets[key] = max(0, int(stored.fields.get("offset", 0)))
+        bodies: list[str] = []
         for _ in range(_BATCHES_MAX):
             offset = self._offsets.setdefault(key, 0)
             pulled = self._connections.pull(queue, topic, self.name, offset, self._commits)
             if not pulled or pulled.code not in remoting.PULLED:
                 self.reached = False
                 return
-            yield from remoting.bodies(pulled.body)
+            for record in remoting.records(pulled.body):
+                bodies.append(record.body)
+                yield record.body
             self._offsets[key] = int(pulled.fields["nextBeginOffset"])
             if not self._apply_resets(queue.address) and self._offsets[key] == offset:
                 break
         if self._commits:
-            call(
-                queue.address, remoting.COMMIT_OFFSET, b"", commitOffset=self._offsets[key], **names
-            )
+            names["commitOffset"] = self._offsets[key]
+            committed = call(queue.address, remoting.COMMIT_OFFSET, b"", **names)
+            if not committed or committed.code != remoting.SUCCESS:
+                return
+        self.completed += bodies
 
 
 class PopConsumer(Consumer):
@@ -287,6 +367,17 @@ class PopConsumer(Consumer):
         """The brokers keep all of its state."""
 
     def poll(self, topic: Topic, turn: int) -> Iterator[str]:
+        began, acknowledged = time.monotonic(), []
+        self.completed = []
+        for body, acknowledge in self._receive(topic, turn):
+            yield body
+            acknowledged.append((body, acknowledge()))
+        # An ack that fails or is late also brings back the later messages of its message group.
+        is_timely = time.monotonic() - began < grpc.INVISIBLE_SECONDS - 1
+        if is_timely and all(ok for _, ok in acknowledged):
+            self.completed = [body for body, _ in acknowledged]
+
+    def _receive(self, topic: Topic, turn: int) -> Iterator[_Received]:
         endpoint, names = self.cluster.grpc_endpoint(turn), (self.name, topic.name)
         self.reached = False
         if not endpoint:
@@ -296,10 +387,9 @@ class PopConsumer(Consumer):
             [grpc.subscribe(endpoint, client, *names, _KEYS[0]) for client in (slow, fast)]
         )
 
-        def process(client: str, deliveries: list[grpc.Delivery]) -> Iterator[str]:
-            for delivery in deliveries:
-                yield delivery.body
-                grpc.acknowledge(endpoint, client, *names, delivery)
+        def process(client: str, deliveries: list[grpc.Delivery]) -> Iterator[_Received]:
+            for it in deliveries:
+                yield it.body, partial(grpc.acknowledge, endpoint, client, *names, it)
 
         for batch in range(_BATCHES_MAX):
             held = grpc.receive(endpoint, slow, *names, 16 if batch else 1)
@@ -331,16 +421,16 @@ class Inspector:
             address, remoting.TOPIC_CONFIG, topic=topic
         )
 
-    def read(self, topic: Topic, tail: int | None = None) -> Iterator[tuple[str, str]]:
-        """The home and body of each message, or of the last `tail` ones of each queue."""
+    def read(self, topic: Topic, tail: int | None = None) -> Iterator[tuple[str, Record]]:
+        """The home and record of each message, or of the last `tail` ones of each queue."""
         for queue in topic.route(remoting.READABLE):
             offset = 0 if tail is None else max(0, self._end(topic.name, queue) - tail)
             for _ in range(_BATCHES_MAX):
-                pulled = self.connections.pull(queue, topic.name, "TOOLS_CONSUMER", offset)
+                pulled = self.connections.pull(queue, topic.name, _TOOLS, offset)
                 if not pulled or pulled.code not in remoting.PULLED:
                     break
-                for body in remoting.bodies(pulled.body):
-                    yield f"{topic.cluster.name}/{queue.broker}", body
+                for record in remoting.records(pulled.body):
+                    yield topic.home(queue), record
                 if offset == (offset := int(pulled.fields["nextBeginOffset"])):
                     break
 

@@ -5,13 +5,15 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from tests.compat.harness.process import Failure
 
 from .ledger import Kind, Violation
-from .procedures import CLOSERS, PROCEDURES, archive
+from .procedures import CLOSERS, PROCEDURES, Role, archive, harm, outages
 from .sequence import Step
 from .sites import Inapplicable, Machine
 from .world import World
@@ -39,7 +41,8 @@ def run(steps: list[Step], options: Options) -> Result:
     directory = Path(tempfile.mkdtemp(prefix="raftmq-operator-"))
     machine = Machine(directory, options.port_base)
     world = World(machine, options.patience, options.trace)
-    world.watchers += [lambda: archive.expire(world), lambda: archive.read_counters(world)]
+    watchers = archive.expire, archive.read_counters, outages.forget_unseen, harm.count_prefixes
+    world.watchers += [partial(it, world) for it in watchers]
     applied = []
     try:
         for world.step, step in enumerate(steps, 1):
@@ -66,11 +69,13 @@ def _apply(world: World, step: Step) -> bool:
     procedure = PROCEDURES[step.name]
     world.trace(f"{world.step}. {step}")
     try:
-        procedure.run(world, **procedure.defaults() | dict(step.arguments))
+        with harm.harmless(world) if procedure.role is Role.EVENT else nullcontext():
+            procedure.run(world, **procedure.defaults() | dict(step.arguments))
     except Inapplicable as reason:
         world.trace(f"  skipped: {reason}")
         return False
     world.traffic()
+    harm.check_sends(world)
     world.check_homes()
     return True
 

@@ -10,6 +10,18 @@ from .procedures import PROCEDURES, Role
 from .sequence import Step
 
 _FEATURES = ("add-group", "bucket", "link", "standby")
+# Each is a few everyday events, with the steps that they are most likely to interfere with.
+_THEMES = (
+    ("move-stores", "power-loss", "redeploy"),
+    ("restart", "restart-nameserver", "switch-off-staging", "stop"),
+    ("rename", "recreate-empty", "queues", "restart-nameserver"),
+    ("redeploy", "extend-and-revert", "queues", "delete"),
+    ("copy-stores", "clone-beside", "put-back", "restart"),
+    ("restore", "redeploy", "move-stores"),
+    ("regenerate-configs", "restart", "power-loss"),
+    ("step-clocks", "expire-old", "restart"),
+    ("intrude", "restart-nameserver", "delete"),
+)
 
 
 class _Generator:
@@ -63,6 +75,8 @@ class _Generator:
     def install(self, features: list[str]) -> None:
         if self.chance(0.07):
             self.add("three-members")
+        if self.chance(0.1):
+            self.add("secure")
         if "bucket" in features:
             self.add("bucket")
         early = "add-group" in features and self.chance(0.8)
@@ -102,6 +116,8 @@ class _Generator:
         actions = self.enable([""], Role.ACTION, 1, 2, 2, 3) + self.enable(
             features, Role.ACTION, 0, 1, 1, 2
         )
+        if self.chance(0.5):
+            actions += self.enable([""], Role.EVENT, 1, 2)
         finals = self.enable(features, Role.FINAL, 1, 1, 2)
         # With an archive, a trim is what shows whether the bucket has the messages.
         trims = ["trim"] if "bucket" in features or self.chance(0.15) else []
@@ -110,6 +126,37 @@ class _Generator:
             self.chapter(outages, actions + trims, finals)
         for name in self.some(finals, 1) + trims:
             self.add(name)
+        return self.steps
+
+    def generate_everyday(self) -> list[Step]:
+        """A site that is mostly healthy, so that every kind of harm can be checked."""
+        themes = self.random.sample(_THEMES, self.random.choice((1, 1, 2)))
+        names = [name for theme in themes for name in theme]
+        features = self.some(list(_FEATURES), 0, 1, 1)
+        if self.chance(0.2):
+            self.add("three-members")
+        if "power-loss" in names and self.chance(0.25):
+            self.add("async-flush")
+        if "intrude" in names:
+            self.add("secure")
+        if "step-clocks" in names:
+            self.add("clocks")
+            features = [it for it in features if it != "bucket"]
+        self.install(features)
+        topic = next(it.get("topic") for it in self.steps if it.name == "create")
+        # Consumers may precede a topic's first message.
+        if self.chance(0.3):
+            topic = self.random.choice(("one/Events", "one/Logs", "one/Invoices"))
+            self.steps.append(Step("create", (("topic", topic), ("producer", "none"))))
+        for group in self.some(["pull", "broadcast", "external"], 1, 2, 3):
+            self.steps.append(Step("consume", (("topic", topic), ("group", group))))
+        if any(it.get("producer") == "none" for it in self.steps):
+            self.steps.append(Step("create", (("topic", topic),)))
+        for name in self.random.choices(names, k=self.random.choice((4, 5, 6))):
+            if step := self.add(name):
+                if self.chance(0.25):
+                    self.steps.append(step)
+                self.follow(step, 0.6)
         return self.steps
 
     def generate_adoption(self) -> list[Step]:
@@ -127,4 +174,6 @@ class _Generator:
 
 def generate(seed: int) -> list[Step]:
     generator = _Generator(seed)
-    return generator.generate_adoption() if seed % 20 == 19 else generator.generate()
+    if seed % 20 == 19:
+        return generator.generate_adoption()
+    return generator.generate_everyday() if seed % 2 else generator.generate()

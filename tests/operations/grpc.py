@@ -4,13 +4,14 @@ Field numbers are those of `broker/grpc/proto/messaging.proto`. Requests and res
 small, so they need neither flow control nor header compression.
 """
 
+import hmac
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tests.compat.harness.remoting import connect
 
-from .remoting import TIMEOUT
+from .remoting import LOGIN, TIMEOUT
 
 Fields = dict[int, int | str | bytes]
 
@@ -20,6 +21,12 @@ _DATA, _HEADERS, _RST_STREAM, _SETTINGS = 0, 1, 3, 4
 _END_STREAM, _END_HEADERS = 1, 4
 INVISIBLE_SECONDS = 3
 _POLL_NANOS = 10_000_000
+# The signature covers only this time, whose age no server checks.
+_SIGNED_AT = "20260101T000000Z"
+_AUTHORIZATION = (
+    f"MQv2-HMAC-SHA1 Credential={LOGIN.user}, SignedHeaders=x-mq-date-time, Signature="
+    + hmac.digest(LOGIN.password.encode(), _SIGNED_AT.encode(), "sha1").hex().upper()
+)
 
 
 @dataclass(frozen=True)
@@ -85,6 +92,8 @@ def _exchange(address: str, method: str, client: str, request: bytes) -> Iterato
         "te": "trailers",
         "grpc-timeout": "3S",
         "x-mq-client-id": client,
+        "x-mq-date-time": _SIGNED_AT,
+        "authorization": _AUTHORIZATION,
     }
     block = "".join(f"\0{len(name):c}{name}{len(text):c}{text}" for name, text in headers.items())
     with connect(address, TIMEOUT) as connection, connection.makefile("rb") as incoming:
@@ -125,11 +134,15 @@ def _resource(name: str) -> bytes:
     return _encode({2: name})
 
 
-def send(address: str, topic: str, body: str, message_id: str, key: str, lite: bool) -> bool:
-    """Whether the send was acknowledged. `key` is a lite topic or a message group."""
+def send(address: str, topic: str, body: str, message_id: str, key: str, lite: bool) -> str:
+    """The rejection; empty for an acknowledgement. `key` is a lite topic or a message group."""
     kind: Fields = {6: _LITE, 21: key} if lite else {6: _FIFO, 17: key}
     message = _encode({1: _resource(topic), 3: _encode({3: message_id, 5: 1, **kind}), 4: body})
-    return _status(_call(address, "SendMessage", "producer", {1: message})) == _OK
+    responses = _call(address, "SendMessage", "producer", {1: message})
+    if not responses:
+        return "no response"
+    status, text = _status(responses), _decode(responses[0].get(1, b"")).get(2, b"")
+    return "" if status == _OK else f"status {status}: {text.decode()}"
 
 
 def subscribe(address: str, client: str, group: str, topic: str, name: str) -> bool:
@@ -157,9 +170,9 @@ def receive(address: str, client: str, group: str, topic: str, count: int) -> li
     return deliveries
 
 
-def acknowledge(address: str, client: str, group: str, topic: str, delivery: Delivery) -> None:
+def acknowledge(address: str, client: str, group: str, topic: str, delivery: Delivery) -> bool:
     entry: Fields = {1: "id", 2: delivery.handle}
     if delivery.lite_topic:
         entry[3] = delivery.lite_topic
     request: Fields = {1: _resource(group), 2: _resource(topic), 3: _encode(entry)}
-    _call(address, "AckMessage", client, request)
+    return _status(_call(address, "AckMessage", client, request)) == _OK

@@ -2,6 +2,9 @@
 
 Invariant: an acknowledged message is owed to each reader that subscribed to it, until that reader
 receives it or is released. An owed message may be missing only if it has an excuse.
+
+Invariant: a reader receives a message again only if it was in flight, or if a fork or a command has
+taken the reader back to before it.
 """
 
 from collections import Counter
@@ -20,10 +23,17 @@ class Kind(Enum):
     LOST = "lost"
     REORDERED = "reordered"
     RESURRECTED = "resurrected"
+    DUPLICATED = "duplicated"
+    INTRUDED = "intruded"
     CREATED = "created"
     UNRESTORABLE = "unrestorable"
     STUCK = "stuck"
     UNREPORTED = "unreported"
+    REPLAYED = "replayed"
+    REJECTED = "rejected"
+    BLOATED = "bloated"
+    DRIFTED = "drifted"
+    UNCLEARED = "uncleared"
 
 
 @dataclass(frozen=True)
@@ -60,6 +70,10 @@ class Message:
     pending: bool = False
     # A link stored it, and may store it again.
     copy: bool = False
+    # Its topic deduplicates it, however often it is sent.
+    unique: bool = False
+    # A salvage has sent it again, perhaps more than once.
+    resent: bool = False
     # The broker group that stores it; empty while that is unknown.
     home: str = ""
     number: int = 0
@@ -80,6 +94,8 @@ class Subscription:
     # An inactive subscription is owed nothing, and still limits what the reader may receive.
     active: bool = True
     owed: set[Message] = field(default_factory=set)
+    # The messages that are no longer in flight: their offset is stored, or they are acknowledged.
+    done: set[Message] = field(default_factory=set)
     # By key, the latest message that was received in order.
     latest: dict[str, Message] = field(default_factory=dict)
 
@@ -90,6 +106,8 @@ class Mark:
 
     certain: frozenset[Message] = frozenset()
     possible: frozenset[Message] = frozenset()
+    # The readers' progress that it must contain.
+    done: frozenset[tuple[str, Message]] = frozenset()
 
 
 class Ledger:
@@ -98,10 +116,17 @@ class Ledger:
         self.subscriptions: dict[tuple[str, str], Subscription] = {}
         self._reported: Counter[str] = Counter()
         self._found: dict[tuple[Kind, str], Violation] = {}
+        # By broker group, the messages that precede all of its forks.
+        self._before_forks: dict[str, frozenset[Message]] = {}
+        # How many prefixes the bucket may have.
+        self.prefixes_allowed = 0
 
     def flag(self, kind: Kind, subject: str, text: str) -> None:
         """Records the first violation of each kind and subject."""
         self._found.setdefault((kind, subject), Violation(kind, subject, text))
+
+    def has_found(self, kind: Kind) -> bool:
+        return any(it is kind for it, _ in self._found)
 
     def select(self, topic: str | None = None, home: str | None = None) -> list[Message]:
         """A message whose home is unknown counts for every broker group of its cluster."""
@@ -158,6 +183,9 @@ class Ledger:
         if message.removed_by:
             text = f"received {body!r} after {message.removed_by.reason}"
             self.flag(Kind.RESURRECTED, reader, text)
+        # A message that was given up may have come back by other means, at another offset.
+        if message in subscription.done and not (message.copy or message.resent or message.excuses):
+            self.flag(Kind.REPLAYED, reader, f"received {body!r} of {topic} again")
         message.consumed |= reader != AUDIT
         # Delivery is at-least-once, so only the first one has to be in order.
         if message in subscription.owed and subscription.ordered and message.ordered:
@@ -167,6 +195,42 @@ class Ledger:
             else:
                 subscription.latest[message.key] = message
         subscription.owed.discard(message)
+
+    def completed(self, reader: str, topic: str, bodies: Iterable[str]) -> None:
+        """The reader has stored its offset beyond these messages, or has acknowledged them."""
+        found = (self.messages.get((topic, body)) for body in bodies)
+        self.subscriptions[reader, topic].done.update(filter(None, found))
+
+    def rewind(self, reader: str, messages: Iterable[Message]) -> None:
+        """The reader may receive these messages once more."""
+        for message in messages:
+            if subscription := self.subscriptions.get((reader, message.topic)):
+                subscription.done.discard(message)
+
+    def fork(self, home: str, mark: Mark) -> None:
+        """A broker group continues from `mark`, so its readers may repeat what they did since."""
+        stored = self.select(home=home)
+        for reader in {name for name, _ in self.subscriptions}:
+            self.rewind(reader, (it for it in stored if (reader, it) not in mark.done))
+        self._before_forks[home] = self._before_forks.get(home, mark.certain) & mark.certain
+
+    def beyond_forks(self) -> list[Message]:
+        """What a broadcasting consumer may receive again under each new client ID."""
+        forks = self._before_forks.items()
+        return [it for home, before in forks for it in self.select(home=home) if it not in before]
+
+    def stored(self, topic: str, bodies: Iterable[str]) -> None:
+        """One pass over all queues of the topic has found these bodies."""
+        for body, count in Counter(bodies).items():
+            message = self.messages.get((topic, body))
+            if count > 1 and message and message.unique and not (message.copy or message.resent):
+                self.flag(Kind.DUPLICATED, topic, f"{body!r} is stored {count} times")
+
+    def archived(self, prefixes: Iterable[str]) -> None:
+        """The bucket has these prefixes. Each of them holds a copy of a broker group's messages."""
+        if len(found := sorted(prefixes)) > self.prefixes_allowed:
+            text = f"it has the prefixes {', '.join(found)}; {self.prefixes_allowed} are explained"
+            self.flag(Kind.BLOATED, "bucket", text)
 
     def give_up(self, messages: Iterable[Message], excuse: Excuse, removed: bool = False) -> None:
         """With `removed`, the command has claimed that the messages no longer exist."""
@@ -189,10 +253,15 @@ class Ledger:
         """What a broker group has now. `begun` is the mark from when a copy of it began."""
         possible = frozenset(it for it in self.select(home=home) if it.removed_by is not DISCARDED)
         certain = frozenset(it for it in possible if it.acknowledged and not it.excuses)
-        return Mark(begun.certain if begun else certain, possible)
+        if begun:
+            return Mark(begun.certain, possible, begun.done)
+        subscriptions = self.subscriptions.items()
+        done = frozenset((reader, it) for (reader, _), its in subscriptions for it in its.done)
+        return Mark(certain, possible, done)
 
     def roll_back(self, home: str, mark: Mark) -> None:
         """A broker group has been replaced with the state at `mark`."""
+        self.fork(home, mark)
         for message in self.select(home=home):
             # The restored state may predate a purge or a deletion.
             message.removed_by, message.ordered = None, False

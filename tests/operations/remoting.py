@@ -15,10 +15,12 @@ SUCCESS, TOPIC_NOT_EXIST, QUERY_NOT_FOUND = 0, 17, 22
 PULLED = (SUCCESS, 19, 20, 21)
 READABLE, WRITABLE = 4, 2
 TIMEOUT = 15
+# Clients and tools always sign as this user. A server without access control ignores that.
+LOGIN = remoting.Login("operator", "made-up-for-a-test")
 
 _RESPONSE_FLAG = 1
-# Size, and the length of the body, of a record whose hosts are IPv4.
-_RECORD = struct.Struct(">I80xI")
+# Size, store time, and the length of the body, of a record whose hosts are IPv4.
+_RECORD = struct.Struct(">I52xq20xI")
 
 
 @dataclass(frozen=True)
@@ -36,10 +38,17 @@ class Queue:
     id: int
 
 
+@dataclass(frozen=True)
+class Record:
+    body: str
+    stored_ms: int
+
+
 class Connection:
     """Raises `OSError` if the server is gone; the connection is then of no further use."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, signs: bool) -> None:
+        self._signs = signs
         self._socket = remoting.connect(address, TIMEOUT)
         self._incoming = self._socket.makefile("rb")
         # The requests that the server has sent.
@@ -51,6 +60,8 @@ class Connection:
 
     def call(self, code: int, body: bytes = b"", **fields: object) -> Frame:
         texts = {name: str(value) for name, value in fields.items()}
+        if self._signs:
+            texts = LOGIN.sign(texts, body)
         head = {"code": code, "language": "JAVA", "version": 479, "opaque": 1, "flag": 0}
         header = json.dumps({**head, "extFields": texts}).encode()
         lengths = struct.pack(">II", 4 + len(header) + len(body), len(header))
@@ -74,14 +85,17 @@ class Connection:
 class Connections:
     """The connections of one client."""
 
-    def __init__(self) -> None:
+    def __init__(self, signs: bool = True) -> None:
+        self._signs = signs
         self.open: dict[str, Connection] = {}
+        # What became of the last send that was not acknowledged.
+        self.rejection = ""
 
     def call(self, address: str, code: int, body: bytes = b"", **fields: object) -> Frame | None:
         """None if the outcome is unknown."""
         try:
             if address not in self.open:
-                self.open[address] = Connection(address)
+                self.open[address] = Connection(address, self._signs)
             return self.open[address].call(code, body, **fields)
         except OSError:
             self.close(address)
@@ -111,7 +125,10 @@ class Connections:
             flag=0,
             properties="".join(f"{name}\1{value}\2" for name, value in properties.items()),
         )
-        return sent if sent and sent.code == SUCCESS else None
+        if sent and sent.code == SUCCESS:
+            return sent
+        self.rejection = f"code {sent.code}: {sent.remark}" if sent else "no response"
+        return None
 
     def pull(
         self, queue: Queue, topic: str, group: str, offset: int, commits: bool = False
@@ -138,11 +155,11 @@ def position(sent: Frame) -> int:
     return int(sent.fields["msgId"][-16:], 16)
 
 
-def bodies(records: bytes) -> Iterator[str]:
+def records(data: bytes) -> Iterator[Record]:
     start = 0
-    while start < len(records):
-        size, length = _RECORD.unpack_from(records, start)
-        yield records[start + _RECORD.size :][:length].decode(errors="replace")
+    while start < len(data):
+        size, stored_ms, length = _RECORD.unpack_from(data, start)
+        yield Record(data[start + _RECORD.size :][:length].decode(errors="replace"), stored_ms)
         start += size
 
 

@@ -1,22 +1,29 @@
 """The processes of an episode: clusters, their broker groups and members, and the bucket."""
 
+import contextlib
 import http.client
 import itertools
+import os
 import re
 import shutil
+import struct
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.compat.harness import remoting
-from tests.compat.harness.paths import binaries
-from tests.compat.harness.process import Child, Failure
+from tests.compat.harness.paths import PROJECT, binaries
+from tests.compat.harness.process import Child, Failure, run
+
+from .remoting import LOGIN
 
 PORTS = 300
 SEGMENT_BYTES = 2560 << 10
 # The deadline of what must happen, however busy the machine is.
 DEADLINE = 90
+# For how many seconds new queues wait for broadcasting consumers.
+QUEUE_WAIT = 2
 
 _SETTINGS = {
     "bindAddress": "127.0.0.1",
@@ -32,6 +39,8 @@ _SETTINGS = {
     "cleanResourceInterval": 200,
     "deleteCommitLogFilesInterval": 0,
     "archiveDeleteDelaySeconds": 1,
+    "newQueueWaitSeconds": QUEUE_WAIT,
+    "shutdownForwardMs": 0,
 }
 # A busy machine would otherwise cause elections. A single voter needs none after its start.
 _CALM = {"raftElectionTimeoutMinMs": 800, "raftElectionTimeoutMaxMs": 1400}
@@ -59,6 +68,25 @@ class Machine:
         self._ports = iter(range(base, base + PORTS))
         self._numbers = itertools.count()
         self._children: list[Child] = []
+        self._environment = {"RAFTMQ_ACCESS_KEY": LOGIN.user, "RAFTMQ_SECRET_KEY": LOGIN.password}
+        self._clock = directory / "clock"
+
+    @property
+    def has_clock(self) -> bool:
+        return self._clock.exists()
+
+    def set_clock(self, hours: float) -> None:
+        """Shifts the wall clock of the processes that start after the first call."""
+        if not self.has_clock:
+            library = self.path("fault.so")
+            source = PROJECT / "tests/src/fault.c"
+            if (built := run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"])).returncode:
+                raise Failure(f"cc failed: {built.stdout}")
+            self._clock.touch()
+            self._environment |= {"LD_PRELOAD": str(library), "RAFTMQ_TEST_CLOCK": str(self._clock)}
+        # The processes have mapped the file, so it must not be truncated.
+        with self._clock.open("r+b") as file:
+            file.write(struct.pack("q", int(hours * 3600e9)))
 
     def port(self) -> int:
         port = next(self._ports, None)
@@ -74,7 +102,7 @@ class Machine:
         return self.start(name, [binaries() / program, *arguments])
 
     def start(self, name: str, command: list[object]) -> Child:
-        self._children.append(Child(name, command, self.path(f"{name}.log")))
+        self._children.append(Child(name, command, self.path(f"{name}.log"), self._environment))
         return self._children[-1]
 
     def close(self) -> None:
@@ -101,6 +129,11 @@ class Server:
     def kill(self) -> None:
         if self.child:
             self.child.kill()
+        self.child = None
+
+    def shut_down(self) -> None:
+        if self.child:
+            self.child.terminate(DEADLINE)
         self.child = None
 
     def log(self) -> str:
@@ -144,6 +177,10 @@ class Member(Server):
     def twin(self, **changes: object) -> "Member":
         """The same installation with an empty store. Only one of the two can run at a time."""
         return Member(self.machine, self.name, self.host, self.keys | changes)
+
+    def forget_vote(self) -> None:
+        """The manual's step for a store that is an older copy."""
+        (self.store / "vote").unlink(missing_ok=True)
 
     def wipe(self) -> None:
         self.kill()
@@ -207,6 +244,22 @@ class Bucket:
         link.replace(self._mount)
         self.is_up = up
 
+    def prefixes(self) -> list[str]:
+        return [it.parent.name for it in self.objects.glob("*/group")]
+
+    def size(self) -> int:
+        total = 0
+        for directory, _, names in os.walk(self.objects):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):
+                    total += os.stat(os.path.join(directory, name)).st_size
+        return total
+
+
+def first_name(broker: str) -> str:
+    """The name that a broker group was installed with. A renamed `a` is `a_2`, and so on."""
+    return broker.partition("_")[0]
+
 
 @dataclass(eq=False)
 class BrokerGroup:
@@ -216,10 +269,13 @@ class BrokerGroup:
     installed: list[Member] = field(default_factory=list)
     primary: list[Member] = field(default_factory=list)
     standby: list[Member] = field(default_factory=list)
+    # When a nameserver started that has not seen this group since, by the monotonic clock.
+    unseen_since: float | None = None
+    has_forked: bool = False
 
     @property
     def id(self) -> str:
-        return f"{self.cluster.name}/{self.name}"
+        return f"{self.cluster.name}/{first_name(self.name)}"
 
     @property
     def is_up(self) -> bool:
@@ -235,7 +291,7 @@ class BrokerGroup:
             "deleteWhen": f"{(time.localtime().tm_hour + 12) % 24:02}",
             "brokerClusterName": cluster.name,
             "brokerName": self.name,
-            "dLegerGroup": self.name,
+            "dLegerGroup": first_name(self.name),
             "namesrvAddr": cluster.nameserver.address,
             "dLegerPeers": ";".join(f"{it.id}-127.0.0.1:{it.raft}" for it in known + hosts),
             "regionId": "east",
@@ -265,7 +321,16 @@ class BrokerGroup:
             if time.monotonic() > end:
                 raise Failure(f"{self.id} has no registered leader: {self.primary[0].log()[-400:]}")
             time.sleep(0.05)
+        self.unseen_since = None
         return leader
+
+    def save_visits(self) -> None:
+        """A leader takes 100 ms to save that it has moved a consumer back, and no metric shows it.
+
+        A kill before that may move the consumer back once more.
+        """
+        if self.has_forked and self.is_up:
+            time.sleep(0.5)
 
     def start(self) -> None:
         for member in self.primary:
@@ -274,6 +339,7 @@ class BrokerGroup:
 
     def suspend(self) -> list[Member]:
         """Kills both regions, and returns the members that ran."""
+        self.save_visits()
         running = [it for it in self.primary + self.standby if it.child]
         for member in running:
             member.kill()
@@ -287,6 +353,7 @@ class BrokerGroup:
 
     def kill(self) -> None:
         """Kills the primary region, and waits until the nameserver has noticed."""
+        self.save_visits()
         for member in self.primary:
             member.kill()
         until(lambda: not self.registered(), 10)
@@ -296,7 +363,23 @@ class Cluster:
     def __init__(self, machine: Machine, name: str, keys: dict[str, object]) -> None:
         self.machine, self.name, self.keys = machine, name, keys
         self.groups: dict[str, BrokerGroup] = {}
+        # Whether a retirement has begun and not ended, which makes queues read-only.
+        self.is_retiring = False
+        # The broker group of another cluster that has used the nameserver, and is switched off.
+        self.staging = ""
         self.nameserver = Nameserver(machine, f"{name}-namesrv")
+        self.nameserver.up()
+
+    def restart_nameserver(self) -> None:
+        self.nameserver.kill()
+        self._start_nameserver()
+        for group in self.running():
+            group.leader()
+
+    def _start_nameserver(self) -> None:
+        for group in self.groups.values():
+            if not group.is_up and group.unseen_since is None:
+                group.unseen_since = time.monotonic()
         self.nameserver.up()
 
     def reinstall_nameserver(self) -> None:
@@ -304,7 +387,7 @@ class Cluster:
         old = self.nameserver
         old.kill()
         self.nameserver = Nameserver(self.machine, old.name, int(old.address.partition(":")[2]))
-        self.nameserver.up()
+        self._start_nameserver()
 
     def running(self) -> list[BrokerGroup]:
         return [it for it in self.groups.values() if it.is_up]

@@ -2,7 +2,7 @@
 
 import unittest
 
-from .ledger import AUDIT, Excuse, Kind, Ledger, Message, Subscription
+from .ledger import AUDIT, Excuse, Kind, Ledger, Mark, Message, Subscription
 
 TOPIC, HOME = "one/Orders", "one/a"
 
@@ -132,3 +132,79 @@ class Checks(unittest.TestCase):
         self.receive("before", "elsewhere")
         self.receive("after", readers=[AUDIT])
         self.assert_found((Kind.RESURRECTED, AUDIT))
+
+    def consume(self, *bodies, **more):
+        """Sends messages, which `billing` receives and commits."""
+        messages = [self.send(body, **more) for body in bodies]
+        self.receive(*bodies)
+        self.ledger.completed("billing", TOPIC, bodies)
+        return messages
+
+    def test_only_a_message_in_flight_may_be_received_again(self):
+        self.consume("committed")
+        self.send("in flight")
+        self.receive("in flight", "in flight")
+        self.assert_found()
+        self.receive("committed")
+        self.assert_found((Kind.REPLAYED, "billing"))
+
+    def test_a_rewind_allows_one_replay_to_one_reader(self):
+        self.ledger.subscribe("search", TOPIC, Subscription())
+        messages = self.consume("1")
+        self.receive("1", readers=["search"])
+        self.ledger.completed("search", TOPIC, ["1"])
+        self.ledger.rewind("billing", messages)
+        self.receive("1", readers=["billing", "search"])
+        self.assert_found((Kind.REPLAYED, "search"))
+        self.ledger.completed("billing", TOPIC, ["1"])
+        self.receive("1")
+        self.assert_found((Kind.REPLAYED, "search"), (Kind.REPLAYED, "billing"))
+
+    def test_a_restore_replays_only_what_was_committed_after_its_backup_began(self):
+        self.consume("before")
+        self.send("during")
+        begun = self.ledger.mark(HOME)
+        self.receive("during")
+        self.ledger.completed("billing", TOPIC, ["during"])
+        self.ledger.roll_back(HOME, self.ledger.mark(HOME, begun))
+        self.receive("during")
+        self.assert_found()
+        self.receive("before")
+        self.assert_found((Kind.REPLAYED, "billing"))
+
+    def test_a_fork_replays_nothing_of_another_broker_group(self):
+        self.consume("elsewhere", home="one/b")
+        self.ledger.fork(HOME, Mark())
+        self.receive("elsewhere")
+        self.assert_found((Kind.REPLAYED, "billing"))
+
+    def test_the_earliest_fork_limits_the_replay_for_a_new_client_id(self):
+        self.consume("before")
+        self.assertEqual(self.ledger.beyond_forks(), [])
+        for body in "between", "after":
+            self.ledger.fork(HOME, self.ledger.mark(HOME))
+            self.consume(body)
+        self.consume("elsewhere", home="one/b")
+        self.assertEqual([it.body for it in self.ledger.beyond_forks()], ["between", "after"])
+
+    def test_a_link_or_a_salvage_may_store_a_message_again(self):
+        self.consume("copied", copy=True, unique=True)
+        self.consume("salvaged", resent=True, unique=True)
+        self.ledger.stored(TOPIC, ["copied", "salvaged"] * 2)
+        self.receive("copied", "salvaged")
+        self.assert_found()
+
+    def test_a_deduplicated_message_is_stored_once(self):
+        self.consume("plain")
+        self.consume("invoice", unique=True)
+        self.ledger.stored(TOPIC, ["plain", "invoice", "plain"])
+        self.assert_found()
+        self.ledger.stored(TOPIC, ["invoice", "plain", "invoice"])
+        self.assert_found((Kind.DUPLICATED, TOPIC))
+
+    def test_each_prefix_of_the_bucket_needs_an_explanation(self):
+        self.ledger.prefixes_allowed = 1
+        self.ledger.archived(["log"])
+        self.assert_found()
+        self.ledger.archived(["log", "log-copy"])
+        self.assert_found((Kind.BLOATED, "bucket"))

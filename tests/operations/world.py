@@ -64,6 +64,10 @@ class World:
         self.producer, self.inspector = Producer(self.ledger), Inspector()
         self.bucket: Bucket | None = None
         self.members = 1
+        # The config keys of the clusters that are installed from now on.
+        self.keys: dict[str, object] = {}
+        # False with RocketMQ, which neither persists offsets at once nor has replicas here.
+        self.counts_harm = True
         self.clusters: dict[str, Cluster] = {}
         self.topics: dict[str, Topic] = {}
         self.consumers: dict[str, Consumer] = {}
@@ -92,9 +96,9 @@ class World:
     def cluster(self, name: str) -> Cluster:
         """Starts the cluster with the broker group `a`, at its first use."""
         if name not in self.clusters:
-            keys: dict[str, object] = {}
+            keys = dict(self.keys)
             if self.bucket:
-                keys = {"archiveUrl": self.bucket.url, "backupWindowHours": 24}
+                keys |= {"archiveUrl": self.bucket.url, "backupWindowHours": 24}
             self.clusters[name] = Cluster(self.machine, name, keys)
             self.add_group(self.clusters[name], "a")
         return self.clusters[name]
@@ -108,13 +112,14 @@ class World:
 
     def commission(self, group: BrokerGroup) -> None:
         """Starts a new history. Until it has used the bucket, a long retention is rejected."""
+        self.ledger.prefixes_allowed += 1
         group.start()
         if self.bucket and self.bucket.is_up:
             until(lambda: group.leader().metric(EARLIEST_BACKUP), self.patience + 10)
 
     def group(self, group_id: str) -> BrokerGroup:
-        cluster, _, name = group_id.partition("/")
-        return _found(self.cluster(cluster).groups.get(name), group_id)
+        groups = self.cluster(group_id.partition("/")[0]).groups.values()
+        return _found(next((it for it in groups if it.id == group_id), None), group_id)
 
     def groups(self) -> list[BrokerGroup]:
         return [it for cluster in self.clusters.values() for it in cluster.groups.values()]
@@ -160,7 +165,7 @@ class World:
     def _outcome(self, child: Child, arguments: tuple[object, ...]) -> Outcome:
         code, text = child.wait(DEADLINE), child.log.read_text(errors="replace")
         command = " ".join(map(str, (child.name, *arguments)))
-        shown = "" if "--json" in arguments and code == 0 else text
+        shown = "" if {"--json", "getBrokerConfig"} & set(arguments) and code == 0 else text
         self.trace("\n           ".join([f"  $ {command} -> {code}", *shown.splitlines()]))
         self.commands[str(arguments[0]), code == 0] += 1
         return Outcome(code == 0, text)
@@ -215,9 +220,12 @@ class World:
     def produce(self) -> None:
         for topic in self.topics.values():
             if topic.exists and topic.producer != "none":
-                self.producer.produce(topic, self.step)
-                if topic.type in ("FIFO", "LITE"):
-                    self.locate(topic, tail=8)
+                self.produce_to(topic)
+
+    def produce_to(self, topic: Topic) -> None:
+        self.producer.produce(topic, self.step)
+        if topic.type in ("FIFO", "LITE"):
+            self.locate(topic, tail=8)
 
     def watch(self) -> None:
         self.find_copies()
@@ -246,6 +254,8 @@ class World:
         for body in consumer.poll(topic, self._turn):
             self._adopt(topic, body)
             self.ledger.received(consumer.id, topic.id, body)
+        if self.counts_harm:
+            self.ledger.completed(consumer.id, topic.id, consumer.completed)
         # Nothing is owed to a consumer group before the brokers can know of it.
         known = topic.homes <= {it.name for it in topic.cluster.running()}
         if consumer.reached and consumer.configured and known and not subscription.active:
@@ -254,7 +264,8 @@ class World:
     def locate(self, topic: Topic, tail: int | None = None) -> list[str]:
         """Reads the topic to learn which broker group has each message. Returns the bodies."""
         bodies = []
-        for home, body in self.inspector.read(topic, tail):
+        for home, record in self.inspector.read(topic, tail):
+            body = record.body
             self._adopt(topic, body)
             if message := self.ledger.messages.get((topic.id, body)):
                 message.home = message.home or home
@@ -303,7 +314,9 @@ class World:
     def audit(self) -> None:
         """Reads every topic from its start, also a deleted one."""
         for topic in self.topics.values():
-            for body in self.locate(topic):
+            bodies = self.locate(topic)
+            self.ledger.stored(topic.id, bodies)
+            for body in bodies:
                 self.ledger.received(AUDIT, topic.id, body)
 
 

@@ -42,9 +42,11 @@ OPERATOR_REPLAYS = {
     "consume topic=one/Orders group=orderly; offline group=one/orderly; "
     "queues topic=one/Orders count=2; trim group=one/a",
     # The backup is older than the consumer groups, so the restored group has no offsets for them.
+    # Those that keep running return to the fork, and the others start as new ones do.
     "restore": "create topic=one/Orders queues=1; trim group=one/a; backup group=one/a; "
-    "consume topic=one/Orders group=pop; consume topic=one/Orders group=latest; "
-    "offline group=one/latest; restore group=one/a source=directory",
+    "consume topic=one/Orders group=pull; consume topic=one/Orders group=external; "
+    "consume topic=one/Orders group=pop; restore group=one/a source=directory; "
+    "redeploy group=one/external client=new",
     # From RocketMQ and back, with clients that stay up. The episode ends with another adoption.
     "adoption": "rocketmq; create topic=one/Events; create topic=one/Reminders; "
     "consume topic=one/Events group=external; consume topic=one/Events group=pop; "

@@ -86,6 +86,7 @@ def _run(world: World, *options: str, interrupt: str = "no") -> Outcome:
 def rocketmq(world: World) -> None:
     if world.clusters:
         raise Inapplicable("the cluster exists already")
+    world.counts_harm = False
     cluster = world.clusters["one"] = Cluster(world.machine, "one", {})
     group = cluster.groups["a"] = AdoptingGroup(cluster, "a")
     group.begin(group.new_source())

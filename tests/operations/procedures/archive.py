@@ -6,9 +6,9 @@ import sys
 from dataclasses import dataclass, field
 
 from .. import remoting
-from ..ledger import Excuse, Message
+from ..ledger import Excuse, Kind, Message
 from ..sites import SEGMENT_BYTES, BrokerGroup, Bucket, Inapplicable, Member, until
-from ..world import World
+from ..world import EARLIEST_BACKUP, World
 from .registry import Role, broker_groups, closer, procedure, topics
 from .topics import RESERVE_TIMES
 
@@ -16,6 +16,7 @@ _EXPIRED = Excuse("their retention", counted=True)
 # A system topic, which is not archived by default and which no procedure waits for.
 _FILLER = "BenchmarkTest"
 _FILLER_BYTES = 120_000
+_BACKLOG = "raftmq_backup_backlog_bytes"
 
 
 @dataclass
@@ -148,6 +149,20 @@ def fill(world: World, group: BrokerGroup, size: int) -> int | None:
     queue = remoting.Queue(group.name, group.leader().address, 0)
     sent = world.producer.connections.send(queue, _FILLER, os.urandom(size), {})
     return remoting.position(sent) // SEGMENT_BYTES if sent else None
+
+
+def await_backup(world: World, group: BrokerGroup) -> bool:
+    """Whether the continuous backup has reached the present."""
+    if fill(world, group, 1) is None and fill(world, group, 1) is None:
+        return False
+
+    def covers() -> bool:
+        leader = group.leader()
+        return bool(leader.metric(EARLIEST_BACKUP)) and not leader.metric(_BACKLOG)
+
+    if not (covered := until(covers, world.patience + 10, 0.1)):
+        world.ledger.flag(Kind.STUCK, group.id, "its continuous backup does not catch up")
+    return covered
 
 
 @procedure(Role.ACTION, "bucket", group=broker_groups)

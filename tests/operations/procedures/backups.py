@@ -7,17 +7,14 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from ..ledger import Kind, Mark
-from ..sites import BrokerGroup, Cluster, Inapplicable, Member, until
-from ..world import EARLIEST_BACKUP, Outcome, World
-from .archive import Retention, fill
+from ..sites import BrokerGroup, Cluster, Inapplicable, Member, first_name, until
+from ..world import Outcome, World
+from .archive import Retention, await_backup
 from .links import statuses
-from .outages import restart_nameserver
 from .recovery import repeat_changes
 from .regions import Regions
 from .registry import INTERRUPTS, Role, broker_groups, named, procedure
 from .topics import Deletions, disorder
-
-_BACKLOG = "raftmq_backup_backlog_bytes"
 
 
 @dataclass(frozen=True)
@@ -46,15 +43,7 @@ def _uploaded(world: World, group: BrokerGroup, time_ms: int) -> tuple[object, .
         return None
     # The restorable times end with the last entry.
     time.sleep(0.005)
-    if fill(world, group, 1) is None:
-        return None
-
-    def covers() -> bool:
-        leader = group.leader()
-        return bool(leader.metric(EARLIEST_BACKUP)) and not leader.metric(_BACKLOG)
-
-    if not until(covers, world.patience + 10, 0.1):
-        world.ledger.flag(Kind.STUCK, group.id, "its continuous backup does not catch up")
+    if not await_backup(world, group):
         return None
     where = "-b", group.leader().address
     (status,) = world.admin(group.cluster, "archiveStatus", *where, "--json").json() or [{}]
@@ -151,7 +140,7 @@ def restore(world: World, group: str, source: str, interrupt: str) -> None:
         cluster, "updateKvConfig", "-s", "BROKER_LOG_ID", "-k", replaced.name, "-v", log_id[1]
     )
     # A nameserver that knew the same log with a higher term would withhold the route for a while.
-    restart_nameserver(cluster)
+    cluster.restart_nameserver()
     world.commission(replaced)
     repeat_changes(world, replaced, point.step)
 
@@ -164,7 +153,7 @@ def undo_delete(world: World, topic: str) -> None:
         raise Inapplicable(f"{topic} has no deletion to undo")
     deleted, ledger = world.topics[topic], world.ledger
     cluster = deleted.cluster
-    originals = [world.group(f"{cluster.name}/{name}") for name in sorted(deletion.homes)]
+    originals = [world.group(f"{cluster.name}/{first_name(it)}") for it in sorted(deletion.homes)]
     sources = [_uploaded(world, it, deletion.before_ms) for it in originals]
     if len(cluster.running()) < len(cluster.groups):
         raise Inapplicable("the link would wait for a broker group")
@@ -176,6 +165,7 @@ def undo_delete(world: World, topic: str) -> None:
             at = "--at", deletion.before_ms, "--broker-name", original.name
             if not (source and _restore(world, group.primary, (*source, *at)).ok):
                 return
+            ledger.prefixes_allowed += 1
             group.start()
         names = "-c", cluster.name, "-l", "undo"
         command = "updateLink", *names, "-f", undo.nameserver.address, "-t", deleted.name

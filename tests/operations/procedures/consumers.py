@@ -57,6 +57,31 @@ def online(world: World, group: str) -> None:
     world.consumer(group).online = True
 
 
+def _own_offsets(steps: Sequence[Step], arguments: Mapping[str, str]) -> list[str]:
+    """Prefers the consumer groups that store their own offsets."""
+    groups = consumer_groups(steps, arguments)
+    return [it for it in groups if it.endswith(("/broadcast", "/external"))] or groups
+
+
+@procedure(Role.EVENT, group=_own_offsets, client=("same", "new"), offsets=("kept", "lost"))
+def redeploy(world: World, group: str, client: str, offsets: str) -> None:
+    """Restarts a consumer. A broadcasting one may lose its offsets, and then starts at the end."""
+    consumer, ledger = world.consumer(group), world.ledger
+    if not isinstance(consumer, clients.PullConsumer):
+        raise Inapplicable(f"{group} has no state")
+    consumer.stop()
+    consumer.online = True
+    if client == "new":
+        consumer.client_id = f"{consumer.id}@{world.step}"
+    if consumer.kind != "broadcast":
+        return
+    if client == "new" and offsets == "kept":
+        ledger.rewind(consumer.id, ledger.beyond_forks())
+    for topic in consumer.topics if offsets == "lost" else ():
+        ledger.release(consumer.id, ledger.select(topic.id))
+        consumer.seek_to_end(topic)
+
+
 @procedure(Role.ACTION, group=consumer_groups)
 def delete_group(world: World, group: str) -> None:
     """Its consumers keep running, if they are online."""
@@ -68,6 +93,7 @@ def delete_group(world: World, group: str) -> None:
     # Auto-creation may bring the group back with other settings, and from the first offset.
     for topic in consumer.topics:
         world.ledger.subscriptions[consumer.id, topic.id].ordered = False
+        world.ledger.rewind(consumer.id, world.ledger.select(topic.id))
 
 
 def _quota(world: World, cluster: str, subject: str, *rate: object) -> None:
@@ -92,6 +118,7 @@ def resume(world: World, group: str) -> None:
 @procedure(Role.ACTION, topic=topics)
 def throttle(world: World, topic: str) -> None:
     limited = world.topic(topic)
+    limited.throttled = True
     rates = "--sendMessages", 40, "--receiveMessages", 100
     _quota(world, limited.cluster.name, f"Topic:{limited.name}", *rates)
 

@@ -5,6 +5,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from ..remoting import LOGIN
 from ..sequence import Step
 from ..sites import Cluster, Inapplicable, until
 from ..world import Link, World
@@ -40,7 +41,8 @@ def link(world: World, topic: str, to: str) -> None:
     copied = list(dict.fromkeys([*found.topics, source]))
     rules = ",".join(it.name for it in copied)
     world.linked.add(f"{to}/{source.name}")
-    if not _update(world, found, "-f", source.cluster.nameserver.address, "-t", rules):
+    login = "-u", LOGIN.user, "-p", LOGIN.password
+    if not _update(world, found, "-f", source.cluster.nameserver.address, "-t", rules, *login):
         return
     found.topics, world.links[new.id] = copied, found
 

@@ -4,7 +4,6 @@ from ..sites import BrokerGroup
 from ..world import World
 from .archive import Retention, set_long_default
 from .links import unlink
-from .scaling import History
 from .topics import Deletions, declare, disorder
 
 
@@ -13,6 +12,7 @@ def repeat_changes(world: World, group: BrokerGroup, since: int) -> None:
     cluster, defaults = group.cluster, world.state(Retention).long_default
     if defaults.get(group.id, 0) > since and not set_long_default(world, group):
         del defaults[group.id]
+    group.has_forked = True
     for link in list(world.links.values()):
         if link.target is cluster:
             unlink(world, cluster.name)
@@ -25,7 +25,7 @@ def repeat_changes(world: World, group: BrokerGroup, since: int) -> None:
         is_new = topic.declared > since or group.name not in world.configs(topic)
         if is_new and group.name in topic.homes and not declare(world, topic, group).ok:
             topic.retention = "short"
-        if topic in world.state(History).resized:
+        if topic.resized:
             # The other broker groups may be at another stage of the resize.
             topic.resize = ("--force",)
         if is_new or topic.resize:
@@ -35,11 +35,26 @@ def repeat_changes(world: World, group: BrokerGroup, since: int) -> None:
     for consumer in world.consumers.values():
         if consumer.cluster is cluster and consumer.subscribed > since:
             # The broker group has forgotten this consumer group, until that polls again.
-            # Replays with `latest` check that it then gets what was sent meanwhile.
-            if not consumer.online and consumer.kind != "latest":
-                world.ledger.unsubscribe(consumer.id)
+            # It then starts like a new one, which is an accepted loss if that is at the end.
+            if consumer.starts_at_end:
+                world.ledger.release(consumer.id, world.ledger.select(home=group.id))
             for topic in consumer.topics:
-                world.ledger.subscriptions[consumer.id, topic.id].ordered = False
+                subscription = world.ledger.subscriptions[consumer.id, topic.id]
+                subscription.ordered = False
+                subscription.active &= not consumer.starts_at_end
+            if not (consumer.online or consumer.starts_at_end):
+                world.ledger.unsubscribe(consumer.id)
+
+
+def restart_consumers(world: World, group: BrokerGroup) -> None:
+    """Restarts the consumers without their stored offsets, where no fork moves them back."""
+    for consumer in world.consumers.values():
+        if consumer.cluster is group.cluster:
+            consumer.stop()
+            for topic in consumer.topics:
+                consumer.forget(topic)
+                if consumer.kind in ("broadcast", "external"):
+                    world.ledger.rewind(consumer.id, world.ledger.select(topic.id))
 
 
 def declare_consumers(world: World, group: BrokerGroup) -> None:

@@ -8,9 +8,10 @@ from ..clients import message_id
 from ..ledger import Excuse, Kind, Mark, Message
 from ..sites import DEADLINE, BrokerGroup, Inapplicable, Member, until
 from ..world import World
+from .outages import forget
 from .recovery import declare_consumers, repeat_changes
 from .registry import INTERRUPTS, Role, broker_groups, closer, named, procedure
-from .topics import declare, disorder
+from .topics import declare
 
 _with_standby = named("standby", "group")
 
@@ -103,6 +104,7 @@ def switch(world: World, group: str, interrupt: str) -> None:
     """A switchover. One that does not finish is cancelled."""
     switched = _standby_of(world, group)
     here, there = switched.leader().keys["regionId"], switched.standby[0].keys["regionId"]
+    switched.save_visits()
     seconds = DEADLINE if _catch_up(world, switched) else 1
     command = "switchRegion", "-g", switched.name, "-w", 0
     options = "-r", there, "-t", seconds
@@ -115,6 +117,7 @@ def switch(world: World, group: str, interrupt: str) -> None:
 
 def _take_over(world: World, group: BrokerGroup, interrupt: str) -> bool:
     """The primary is down. Returns whether the standby has replaced it."""
+    world.ledger.prefixes_allowed += 1
     for member in group.standby:
         member.start()
     command = "storetool", "takeover", "-c", group.standby[0].config, "--confirm"
@@ -130,6 +133,7 @@ def _take_over(world: World, group: BrokerGroup, interrupt: str) -> bool:
 def _strand(world: World, group: BrokerGroup, excuse: Excuse) -> list[Message]:
     """Gives up what the standby may lack."""
     mark, _ = world.state(Regions).replicated[group.id]
+    world.ledger.fork(group.id, mark)
     stored = world.ledger.select(home=group.id)
     # A purge or a deletion may be lost too.
     world.ledger.reinstate(stored, excuse)
@@ -162,16 +166,17 @@ def reinstall(world: World, group: str) -> None:
     cluster = lost.cluster
     if group not in state.replicated or lost.primary[0].host != lost.installed[0].host:
         raise Inapplicable("the standby has never caught up, or has become the primary")
-    absent = set(cluster.groups) - {it.name for it in cluster.running()} - {lost.name}
-    for topic in world.topics.values():
-        if topic.cluster is cluster and topic.homes & absent:
-            topic.forgotten = True
-            disorder(world, topic)
+    for other in cluster.groups.values():
+        if other is not lost and not other.is_up:
+            forget(world, other)
     lost.kill()
     _strand(world, lost, Excuse("the loss of a site"))
+    # The empty site moves the consumers to the start of its queues.
+    world.ledger.fork(group, Mark())
     before = set(world.ledger.messages.values())
     cluster.reinstall_nameserver()
     empty = lost.primary = [it.twin() for it in lost.installed]
+    world.ledger.prefixes_allowed += 1
     for member in empty:
         member.start()
     if until(lost.registered, 5):
@@ -221,6 +226,8 @@ def salvage(world: World, group: str, interrupt: str) -> None:
     if fenced:
         command = "storetool", "salvage", "-c", fenced[0].config, "--send"
         world.ledger.reinstate(fork.stranded, Excuse("none"))
+        for message in fork.stranded:
+            message.resent = True
         sent = world.run(*command, interrupt=interrupt)
         # The tool creates the topics that only the former primary had.
         for topic in world.topics.values():

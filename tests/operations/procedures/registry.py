@@ -19,6 +19,8 @@ class Role(Enum):
     # It installs a feature, and comes early.
     SETUP = "setup"
     ACTION = "action"
+    # An everyday event, which must do no harm.
+    EVENT = "event"
     # It takes something down or holds it back, until another procedure or the episode's end.
     OUTAGE = "outage"
     # It ends an outage or continues an action, and is enabled together with that.

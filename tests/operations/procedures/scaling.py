@@ -16,7 +16,6 @@ from .topics import disorder
 class History:
     # A retired group's name stays bound to its log.
     retired: set[str] = field(default_factory=set)
-    resized: set[Topic] = field(default_factory=set)
 
 
 def _new_group(steps: Sequence[Step], _: Mapping[str, str]) -> list[str]:
@@ -27,7 +26,7 @@ def _new_group(steps: Sequence[Step], _: Mapping[str, str]) -> list[str]:
 def add_group(world: World, group: str) -> None:
     cluster_name, _, name = group.partition("/")
     cluster = world.cluster(cluster_name)
-    if name in cluster.groups or group in world.state(History).retired:
+    if any(it.id == group for it in world.groups()) or group in world.state(History).retired:
         raise Inapplicable(f"{group} has been added before")
     if len(cluster.running()) < len(cluster.groups):
         raise Inapplicable("a new group may wait for one that is down")
@@ -39,7 +38,7 @@ def add_group(world: World, group: str) -> None:
 
 def _resize(world: World, topic: Topic, *options: object, interrupt: str = "no") -> None:
     """A resize that does not finish in time continues, and is repeated at the end."""
-    world.state(History).resized.add(topic)
+    topic.resized = True
     earlier, topic.resize = topic.resize, options
     names = "-c", topic.cluster.name, "-t", topic.name
     times = "--pauseSeconds", 0, "--timeoutSeconds", 3
@@ -81,6 +80,7 @@ def retire(world: World, group: str, prepared: str, abandon: str, interrupt: str
     """Deletes the stores if the command exits with 0."""
     retiring, ledger = world.group(group), world.ledger
     cluster = retiring.cluster
+    was_retiring, cluster.is_retiring = cluster.is_retiring, True
     if prepared == "yes" and retiring.is_up and len(cluster.groups) > 1:
         _move_keys_away(world, retiring)
     abandoned = [
@@ -99,6 +99,7 @@ def retire(world: World, group: str, prepared: str, abandon: str, interrupt: str
         done = world.admin(cluster, *command, "-b", retiring.primary[0].address, busy=True)
     if not done.ok:
         return
+    cluster.is_retiring = was_retiring
     world.find_copies()
     for member in retiring.primary + retiring.standby:
         member.wipe()

@@ -4,10 +4,11 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from ..clients import TYPES, Topic
-from ..ledger import Excuse, Message
+from ..clients import DEDUP_WINDOWS, TYPES, Topic
+from ..ledger import Excuse, Kind, Message
+from ..remoting import Queue
 from ..sequence import Step
-from ..sites import BrokerGroup, Inapplicable
+from ..sites import QUEUE_WAIT, BrokerGroup, Inapplicable
 from ..world import Outcome, World
 from .registry import Role, named, procedure, topics
 
@@ -36,6 +37,8 @@ def _any_topic(steps: Sequence[Step], _: Mapping[str, str]) -> list[str]:
 
 def attributes(topic: Topic) -> tuple[str, ...]:
     wanted = [f"+message.type={topic.type}"] if topic.type in ("FIFO", "LITE") else []
+    if topic.name in DEDUP_WINDOWS:
+        wanted.append(f"+dedup.window={DEDUP_WINDOWS[topic.name]}")
     if topic.retention in RESERVE_TIMES:
         wanted.append(RESERVE_TIMES[topic.retention])
     return ("-a", ",".join(wanted)) if wanted else ()
@@ -103,6 +106,28 @@ def queues(world: World, topic: str, count: str) -> None:
     _update(world, world.topic(topic), int(count), "all")
 
 
+@procedure(Role.EVENT, topic=topics)
+def extend_and_revert(world: World, topic: str) -> None:
+    """Adds queues, which may wait for broadcasting consumers, and at once closes them again."""
+    changed = world.topic(topic)
+    cluster, count = changed.cluster, changed.queues
+    if changed.resized or changed.homes != {it.name for it in cluster.running()}:
+        raise Inapplicable(f"{topic} is resized, or not in exactly the running broker groups")
+    readable = 2 * max(it["readQueueNums"] for it in world.configs(changed).values())
+    command = "updateTopic", "-c", cluster.name, "-t", changed.name, "-r", readable
+    disorder(world, changed)
+    changed.declared = world.step
+    done = [world.admin(cluster, *command, "-w", it).ok for it in (readable, count)]
+    world.refresh(changed)
+    if any(it.kind == "broadcast" and changed in it.topics for it in world.consumers.values()):
+        # Nothing is to happen when the wait ends.
+        time.sleep(QUEUE_WAIT + 1.5)
+    for name, config in world.configs(changed).items():
+        if all(done) and config["writeQueueNums"] != count:
+            text = f"{name} has {config['writeQueueNums']} write queues after -w {count}"
+            world.ledger.flag(Kind.DRIFTED, topic, text)
+
+
 @procedure(Role.ACTION, topic=topics)
 def purge(world: World, topic: str) -> None:
     purged = world.topic(topic)
@@ -118,6 +143,7 @@ def delete(world: World, topic: str) -> None:
     world.producer.commit(deleted)
     # A pending message may not have reached the queue yet.
     retained = [it for it in world.ledger.retained(topic) if not it.pending]
+    settings = [it["attributes"] for it in world.configs(deleted).values()]
     # The time has to be after the last send and before the deletion, in whole milliseconds.
     time.sleep(0.005)
     before_ms = int(time.time() * 1000)
@@ -136,6 +162,18 @@ def delete(world: World, topic: str) -> None:
     deleted.exists, deleted.resize = False, ()
     for consumer in world.consumers.values():
         consumer.forget(deleted)
+    is_special = any("dedup.window" in it or it.get("message.type") == "FIFO" for it in settings)
+    if done.ok and is_special and topic not in world.linked:
+        _send_late(world, deleted)
+
+
+def _send_late(world: World, deleted: Topic) -> None:
+    """A producer that still runs falls back on the default topic's route, which has every group."""
+    for group in deleted.cluster.running():
+        queue = Queue(group.name, group.leader().address, 0)
+        if world.producer.connections.send(queue, deleted.name, b"late", {}):
+            text = f"a client created it in {group.name} without its settings, after deleteTopic"
+            world.ledger.flag(Kind.CREATED, deleted.id, text)
 
 
 @procedure(Role.SEQUEL, after="delete", topic=named("delete", "topic"))

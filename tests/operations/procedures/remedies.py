@@ -1,0 +1,34 @@
+"""What the operator does about a problem of `doctor`. Any other one has to end by itself."""
+
+import re
+from typing import Any
+
+from ..remoting import LOGIN
+from ..sites import Cluster
+from ..world import World
+
+RETENTION_KEYS = re.compile(
+    r"fileReservedTime|tieredStoreFileReservedTime|diskSpace\w+Ratio|transactionCheckMax"
+)
+
+
+def value_in_force(world: World, cluster: Cluster, address: str, key: str) -> str:
+    config = world.admin(cluster, "getBrokerConfig", "-b", address).text
+    found = re.search(rf"(?m)^{key}\s*=[ \t]*(\S*)", config)
+    return found[1] if found else ""
+
+
+def apply_remedy(world: World, cluster: Cluster, problem: dict[str, Any]) -> None:
+    values, group = problem["values"], cluster.groups.get(problem["values"].get("group", ""))
+    match problem["id"]:
+        case "group_absent" if not group:
+            world.admin(cluster, "forgetBrokerGroup", "-g", values["group"])
+        case "link_differs":
+            link = "-c", cluster.name, "-l", values["link"]
+            world.admin(cluster, "updateLink", *link, "-u", LOGIN.user, "-p", LOGIN.password)
+        case "retention_overruled" if group:
+            # The command also corrects the member's config file.
+            for key in set(RETENTION_KEYS.findall(problem["problem"])):
+                value = value_in_force(world, cluster, group.leader().address, key)
+                change = "-b", values["address"], "-k", key, "-v", value
+                world.admin(cluster, "updateBrokerConfig", *change)
