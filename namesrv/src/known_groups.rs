@@ -3,20 +3,20 @@
 //! They are a namespace of the KV config. So they survive restarts, anyone can read them, and only
 //! an admin can remove one. Routes and cluster info never depend on them.
 //!
-//! Invariant: only an operator removes a group. One whose members all unregistered is as absent as
-//! one whose members died, because its messages are just as unreachable.
+//! Invariant: a group is removed only by an operator, or because its log has registered under
+//! another name. One whose members all unregistered is as absent as one whose members died, because
+//! its messages are just as unreachable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftmq_proto::absent::KNOWN_GROUPS;
+use raftmq_proto::adoption::LOG_IDS;
 use raftmq_remoting::log_limited;
 use tokio::sync::Notify;
 
 use crate::kv_config::KvConfig;
-
-/// Key: broker name. Value: cluster name. `mqadmin` and the console read it.
-pub(crate) const NAMESPACE: &str = "KNOWN_BROKER_GROUPS";
 
 /// Most groups, and most bytes of their names. The rest of the KV config is for other uses.
 const GROUPS_MAX: usize = 4096;
@@ -29,6 +29,8 @@ pub(crate) struct KnownGroups {
     kv: Arc<KvConfig>,
     /// Groups that wait for the disk, which a registration must not do. At most [`GROUPS_MAX`].
     unsaved: Mutex<Groups>,
+    /// Former names that wait for the disk. All are known groups.
+    former: Mutex<BTreeSet<String>>,
     changed: Notify,
 }
 
@@ -37,17 +39,18 @@ impl KnownGroups {
         Self {
             kv,
             unsaved: Mutex::default(),
+            former: Mutex::default(),
             changed: Notify::new(),
         }
     }
 
     pub(crate) fn all(&self) -> Groups {
-        self.kv.namespace(NAMESPACE).unwrap_or_default()
+        self.kv.namespace(KNOWN_GROUPS).unwrap_or_default()
     }
 
     /// Notes that a member of a group has registered. Does not block.
     pub(crate) fn note(&self, name: &str, cluster: &str) {
-        if self.kv.value(NAMESPACE, name).as_deref() == Some(cluster) {
+        if self.kv.value(KNOWN_GROUPS, name).as_deref() == Some(cluster) {
             return;
         }
         let mut unsaved = self.unsaved.lock();
@@ -56,6 +59,17 @@ impl KnownGroups {
             unsaved.insert(name.to_owned(), cluster.to_owned());
         }
         self.changed.notify_one();
+    }
+
+    /// Forgets the names that are bound to a registered log, but no longer in use. A broker that is
+    /// named after its host leaves one behind with each container. Does not block.
+    pub(crate) fn forget_former_names(&self, log_id: &str, is_registered: impl Fn(&str) -> bool) {
+        for name in self.kv.keys_with(LOG_IDS, log_id) {
+            if self.kv.value(KNOWN_GROUPS, &name).is_some() && !is_registered(&name) {
+                self.former.lock().insert(name);
+                self.changed.notify_one();
+            }
+        }
     }
 
     /// Saves groups as they are noted.
@@ -69,6 +83,13 @@ impl KnownGroups {
 
     /// Blocks on the disk.
     fn save(&self) {
+        let former = std::mem::take(&mut *self.former.lock());
+        for name in former {
+            match self.kv.delete(KNOWN_GROUPS, &name) {
+                Ok(()) => tracing::info!(name, "broker group forgotten: its log has another name"),
+                Err(error) => log_limited!(warn, %error, "cannot save the known broker groups"),
+            }
+        }
         let noted = std::mem::take(&mut *self.unsaved.lock());
         let count = noted.len();
         let admitted = admit(&self.all(), noted);
@@ -79,7 +100,7 @@ impl KnownGroups {
             );
         }
         if !admitted.is_empty()
-            && let Err(error) = self.kv.extend(NAMESPACE, admitted)
+            && let Err(error) = self.kv.extend(KNOWN_GROUPS, admitted)
         {
             log_limited!(warn, %error, "cannot save the known broker groups");
         }

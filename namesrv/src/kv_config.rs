@@ -97,6 +97,13 @@ impl KvConfig {
         self.table.read().get(namespace).cloned()
     }
 
+    /// The keys of a namespace that have this value.
+    pub(crate) fn keys_with(&self, namespace: &str, value: &str) -> Vec<String> {
+        let table = self.table.read();
+        let entries = table.get(namespace).into_iter().flatten();
+        Vec::from_iter(entries.filter(|it| it.1 == value).map(|it| it.0.clone()))
+    }
+
     /// Sets a value. Durable on return; readers see it only then. Blocks on the disk.
     ///
     /// # Errors

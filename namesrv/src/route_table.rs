@@ -35,6 +35,7 @@ pub use query::RouteQuery;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftmq_proto::absent::essential_setting;
 use raftmq_proto::body::{
     BrokerData, DataVersion, MASTER_ID, QueueData, TopicConfig, TopicConfigSerializeWrapper,
     TopicQueueMappingInfo, perm,
@@ -194,7 +195,7 @@ pub struct RouteTable {
     bytes: usize,
     fences: fence::Fences,
     /// topic → broker name → queues (RocketMQ: `topicQueueTable`).
-    topics: BTreeMap<String, BTreeMap<String, QueueData>>,
+    topics: BTreeMap<String, BTreeMap<String, Route>>,
     /// broker name → group (`brokerAddrTable`).
     groups: BTreeMap<String, Group>,
     /// cluster → broker names (`clusterAddrTable`).
@@ -205,6 +206,14 @@ pub struct RouteTable {
     mappings: BTreeMap<String, BTreeMap<String, TopicQueueMappingInfo>>,
     /// By broker name. No route or list for clients depends on them.
     departed: BTreeMap<String, departed::Departed>,
+}
+
+/// A topic in one broker group.
+#[derive(Debug, Clone)]
+struct Route {
+    data: QueueData,
+    /// Whether the topic is known to have no [`essential_setting`].
+    is_plain: bool,
 }
 
 #[derive(Debug, Default)]
@@ -472,7 +481,8 @@ impl RouteTable {
         for (key, config) in table {
             let topic = topic_name(key, config);
             if changed || !self.has_route(topic, name) {
-                self.put_route(topic, queue_data(name, config, read_only));
+                let is_plain = essential_setting(config).is_none();
+                self.put_route(topic, queue_data(name, config, read_only), is_plain);
             }
         }
         if changed {
@@ -487,13 +497,14 @@ impl RouteTable {
         }
     }
 
-    fn put_route(&mut self, topic: &str, queues: QueueData) {
+    fn put_route(&mut self, topic: &str, data: QueueData, is_plain: bool) {
         let routes = self.topics.entry(topic.to_owned()).or_default();
         if routes.is_empty() {
             self.bytes += topic_bytes(topic);
         }
-        let bytes = route_bytes(&queues.broker_name);
-        if routes.insert(queues.broker_name.clone(), queues).is_none() {
+        let bytes = route_bytes(&data.broker_name);
+        let name = data.broker_name.clone();
+        if routes.insert(name, Route { data, is_plain }).is_none() {
             self.bytes += bytes;
         }
     }
@@ -603,7 +614,7 @@ impl RouteTable {
         }
         self.admit_routes(known.iter().map(|data| (topic, &*data.broker_name)), 0)?;
         for data in known {
-            self.put_route(topic, data);
+            self.put_route(topic, data, false);
         }
         Ok(())
     }
@@ -638,7 +649,7 @@ impl RouteTable {
             .topics
             .values_mut()
             .filter_map(|queues| queues.get_mut(broker_name));
-        queues.map(|data| data.perm = change(data.perm)).count()
+        queues.map(|it| it.data.perm = change(it.data.perm)).count()
     }
 
     /// Removes brokers, and the groups and queues that have no broker without them.
@@ -691,7 +702,7 @@ impl RouteTable {
             return;
         }
         self.topics.retain(|_, queues| {
-            queues.retain(|name, data| {
+            queues.retain(|name, Route { data, .. }| {
                 if read_only.contains(name) {
                     data.perm &= !perm::WRITE;
                 }

@@ -7,18 +7,23 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::body::{QueueData, TopicRouteData, from_json};
+use crate::body::{QueueData, TopicConfig, TopicRouteData, from_json};
 use crate::code::{request, response};
 use crate::frame::RemotingCommand;
+use crate::{dedup, retention};
 
 /// Extension field of `GET_ROUTEINFO_BY_TOPIC`. If a request has it and a broker group is absent,
 /// the response is a success even without a route, and has [`AbsentGroups`] in this field.
 pub const FIELD: &str = "raftmqAbsent";
 
+/// KV namespace of the broker groups that a nameserver remembers. Key: broker name. Value: cluster.
+pub const KNOWN_GROUPS: &str = "KNOWN_BROKER_GROUPS";
+
 /// By broker name.
 pub type AbsentGroups = BTreeMap<String, AbsentGroup>;
 
-/// A broker group that a nameserver remembers, and whose topics are not registered.
+/// A broker group that a nameserver remembers, and whose topics are not registered. A nameserver of
+/// 0.10.0 sends neither `is_plain` nor `is_overdue`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AbsentGroup {
@@ -28,6 +33,10 @@ pub struct AbsentGroup {
     pub is_known: bool,
     /// Its queues of the requested topic when it left.
     pub queues: Option<QueueData>,
+    /// Whether that topic had no [`essential_setting`].
+    pub is_plain: bool,
+    /// Whether it has had the time to register since the nameserver started.
+    pub is_overdue: bool,
 }
 
 impl AbsentGroup {
@@ -35,6 +44,29 @@ impl AbsentGroup {
     pub fn may_have_topic(&self) -> bool {
         !self.is_known || self.queues.is_some()
     }
+
+    /// Whether the brokers of `cluster` wait for it before they place keys or auto-create a topic.
+    /// Otherwise each restart of a site could reorder keys. This is the only case in which a group
+    /// stops a send to a topic that it is not known to have.
+    pub fn is_awaited_by(&self, cluster: &str) -> bool {
+        !self.is_known && !self.is_overdue && self.cluster == cluster
+    }
+}
+
+/// A setting on which the topic's clients depend, and which an auto-created topic would lack.
+pub fn essential_setting(topic: &TopicConfig) -> Option<String> {
+    let kind = topic.attributes.get("message.type");
+    if let Some(kind) = kind.filter(|it| ["FIFO", "LITE", "PRIORITY"].contains(&it.as_str())) {
+        return Some(format!("message.type={kind}"));
+    }
+    let has_retention = topic.attributes.contains_key(retention::RESERVE_TIME);
+    let settings = [
+        ("order=true", topic.order),
+        (dedup::WINDOW, dedup::window(topic).is_some()),
+        (retention::RESERVE_TIME, has_retention),
+    ];
+    let found = settings.into_iter().find(|it| it.1);
+    found.map(|it| it.0.to_owned())
 }
 
 /// What the nameservers say about one topic.
@@ -69,7 +101,8 @@ impl Listing {
                 all.route = route;
             }
             for (name, group) in absent {
-                let knowledge = |it: &AbsentGroup| (it.queues.is_some(), it.is_known);
+                let knowledge =
+                    |it: &AbsentGroup| (it.queues.is_some(), it.is_known, it.is_overdue);
                 if all.absent.get(&name).map(knowledge) < Some(knowledge(&group)) {
                     all.absent.insert(name, group);
                 }
@@ -126,5 +159,14 @@ mod tests {
         let absent = Vec::from_iter(absent.map(|(name, it)| (&**name, it.may_have_topic())));
         assert_eq!(absent, [("b", false), ("c", true), ("d", true)]);
         assert!(Listing::of([response(&["a"], "[")]).is_none());
+    }
+
+    #[test]
+    fn a_group_is_awaited_by_its_cluster_until_any_nameserver_has_waited_enough() {
+        let restarted = || response(&[], r#"{"a":{"cluster":"c"}}"#);
+        let group = &Listing::of([restarted()]).unwrap().absent["a"];
+        assert!(group.is_awaited_by("c") && !group.is_awaited_by("other"));
+        let older = response(&[], r#"{"a":{"cluster":"c","isOverdue":true}}"#);
+        assert!(!Listing::of([restarted(), older]).unwrap().absent["a"].is_awaited_by("c"));
     }
 }

@@ -14,6 +14,9 @@ pub trait Member: Send + Sync + 'static {
     /// The name of its broker group in routes.
     fn broker_name(&self) -> &str;
 
+    /// The name of that group's cluster.
+    fn cluster_name(&self) -> &str;
+
     /// Handles a request, or forwards it to the leader.
     fn handle(&self, request: RemotingCommand, session: &Session, reply: Reply);
 

@@ -29,6 +29,10 @@ impl Member for FrontMember {
         &self.dispatch.admin.names.broker
     }
 
+    fn cluster_name(&self) -> &str {
+        &self.dispatch.admin.names.cluster
+    }
+
     fn handle(&self, request: RemotingCommand, session: &Session, reply: Reply) {
         let counters = &self.dispatch.counters;
         let pending = PendingRequest::from_session(request, session.clone(), reply, counters);

@@ -1,5 +1,6 @@
 //! Requests of brokers (103, 104, 217, 322, 904), and of tools about brokers (106, 205, 216, 327, 901).
 
+use raftmq_proto::absent::KNOWN_GROUPS;
 use raftmq_proto::body::{
     DataVersion, GetBrokerMemberGroupResponseBody, RegisterBrokerBody, TopicConfigSerializeWrapper,
     TopicRouteData,
@@ -20,7 +21,6 @@ use tracing::info;
 
 use super::owner::Standing;
 use super::{Answer, Failure, Processor};
-use crate::known_groups;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::route_table::{
     BrokerKey, RegisterOutcome, Registration, RouteTable, Unregistered, Unregistration,
@@ -89,8 +89,8 @@ impl Processor {
         let register = |table: &mut RouteTable, registration| {
             table.register(registration, forget_missing, connection.id(), self.now_ms())
         };
-        let has_log = request.ext_fields.get(LOG_ID).is_some();
-        let outcome = match self.standing(&table, &registration, has_log)? {
+        let log_id = request.ext_fields.get(LOG_ID);
+        let outcome = match self.standing(&table, &registration, log_id.is_some())? {
             Standing::Usual => register(&mut table, registration),
             Standing::Replaces => table.replace_rivals(registration, register),
             Standing::Hidden(header) => return Ok(RemotingCommand::success().with_header(&header)),
@@ -98,6 +98,10 @@ impl Processor {
         // Not by the outcome: a full table rejects a group's new topics, and still lists the group.
         if let Some(cluster) = table.cluster_of(&name) {
             self.known_groups.note(&name, cluster);
+            if let Some(log_id) = log_id {
+                let is_registered = |name: &str| table.cluster_of(name).is_some();
+                self.known_groups.forget_former_names(log_id, is_registered);
+            }
         }
         drop(table);
 
@@ -183,7 +187,7 @@ impl Processor {
             return Ok(None);
         }
         let header = DeleteKVConfigRequestHeader::decode(&request.ext_fields)?;
-        let name = Some(header.key).filter(|_| header.namespace == known_groups::NAMESPACE);
+        let name = Some(header.key).filter(|_| header.namespace == KNOWN_GROUPS);
         match name {
             Some(name) if self.table.read().cluster_of(&name).is_some() => {
                 let text = format!("broker group {name} is registered: stop all its members first");

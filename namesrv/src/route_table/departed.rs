@@ -6,17 +6,18 @@
 use std::collections::BTreeMap;
 
 use raftmq_proto::absent::{AbsentGroup, AbsentGroups};
-use raftmq_proto::body::QueueData;
 
-use super::RouteTable;
 use super::limits::route_bytes;
+use super::{Route, RouteTable};
 
 /// How long the routes outlast a group's return, because it registers its topics in pages.
 const RETURN_MS: u64 = 2000;
+/// How long after the nameserver's start, which is time 0, a group may still be starting too.
+const AWAITED_MS: u64 = 120_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Departed {
-    topics: BTreeMap<String, QueueData>,
+    topics: BTreeMap<String, Route>,
     bytes: usize,
     /// When its leader registered again.
     returned_ms: Option<u64>,
@@ -78,10 +79,13 @@ impl RouteTable {
         let absent = known.into_iter().filter_map(|(name, cluster)| {
             let kept = self.departed.get(&name);
             let kept = kept.filter(|it| !it.is_outdated(now_ms));
+            let route = kept.and_then(|it| it.topics.get(topic));
             let group = AbsentGroup {
                 cluster,
                 is_known: kept.is_some(),
-                queues: kept.and_then(|it| it.topics.get(topic)).cloned(),
+                queues: route.map(|it| it.data.clone()),
+                is_plain: route.is_some_and(|it| it.is_plain),
+                is_overdue: now_ms >= AWAITED_MS,
             };
             let is_returning = group.queues.is_some() && !self.has_route(topic, &name);
             (is_returning || !self.has_topics_of(&name)).then_some((name, group))

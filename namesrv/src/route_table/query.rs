@@ -30,7 +30,7 @@ impl RouteTable {
         let groups = queues.keys().filter_map(|name| self.groups.get(name));
         let mut route = TopicRouteData {
             broker_datas: groups.map(|group| group.data.clone()).collect(),
-            queue_datas: queues.values().cloned().collect(),
+            queue_datas: queues.values().map(|it| it.data.clone()).collect(),
             topic_queue_mapping_by_broker: self.mappings.get(query.topic).cloned(),
             ..TopicRouteData::default()
         };
@@ -155,7 +155,7 @@ impl RouteTable {
         let topics: BTreeSet<String> = self
             .topics
             .iter()
-            .filter(|(_, queues)| holds(&queues.values().collect::<Vec<_>>()))
+            .filter(|(_, queues)| holds(&Vec::from_iter(queues.values().map(|it| &it.data))))
             .map(|(topic, _)| topic.clone())
             .collect();
         TopicList {

@@ -69,6 +69,26 @@ fn accept(table: &mut RouteTable, registration: Registration, connection: u64) {
     );
 }
 
+#[test]
+fn an_absent_group_is_awaited_for_two_minutes_and_its_settings_are_remembered() {
+    let known = || BTreeMap::from([("b".to_owned(), "c".to_owned())]);
+    let mut table = RouteTable::default();
+    let is_awaited = |now_ms| table.absent(known(), "t1", now_ms)["b"].is_awaited_by("c");
+    assert_eq!([119_999, 120_000].map(is_awaited), [true, false]);
+
+    let mut registration = broker("a:1", 0, 1);
+    let topics = &mut registration.topics.topic_config_table;
+    topics.get_mut("t2").unwrap().order = true;
+    accept(&mut table, registration, 1);
+    table.connection_closed(1);
+    let found = ["t1", "t2", "t3"].map(|topic| {
+        let group = &table.absent(known(), topic, 0)["b"];
+        assert!(!group.is_awaited_by("c"));
+        group.queues.as_ref().map(|_| group.is_plain)
+    });
+    assert_eq!(found, [Some(true), Some(false), None]);
+}
+
 /// `id=address` of group `b`, in order.
 fn members(table: &RouteTable) -> String {
     let members = table.member_group("c", "b").broker_addrs;

@@ -52,6 +52,35 @@ async fn only_an_absent_group_is_forgotten_and_it_can_come_back() {
 }
 
 #[tokio::test]
+async fn a_former_name_of_a_registered_log_is_forgotten() {
+    let ns = start("");
+    register_and_wait(&ns).await;
+    let binding = [
+        ("namespace", "BROKER_LOG_ID"),
+        ("key", "b"),
+        ("value", "0a"),
+    ];
+    ns.ask(code::PUT_KV_CONFIG, &binding).await;
+    // Returns once the group is saved, and so is whatever its registration has caused.
+    let register = async |name: &str, log_id: &str| {
+        let mut request = registration(&format!("{name}:1"), "0", 1).with_field("logId", log_id);
+        request.ext_fields.insert("brokerName", name);
+        ns.ask_by(&ns.client, request).await;
+        let entry = [NAMESPACE, ("key", name)];
+        while ns.ask(code::GET_KV_CONFIG, &entry).await.code != response::SUCCESS {}
+    };
+    let steps = async {
+        register("copy", "0a").await;
+        ns.ask_by(&ns.client, unregistration("a:1", "0")).await;
+        register("other", "0b").await;
+        assert!(cluster_of_b(&ns).await.is_some());
+        register("renamed", "0a").await;
+        while cluster_of_b(&ns).await.is_some() {}
+    };
+    tokio::time::timeout(SOON, steps).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_listing_tells_whether_an_absent_group_has_the_topic() {
     let listed = async |ns: &Fixture, topic: &str| {
         let response = ns.ask_by(&ns.client, Listing::request(topic)).await;

@@ -2,8 +2,9 @@
 //!
 //! Invariant: only a send creates a topic. Otherwise an idle client would undo its deletion.
 //!
-//! Invariant: a broker group that is down keeps its place in a route. If nobody knows whether it
-//! has the topic, the route says so, and neither keys nor a new topic are placed.
+//! Invariant: a broker group that is down keeps its place in the routes of the topics that it is
+//! known to have. It affects other topics only while it is
+//! [awaited](absent::AbsentGroup::is_awaited_by): then neither keys nor a new topic are placed.
 
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ struct Listed {
     /// Including those of broker groups that are down.
     shares: Vec<Share>,
     /// Broker groups that are down, and whose topics no nameserver knows.
+    remembered: Vec<String>,
+    /// Those of them that are awaited.
     unknown: Vec<String>,
 }
 
@@ -67,11 +70,13 @@ impl Cluster {
         let Listed {
             mut shares,
             unknown,
+            ..
         } = match listed {
             Some(listed) => self.with_unlisted(topic, listed, previous).await,
             None => previous.map_or_else(Listed::default, |route| Listed {
                 shares: route.shares.clone(),
                 unknown: route.unknown.clone(),
+                ..Listed::default()
             }),
         };
         for member in self.members() {
@@ -89,11 +94,7 @@ impl Cluster {
             if previous.is_some() {
                 template = self.template().await;
             }
-            let members = self.members();
-            let remote = template.iter().map(|share| &*share.broker);
-            let mut brokers = Vec::from_iter(remote.filter(|it| self.member(it).is_none()));
-            let local = members.iter().filter(|member| member.creates_topics());
-            brokers.extend(local.map(|member| member.broker_name()));
+            let brokers = self.creators(&template);
             match (creator, unknown.first()) {
                 (None, _) if !brokers.is_empty() => return Ok(Route::provisional(&brokers)),
                 (_, Some(broker)) => {
@@ -117,6 +118,22 @@ impl Cluster {
         (route.deduplicates, route.unknown) = (deduplicates, unknown);
         route.layout = config.map_or_else(|| previous?.layout.clone(), |it| Layout::of(&it));
         Ok(route)
+    }
+
+    /// Creates a topic whose shares are all replaceable in the broker groups that are up.
+    pub(crate) async fn replace(&self, topic: &str, creator: &Caller) -> Result<()> {
+        let brokers = self.creators(&self.template().await);
+        self.create(topic, &brokers, creator).await.map(drop)
+    }
+
+    /// The broker groups that create topics. A member of this process knows better than a template.
+    fn creators(&self, template: &[Share]) -> Vec<String> {
+        let members = self.members();
+        let remote = template.iter().map(|share| &*share.broker);
+        let remote = remote.filter(|it| self.member(it).is_none());
+        let local = members.iter().filter(|member| member.creates_topics());
+        let all = remote.chain(local.map(|member| member.broker_name()));
+        all.map(str::to_owned).collect()
     }
 
     /// The registered broker groups that create topics.
@@ -147,27 +164,37 @@ impl Cluster {
                 .iter()
                 .map(Share::listed)
                 .collect(),
-            unknown: Vec::new(),
+            ..Listed::default()
         };
+        let members = self.members();
         for (broker, group) in listing.absent {
             match &group.queues {
                 // A member of this process knows its topics better.
                 _ if self.member(&broker).is_some() => {}
-                Some(queues) => listed.shares.push(Share::absent(queues)),
+                Some(queues) => listed.shares.push(Share::absent(queues, group.is_plain)),
                 None if group.is_known => {}
-                None => listed.unknown.push(broker),
+                None => {
+                    if members
+                        .iter()
+                        .any(|it| group.is_awaited_by(it.cluster_name()))
+                    {
+                        listed.unknown.push(broker.clone());
+                    }
+                    listed.remembered.push(broker);
+                }
             }
         }
         Some(listed)
     }
 
     /// Adds the broker groups that have left the route, unless they confirm that the topic is gone.
-    async fn with_unlisted(&self, topic: &str, listed: Listed, previous: Option<&Route>) -> Listed {
-        let Listed {
-            mut shares,
-            mut unknown,
-        } = listed;
-        let remembered = &unknown;
+    async fn with_unlisted(
+        &self,
+        topic: &str,
+        mut listed: Listed,
+        previous: Option<&Route>,
+    ) -> Listed {
+        let (shares, remembered) = (&mut listed.shares, &listed.remembered);
         let unlisted = previous.iter().flat_map(|route| &route.shares);
         let unlisted = unlisted.filter(|old| shares.iter().all(|new| new.broker != old.broker));
         let members = self.members();
@@ -194,15 +221,20 @@ impl Cluster {
         shares.extend(kept.into_iter().flatten());
         // A recent route knows what a nameserver has lost in its restart.
         let recent = previous.filter(|it| it.is_complete && it.built.elapsed() < STALE_AFTER);
-        unknown.retain(|broker| {
+        listed.unknown.retain(|broker| {
             shares.iter().all(|share| *share.broker != **broker)
                 && recent.is_none_or(|it| it.unknown.contains(broker))
         });
-        Listed { shares, unknown }
+        listed
     }
 
     /// Creates a topic in those of the broker groups that allow it.
-    async fn create(&self, topic: &str, brokers: &[&str], creator: &Caller) -> Result<Vec<Share>> {
+    async fn create(
+        &self,
+        topic: &str,
+        brokers: &[String],
+        creator: &Caller,
+    ) -> Result<Vec<Share>> {
         let header = EnsureTopicRequestHeader {
             topic: topic.to_owned(),
         };

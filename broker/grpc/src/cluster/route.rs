@@ -30,7 +30,7 @@ pub(crate) struct Route {
     pub(crate) layout: Option<Layout>,
     /// False if no nameserver has responded yet, so that broker groups may be missing.
     pub(super) is_complete: bool,
-    /// Broker groups that are down, and may have queues that are not among the shares.
+    /// Broker groups for which a restarted nameserver waits. They may have further queues.
     pub(super) unknown: Vec<String>,
     pub(super) built: Instant,
     /// The topic does not exist. Its first send would create it in these broker groups.
@@ -49,6 +49,8 @@ pub(crate) struct Share {
     pub(crate) writable: usize,
     /// Since when neither the nameservers list the broker group nor a member responds.
     pub(crate) down_since: Option<Instant>,
+    /// The broker group is absent, and its topic has no setting that an auto-created one lacks.
+    pub(crate) is_replaceable: bool,
     /// When a nameserver or a member last confirmed it.
     pub(super) confirmed: std::time::Instant,
     failed: Arc<Mutex<Option<Instant>>>,
@@ -62,6 +64,7 @@ impl Share {
             readable: count(perm::is_readable(permission), read).unwrap_or(0),
             writable: count(perm::is_writable(permission), write).unwrap_or(0),
             down_since: None,
+            is_replaceable: false,
             confirmed: std::time::Instant::now(),
             failed: Arc::default(),
         }
@@ -72,9 +75,10 @@ impl Share {
         Self::new(&data.broker_name, data.perm, read, write)
     }
 
-    pub(super) fn absent(data: &QueueData) -> Self {
+    pub(super) fn absent(data: &QueueData, is_replaceable: bool) -> Self {
         Self {
             down_since: Some(Instant::now()),
+            is_replaceable,
             ..Self::listed(data)
         }
     }
@@ -123,8 +127,8 @@ impl Route {
 
     /// One queue for each broker group is enough: the front chooses the queues of sends and
     /// receives.
-    pub(super) fn provisional(brokers: &[&str]) -> Self {
-        let share = |broker: &&str| Share::new(broker, perm::READ | perm::WRITE, 1, 1);
+    pub(super) fn provisional(brokers: &[String]) -> Self {
+        let share = |broker: &String| Share::new(broker, perm::READ | perm::WRITE, 1, 1);
         Self {
             is_provisional: true,
             ..Self::new(brokers.iter().map(share).collect(), None, true, None)

@@ -78,6 +78,15 @@ pub(super) async fn send(call: &Call, request: Encoded) -> Result<SendMessageRes
             }
             return Err(status);
         }
+        // The keys of a broker group that is down have to wait for it, but other messages do not.
+        if matches!(lookup, Lookup::CachedOrCreate(_))
+            && first.order_key.is_none()
+            && route.shares.iter().all(|it| it.is_replaceable)
+        {
+            Box::pin(cluster.replace(&batch.topic, &call.caller)).await?;
+            lookup = fresh;
+            continue;
+        }
         let key = routing_key(first, &route);
         let current = told.as_ref().or(route.layout.as_ref());
         let selected = match first.order_key.as_deref().zip(current) {

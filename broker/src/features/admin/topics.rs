@@ -28,7 +28,7 @@ use crate::base::limits::check_length;
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 use crate::features::cluster::lifecycle;
-use crate::features::cluster::metadata_writer::{self, Change};
+use crate::features::cluster::metadata_writer::{self, Change, tombstones};
 use crate::features::cluster::system;
 use crate::queues;
 
@@ -144,9 +144,11 @@ impl Admin {
         for config in &mut configs {
             self.check_topic(config)?;
             self.check_layout(config)?;
-            changes.extend(self.hold_added_queues(config, &broadcast));
+            let hold = self.hold_added_queues(config, &broadcast);
             let known = self.group.store().state.topic(&config.topic_name);
-            if known.as_deref() != Some(config) {
+            // Storing an unchanged topic voids an opening of its queues that is in flight.
+            if hold.is_some() || known.as_deref() != Some(config) {
+                changes.extend(hold);
                 let before = known.map_or(config.read_queue_nums, |it| it.read_queue_nums);
                 added.push((&config.topic_name, before..config.read_queue_nums));
                 changes.push(Change::Do(metadata_writer::put_topic(config)));
@@ -303,7 +305,13 @@ impl Admin {
             lifecycle::retirement(state).is_some_and(|it| it.stage == retire::Stage::Retired);
         let Some(topic) = state.topic(&header.topic).filter(|_| !is_retired) else {
             let text = format!("No topic in this broker. topic: {}", header.topic);
-            return Err(Refusal::new(response::TOPIC_NOT_EXIST, text));
+            let missing = Refusal::new(response::TOPIC_NOT_EXIST, text);
+            return match tombstones::topic_setting(state, &header.topic) {
+                Some(setting) => Ok(missing
+                    .into_response()
+                    .with_field(tombstones::FIELD, setting)),
+                None => Err(missing),
+            };
         };
         let body = TopicConfigAndQueueMapping {
             topic_config: TopicConfig::clone(&topic),

@@ -7,9 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use raftmq_proto::absent::{self, Listing};
-use raftmq_proto::body::{ClusterInfo, MessageQueue, TopicConfig, TopicRouteData, perm};
+use raftmq_proto::body::{
+    BrokerData, ClusterInfo, MessageQueue, TopicConfig, TopicRouteData, perm,
+};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{CreateTopicRequestHeader, GetTopicConfigRequestHeader};
@@ -18,11 +20,12 @@ use raftmq_remoting::{Client, ClientOptions, log_limited};
 use raftmq_scaling::layout::Layout;
 use raftmq_store::State;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use crate::base::names::Names;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn;
+use crate::features::cluster::metadata_writer::tombstones;
 use crate::features::cluster::register::KnownTopics;
 
 /// Most topics that are being created in other groups at a time. A topic beyond that gets queues in the groups
@@ -37,7 +40,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const ROUTE_WITHIN: Duration = Duration::from_secs(2);
 /// For each step of the check before a topic is created, which a send waits for.
 const CHECK_WITHIN: Duration = Duration::from_secs(1);
-const REGISTERED_POLL: Duration = Duration::from_millis(20);
 
 /// Makes topics in other groups.
 pub(crate) struct TopicPropagation {
@@ -91,23 +93,31 @@ impl TopicPropagation {
         self.has_nameservers.then_some(&self.names.broker)
     }
 
-    /// The writable queues of a topic in all broker groups, also in those that are down. `None`
-    /// unless the nameservers know about each of them.
-    pub(crate) async fn writable_queues(&self, topic: &TopicConfig) -> Option<Layout> {
-        let (addresses, request) = (
-            self.registered.nameservers(),
-            Listing::request(&topic.topic_name),
-        );
+    /// What the nameservers say about a topic in the other broker groups; `None` if none responds.
+    async fn listing(&self, topic: &str) -> Option<Listing> {
+        let (addresses, request) = (self.registered.nameservers(), Listing::request(topic));
         let outcomes =
             self.client
                 .invoke_any(&addresses, &request, CHECK_WITHIN, Listing::is_final);
         let mut listing = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it))?;
         listing.absent.remove(&self.names.broker);
-        if listing
-            .absent
-            .values()
-            .any(|it| !it.is_known && it.queues.is_none())
-        {
+        Some(listing)
+    }
+
+    /// A member that has just started may get a send before it has registered.
+    async fn await_registration(&self) {
+        drop(timeout(CHECK_WITHIN, self.registered.wait_until_listed()).await);
+    }
+
+    /// The writable queues of a topic in all broker groups, also in those that are down. Empty if
+    /// no nameserver responds, and `None` while a broker group is awaited.
+    pub(crate) async fn writable_queues(&self, topic: &TopicConfig) -> Option<Layout> {
+        self.await_registration().await;
+        let Some(listing) = self.listing(&topic.topic_name).await else {
+            return Some(Layout::default());
+        };
+        let mut absent = listing.absent.values();
+        if absent.any(|it| it.is_awaited_by(&self.names.cluster)) {
             return None;
         }
         let count = |permission, queues: i32| match perm::is_writable(permission) {
@@ -147,64 +157,59 @@ impl TopicPropagation {
         TopicPropagation { client, ..self }
     }
 
-    /// Rejects the auto-creation of a topic unless the result is the same as with all broker groups
-    /// up and the client's route current. A client falls back on the default topic whenever it has
-    /// no route, also because the topic's only group is down.
+    /// Rejects the auto-creation of a topic that is known to have, or to have had, settings in
+    /// another broker group. A client falls back on the default topic whenever it has no route,
+    /// also because the topic's only group is down, or the topic was deleted.
+    ///
+    /// Invariant: a failed query rejects nothing.
     pub(crate) async fn check_creatable(&self, topic: &str) -> Result<(), Refusal> {
         if !self.has_nameservers || name::group_of(topic).is_some() {
             return Ok(());
         }
-        let rejection =
-            |why: &str| Refusal::busy(format!("topic {topic} is not auto-created, because {why}"));
-        // A member that has just started may get a send before it has registered.
-        let began = Instant::now();
-        while self.registered.nameservers().is_empty() && began.elapsed() < CHECK_WITHIN {
-            sleep(REGISTERED_POLL).await;
-        }
-        let (addresses, request) = (self.registered.nameservers(), Listing::request(topic));
-        let outcomes =
-            self.client
-                .invoke_any(&addresses, &request, CHECK_WITHIN, Listing::is_final);
-        let listing = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it));
-        let listing = listing.ok_or_else(|| rejection("no nameserver responds"))?;
-        for (broker, group) in &listing.absent {
-            let matters = group.may_have_topic() || group.cluster == self.names.cluster;
-            if matters && *broker != self.names.broker {
-                return Err(rejection(&absent::explain(broker)));
+        self.await_registration().await;
+        let (listing, info) = tokio::join!(self.listing(topic), self.cluster(CHECK_WITHIN));
+        let Listing { route, absent } = listing.unwrap_or_default();
+        for (broker, group) in &absent {
+            if group.queues.is_some() && !group.is_plain || group.is_awaited_by(&self.names.cluster)
+            {
+                return Err(not_created(topic, &absent::explain(broker)));
             }
         }
-        let mut groups = listing.route.broker_datas.iter();
-        let Some(other) = groups.find(|it| it.broker_name != self.names.broker) else {
-            return Ok(());
-        };
-        let addresses = Vec::from_iter(other.broker_addrs.values().cloned());
-        match self.is_plain_at(&addresses, topic).await {
-            true => Ok(()),
-            false => Err(rejection(&format!(
-                "broker group {} has it already; refresh the route, or use mqadmin updateTopic",
-                other.broker_name
-            ))),
-        }
+        let groups = info.unwrap_or_default().broker_addr_table;
+        let others = groups.values().filter(|it| {
+            let has_topic = route
+                .queue_datas
+                .iter()
+                .any(|of| of.broker_name == it.broker_name);
+            it.broker_name != self.names.broker && (has_topic || it.cluster == self.names.cluster)
+        });
+        let checks = Vec::from_iter(others.map(|it| self.check_at(it, topic)));
+        try_join_all(checks).await.map(drop)
     }
 
-    /// Whether a group's topic may be an auto-created one that has not arrived here yet.
-    async fn is_plain_at(&self, members: &[String], topic: &str) -> bool {
+    /// A topic without settings may be an auto-created one that has not arrived here yet.
+    async fn check_at(&self, group: &BrokerData, topic: &str) -> Result<(), Refusal> {
+        let members = Vec::from_iter(group.broker_addrs.values().cloned());
         let request =
             RemotingCommand::request(request::GET_TOPIC_CONFIG).with_field("topic", topic);
         let outcomes = self
             .client
-            .invoke_any(members, &request, CHECK_WITHIN, |_| true);
-        let mut responses = outcomes.await.into_iter().flat_map(|(_, it)| it);
-        responses.any(|it| match it.code {
-            response::SUCCESS => TopicConfig::from_json(&it.body.to_bytes())
-                .is_ok_and(|config| config.attributes.is_empty() && !config.order),
-            // The route is outdated, or the broker is of a version that has no attributes.
-            code => [
-                response::TOPIC_NOT_EXIST,
-                response::REQUEST_CODE_NOT_SUPPORTED,
-            ]
-            .contains(&code),
-        })
+            .invoke_any(&members, &request, CHECK_WITHIN, |_| true);
+        for response in outcomes.await.into_iter().flat_map(|(_, it)| it) {
+            if let Some(setting) = response.ext_fields.get(tombstones::FIELD) {
+                return Err(tombstones::topic_rejection(topic, setting));
+            }
+            if TopicConfig::from_json(&response.body.to_bytes())
+                .is_ok_and(|config| !config.attributes.is_empty() || config.order)
+            {
+                let why = format!(
+                    "broker group {} has it already; refresh the route, or use mqadmin updateTopic",
+                    group.broker_name
+                );
+                return Err(not_created(topic, &why));
+            }
+        }
+        Ok(())
     }
 
     /// Makes the topic in all other groups, in the background, unless it is a retry or dead-letter topic:
@@ -226,7 +231,7 @@ impl TopicPropagation {
     async fn make(&self, topic: &TopicConfig) {
         let mut done = Vec::<String>::new();
         for attempt in 1..=ATTEMPTS {
-            let Some(info) = self.cluster().await else {
+            let Some(info) = self.cluster(ANSWER_WITHIN).await else {
                 return;
             };
             let names = info.cluster_addr_table.get(&self.names.cluster);
@@ -258,9 +263,9 @@ impl TopicPropagation {
         );
     }
 
-    async fn cluster(&self) -> Option<ClusterInfo> {
+    async fn cluster(&self, within: Duration) -> Option<ClusterInfo> {
         let request = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
-        let response = self.ask_nameservers(&request, ANSWER_WITHIN).await.pop()?;
+        let response = self.ask_nameservers(&request, within).await.pop()?;
         ClusterInfo::from_json(&response.body.to_bytes()).ok()
     }
 
@@ -278,7 +283,8 @@ impl TopicPropagation {
         outcomes.await.into_iter().flat_map(|(_, it)| it).collect()
     }
 
-    /// Makes the topic in the group of a leader, unless the group has it already. Returns whether the group has the topic now.
+    /// Makes the topic in the group of a leader, unless the group has it or its tombstone. Returns
+    /// whether the group needs no further attempt.
     async fn make_at(&self, leader: &str, topic: &TopicConfig) -> bool {
         let header = GetTopicConfigRequestHeader {
             topic: topic.topic_name.clone(),
@@ -288,6 +294,7 @@ impl TopicPropagation {
         let known = self.client.invoke(leader, question, ANSWER_WITHIN).await;
         match known {
             Ok(known) if known.code == response::SUCCESS => return true,
+            Ok(known) if known.ext_fields.get(tombstones::FIELD).is_some() => return true,
             Ok(known) if known.code == response::TOPIC_NOT_EXIST => {}
             Ok(rejection) => return rejected(leader, topic, &rejection),
             Err(_) => return false,
@@ -308,6 +315,10 @@ impl TopicPropagation {
         let made = self.client.invoke(leader, change, ANSWER_WITHIN).await;
         made.is_ok_and(|made| made.code == response::SUCCESS || rejected(leader, topic, &made))
     }
+}
+
+fn not_created(topic: &str, why: &str) -> Refusal {
+    Refusal::busy(format!("topic {topic} is not auto-created, because {why}"))
 }
 
 /// Logs a response that may come from access control. Always false.

@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 use raftmq_grpc::v2::settings::PubSub;
 use raftmq_grpc::v2::telemetry_command::Command;
 use raftmq_grpc::v2::*;
-use raftmq_proto::body::{ConsumerConnection, SubscriptionGroupConfig};
+use raftmq_proto::body::{
+    ConsumerConnection, HeartbeatData, MessageModel, SubscriptionGroupConfig,
+};
 use raftmq_proto::code::request;
 use raftmq_proto::header::SendMessageRequestHeader;
 
@@ -14,12 +16,28 @@ use super::client::{
     code, consumer_settings, mapped_endpoints, message, plain, poll, resource, system,
 };
 use super::nodes::{Cluster, Node, until};
-use crate::calls::{command, send_header};
+use crate::calls::{command, heartbeat, send_header};
+use crate::ports::free_ports;
 use crate::support::{silent_port, within};
 
 fn keyed(key: u32) -> Message {
     let key = key.to_string();
     message(&key, |it| it.message_group = Some(key.clone()))
+}
+
+/// Sends as a remoting producer without a route does. Returns the remark of a rejection.
+async fn rejection(node: &Node, topic: &str) -> String {
+    let header = SendMessageRequestHeader {
+        default_topic: "TBW102".to_owned(),
+        default_topic_queue_nums: 1,
+        ..send_header(topic, 0)
+    };
+    let send = command(request::SEND_MESSAGE, &[]).with_header(&header);
+    let response = node.remoting(send.with_body("m")).await;
+    response
+        .remark
+        .filter(|_| response.code != 0)
+        .unwrap_or_default()
 }
 
 /// The broker group in a receipt handle.
@@ -266,25 +284,127 @@ async fn a_topic_whose_only_group_is_down_is_not_created_elsewhere() {
     let mut cluster = Cluster::start(1, "").await;
     cluster.b[0].create_topic("T", "+message.type=FIFO").await;
     cluster.nameserver.until_listed("T", 1).await;
-    let remoting_send_says = async |node: &Node, text: &str| {
-        let header = SendMessageRequestHeader {
-            default_topic: "TBW102".to_owned(),
-            ..send_header("T", 0)
-        };
-        let send = command(request::SEND_MESSAGE, &[]).with_header(&header);
-        let remark = node.remoting(send.with_body("m")).await.remark;
-        assert!(
-            remark.as_ref().is_some_and(|it| it.contains(text)),
-            "{remark:?}"
-        );
-    };
-    remoting_send_says(&cluster.a, "broker group b has it already").await;
+    assert!(
+        rejection(&cluster.a, "T")
+            .await
+            .contains("broker group b has it already")
+    );
     cluster.b.remove(0).stop().await;
     cluster.nameserver.until_listed("TBW102", 1).await;
-    remoting_send_says(&cluster.a, "broker group b is not registered").await;
+    assert!(
+        rejection(&cluster.a, "T")
+            .await
+            .contains("broker group b is not registered")
+    );
     let sent = cluster.a.client("c").await.try_send(vec![keyed(1)]).await;
     assert_eq!(code(&sent.status), Code::InternalServerError);
     assert!(cluster.a.broker.group().store().state.topic("T").is_none());
+}
+
+#[tokio::test]
+async fn a_group_that_is_down_stops_only_the_keys_of_its_plain_topics() {
+    let mut cluster = Cluster::start(1, "").await;
+    for topic in ["T", "U"] {
+        cluster.b[0].create_topic(topic, "").await;
+    }
+    cluster.b.remove(0).stop().await;
+    cluster.nameserver.until_listed("TBW102", 1).await;
+    let client = cluster.a.client("c").await;
+    let sent = client.try_send(vec![keyed(1)]).await;
+    assert_eq!(code(&sent.status), Code::InternalServerError);
+    client.send(plain("m")).await;
+    assert_eq!(rejection(&cluster.a, "U").await, "");
+    assert_eq!(rejection(&cluster.a, "New").await, "");
+
+    drop(cluster.nameserver);
+    assert_eq!(rejection(&cluster.a, "Unchecked").await, "");
+}
+
+#[tokio::test]
+async fn only_its_own_cluster_waits_for_a_group_after_a_nameserver_starts() {
+    let cluster = Cluster::start(1, "").await;
+    cluster.nameserver.remember("staging", "Staging").await;
+    cluster.a.client("c").await.send(keyed(1)).await;
+    assert_eq!(rejection(&cluster.a, "First").await, "");
+
+    cluster.nameserver.remember("c", "DefaultCluster").await;
+    let sent = cluster.b[0]
+        .client("c")
+        .await
+        .try_send(vec![keyed(1)])
+        .await;
+    assert_eq!(code(&sent.status), Code::InternalServerError);
+    assert!(
+        rejection(&cluster.a, "Second")
+            .await
+            .contains("broker group c is not registered")
+    );
+}
+
+#[tokio::test]
+async fn a_tombstone_in_one_group_stops_auto_creation_in_the_others() {
+    let cluster = Cluster::start(1, "").await;
+    cluster.b[0].create_topic("T", "+dedup.window=600").await;
+    let delete = command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]);
+    assert_eq!(cluster.b[0].remoting(delete).await.code, 0);
+    assert!(
+        rejection(&cluster.a, "T")
+            .await
+            .contains("it had dedup.window")
+    );
+}
+
+/// Sets the queues of topic `T`, and returns its write queues.
+async fn set_queues(node: &Node, read: &str, write: &str) -> i32 {
+    let fields = [
+        ("topic", "T"),
+        ("defaultTopic", "TBW102"),
+        ("readQueueNums", read),
+        ("writeQueueNums", write),
+        ("perm", "6"),
+        ("topicFilterType", "SINGLE_TAG"),
+    ];
+    let update = command(request::UPDATE_AND_CREATE_TOPIC, &fields);
+    assert_eq!(node.remoting(update).await.code, 0);
+    write_queues(node, "T")
+}
+
+fn write_queues(node: &Node, topic: &str) -> i32 {
+    let state = &node.broker.group().store().state;
+    state.topic(topic).unwrap().write_queue_nums
+}
+
+#[tokio::test]
+async fn new_queues_wait_for_a_broadcasting_consumer_and_the_last_update_wins() {
+    let cluster = Cluster::start(1, "newQueueWaitSeconds=2").await;
+    let (a, b) = (&cluster.a, &cluster.b[0]);
+    assert_eq!(set_queues(a, "4", "4").await, 4);
+    let mut data = HeartbeatData::from_json(&heartbeat("c").body.into_bytes()).unwrap();
+    data.consumer_data_set[0].message_model = MessageModel::Broadcasting;
+    let consumer = raftmq_remoting::Client::new(raftmq_remoting::ClientOptions::default());
+    let (address, beat) = (
+        a.broker.address().to_string(),
+        heartbeat("c").with_body(data.to_json()),
+    );
+    let registered = consumer.invoke(&address, beat, Duration::from_secs(30));
+    assert_eq!(registered.await.unwrap().code, 0);
+
+    assert_eq!(set_queues(a, "8", "8").await, 4);
+    assert_eq!(set_queues(a, "8", "4").await, 4);
+    // This wait begins later, so it also shows that the cancelled one has passed.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert_eq!(set_queues(b, "2", "2").await, 0);
+    until("writable queues", async || write_queues(b, "T") == 2).await;
+    assert_eq!(write_queues(a, "T"), 4);
+}
+
+#[tokio::test]
+async fn a_silent_group_holds_no_new_queues() {
+    let cluster = Cluster::start(1, "").await;
+    let port = free_ports();
+    let _silent = silent_port(port).await;
+    let _registration = cluster.nameserver.register("silent", port).await;
+    assert_eq!(set_queues(&cluster.a, "4", "4").await, 4);
 }
 
 #[tokio::test]

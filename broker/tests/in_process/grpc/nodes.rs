@@ -8,7 +8,8 @@ use raftmq_broker::Broker;
 use raftmq_broker::config::checked::{self, Environment};
 use raftmq_grpc::{Acceptor, Front, Options};
 use raftmq_namesrv::NameServer;
-use raftmq_proto::body::TopicRouteData;
+use raftmq_proto::absent::KNOWN_GROUPS;
+use raftmq_proto::body::{RegisterBrokerBody, TopicConfig, TopicRouteData};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_remoting::ClientOptions;
@@ -142,6 +143,38 @@ pub(super) struct Nameserver(
 );
 
 impl Nameserver {
+    /// Makes it remember a broker group that has not registered since its start.
+    pub(super) async fn remember(&self, name: &str, cluster: &str) {
+        let fields = [
+            ("namespace", KNOWN_GROUPS),
+            ("key", name),
+            ("value", cluster),
+        ];
+        let put = command(request::PUT_KV_CONFIG, &fields);
+        assert_eq!(invoke(&self.0.local_addr().to_string(), put).await.code, 0);
+    }
+
+    /// Lists a broker group with topic `T` at a local port, until the result is dropped.
+    pub(super) async fn register(&self, name: &str, port: u16) -> raftmq_remoting::Client {
+        let address = format!("127.0.0.1:{port}");
+        let fields = [
+            ("brokerName", name),
+            ("brokerAddr", &address),
+            ("clusterName", "DefaultCluster"),
+            ("haServerAddr", &address),
+            ("brokerId", "0"),
+        ];
+        let mut body = RegisterBrokerBody::default();
+        let topics = ["T", "U"].map(|it| (it.to_owned(), TopicConfig::new(it, 1, 6)));
+        body.topic_config_serialize_wrapper.topic_config_table = topics.into();
+        let request = command(request::REGISTER_BROKER, &fields).with_body(body.to_json());
+        let client = raftmq_remoting::Client::new(ClientOptions::default());
+        let nameserver = self.0.local_addr().to_string();
+        let response = client.invoke(&nameserver, request, Duration::from_secs(30));
+        assert_eq!(response.await.unwrap().code, 0);
+        client
+    }
+
     pub(super) async fn until_listed(&self, topic: &str, groups: usize) {
         let is_listed = async || {
             let request = command(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);

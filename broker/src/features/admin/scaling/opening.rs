@@ -39,23 +39,23 @@ impl Admin {
     }
 
     /// Holds back the queues that an operator adds. Repeating the update does not end the wait.
+    ///
+    /// Invariant: the last update wins, so one that needs no wait removes that of an earlier one.
     pub(crate) fn hold_added_queues(
         &self,
         config: &mut TopicConfig,
         broadcast_elsewhere: &BTreeSet<String>,
     ) -> Option<Change> {
         let (state, topic) = (&self.group.store().state, &config.topic_name);
-        let Some(old) = state.topic(topic) else {
-            return broadcast_elsewhere
-                .contains(topic)
-                .then(|| self.hold_queues(config, 0))?;
+        let opening = lifecycle::opening(state, topic);
+        let cancel = opening.map(|_| Change::Do(lifecycle::set_opening(topic, None)));
+        let known = match (state.topic(topic), opening) {
+            (None, _) => broadcast_elsewhere.contains(topic).then_some(0),
+            (Some(old), Some(opening)) if opening.end(&old).is_some() => Some(opening.held),
+            _ if self.holders.consumers(topic).broadcasting.is_empty() => None,
+            (Some(old), _) => Some(old.read_queue_nums.max(old.write_queue_nums)),
         };
-        let known = match lifecycle::opening(state, topic).filter(|it| it.end(&old).is_some()) {
-            Some(opening) => opening.held,
-            None if self.holders.consumers(topic).broadcasting.is_empty() => return None,
-            None => old.read_queue_nums.max(old.write_queue_nums),
-        };
-        self.hold_queues(config, known)
+        known.and_then(|it| self.hold_queues(config, it)).or(cancel)
     }
 }
 

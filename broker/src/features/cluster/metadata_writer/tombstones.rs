@@ -6,22 +6,24 @@
 //! Invariant: a tombstone is written before its deletion, in the same entry. It stays when an
 //! operator creates the name again, and the next deletion replaces or removes it.
 
+use raftmq_proto::absent::essential_setting;
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig};
 use raftmq_proto::code::response;
 use raftmq_proto::command::Op;
 use raftmq_proto::lite::{BIND_TOPIC, bound_topic};
 use raftmq_proto::message::name;
-use raftmq_proto::{dedup, retention};
 use raftmq_store::State;
 
 use crate::base::groups::is_set_orderly;
-use crate::base::names::is_of_type;
 use crate::base::request::Refusal;
 
 /// KV namespaces with a key for each name. The value is the log position of the deletion (8 bytes,
 /// big-endian), then the setting that a default lacks.
 const TOPICS: &str = "deletedTopics";
 const GROUPS: &str = "deletedGroups";
+/// Field of a `TOPIC_NOT_EXIST` response to `GET_TOPIC_CONFIG`: the setting in the topic's
+/// tombstone. Other broker groups need it, because producers fall back on any of them.
+pub(crate) const FIELD: &str = "raftmqDeletedWith";
 /// Tombstones in each namespace. The oldest are dropped.
 const TOMBSTONES_MAX: usize = 10_000;
 
@@ -29,20 +31,7 @@ fn of_topic(topic: &TopicConfig) -> Option<String> {
     if name::group_of(&topic.topic_name).is_some() || name::is_system_topic(&topic.topic_name) {
         return None;
     }
-    let mut kinds = ["FIFO", "LITE", "PRIORITY"].into_iter();
-    if let Some(kind) = kinds.find(|kind| is_of_type(topic, kind)) {
-        return Some(format!("message.type={kind}"));
-    }
-    let settings = [
-        ("order=true", topic.order),
-        (dedup::WINDOW, dedup::window(topic).is_some()),
-        (
-            retention::RESERVE_TIME,
-            topic.attributes.contains_key(retention::RESERVE_TIME),
-        ),
-    ];
-    let found = settings.into_iter().find(|it| it.1);
-    found.map(|it| it.0.to_owned())
+    essential_setting(topic)
 }
 
 fn of_group(group: &SubscriptionGroupConfig) -> Option<String> {
@@ -96,16 +85,22 @@ fn setting(state: &State, namespace: &str, name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(value.get(8..)?).into_owned())
 }
 
+/// The setting in a topic's tombstone.
+pub(crate) fn topic_setting(state: &State, topic: &str) -> Option<String> {
+    setting(state, TOPICS, topic)
+}
+
 /// Rejects the auto-creation of a topic that has a tombstone.
 pub(crate) fn check_topic(state: &State, topic: &str) -> Result<(), Refusal> {
-    let Some(setting) = setting(state, TOPICS, topic) else {
-        return Ok(());
-    };
+    topic_setting(state, topic).map_or(Ok(()), |it| Err(topic_rejection(topic, &it)))
+}
+
+pub(crate) fn topic_rejection(topic: &str, setting: &str) -> Refusal {
     let text = format!(
         "topic[{topic}] not exist: it was deleted, and is not auto-created because it had \
-         {setting}; create it with mqadmin updateTopic"
+         {setting:.128}; create it with mqadmin updateTopic"
     );
-    Err(Refusal::new(response::TOPIC_NOT_EXIST, text))
+    Refusal::new(response::TOPIC_NOT_EXIST, text)
 }
 
 /// Rejects the auto-creation of a consumer group that has a tombstone.

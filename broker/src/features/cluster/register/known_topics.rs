@@ -44,6 +44,17 @@ impl KnownTopics {
         drop(self.topics.subscribe().wait_for(|it| !it.is_empty()).await);
     }
 
+    /// Waits until a nameserver lists this member, or rejects its name. Returns the rejection.
+    pub(crate) async fn first_conflict(&self) -> Option<String> {
+        let mut known = self.topics.subscribe();
+        drop(
+            known
+                .wait_for(|it| !it.is_empty() || self.conflict.load().is_some())
+                .await,
+        );
+        self.conflict.load().as_deref().cloned()
+    }
+
     /// Notes what a nameserver knows.
     pub(super) fn note(&self, nameserver: &str, topics: i64) {
         self.topics.send_modify(|known| {
@@ -65,11 +76,12 @@ impl KnownTopics {
 
     /// Notes that a nameserver binds the broker name to another log.
     pub(super) fn note_conflict(&self, why: &str) {
-        // The borrow keeps a concurrent `note` out until the conflict is stored.
-        let known = self.topics.borrow();
-        if known.is_empty() {
-            self.conflict.store(Some(Arc::new(why.to_owned())));
-        }
+        // The lock keeps a concurrent `note` out until the conflict is stored.
+        self.topics.send_modify(|known| {
+            if known.is_empty() {
+                self.conflict.store(Some(Arc::new(why.to_owned())));
+            }
+        });
     }
 
     /// Why consumers might never find a message that is stored in this log.

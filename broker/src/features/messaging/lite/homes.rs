@@ -30,7 +30,7 @@ const LAYOUT_PAUSE: Duration = Duration::from_millis(5);
 /// What the nameservers have said about a parent's queues.
 #[derive(Default)]
 pub(super) struct Homes {
-    /// It stays when a lookup fails.
+    /// It stays when a lookup fails. If none has succeeded, it is empty and rejects no name.
     layout: Option<Arc<Layout>>,
     /// When the last lookup ended.
     ended: Option<Instant>,
@@ -39,7 +39,7 @@ pub(super) struct Homes {
 
 enum Found {
     Layout(Arc<Layout>),
-    /// The nameservers cannot tell.
+    /// A restarted nameserver still waits for a broker group.
     Unknown,
     Pending,
 }
@@ -79,7 +79,11 @@ impl Lites {
             self.subscriptions.clients.runtime.spawn(async move {
                 let found = cluster.writable_queues(&topic).await.map(Arc::new);
                 let mut homes = mailbox.homes.lock();
-                homes.layout = found.or_else(|| homes.layout.take());
+                let last = homes.layout.take().filter(|it| !it.queues.is_empty());
+                homes.layout = match found {
+                    Some(found) if !found.queues.is_empty() => Some(found),
+                    found => last.or(found),
+                };
                 (homes.ended, homes.is_looking) = (Some(Instant::now()), false);
             });
         }
