@@ -238,6 +238,14 @@ pub struct StoredEntry {
     pub raw: Bytes,
 }
 
+/// See [`StoredEntry::time_ms`].
+pub(crate) fn time_of(kind: EntryKind, command: &[u8], records: &[u8]) -> Option<i64> {
+    if kind != EntryKind::Data {
+        return None;
+    }
+    Command::time_of(command).or_else(|| Some(RecordRef::parse(records).ok()?.store_timestamp()))
+}
+
 impl StoredEntry {
     /// Decodes one entry after [`verify`]ing it, as when it was received from a peer.
     ///
@@ -281,13 +289,7 @@ impl StoredEntry {
     /// The command's time goes first, because the records of a step may have the store times of
     /// another broker, in any order. Retention must not take their segment for an old one.
     pub fn time_ms(&self) -> Option<i64> {
-        if self.kind != EntryKind::Data {
-            return None;
-        }
-        Command::time_of(self.command()).or_else(|| {
-            let first = RecordRef::parse(self.records_slice()).ok()?;
-            Some(first.store_timestamp())
-        })
+        time_of(self.kind, self.command(), self.records_slice())
     }
 
     /// The message records, back to back, without the reference count that

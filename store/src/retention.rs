@@ -14,8 +14,9 @@
 //! Two things differ from RocketMQ. It takes a file's modification time as its age, by which a file
 //! that was copied from another member would look young. Here the age is the store time of the
 //! first record after the segment, which is the same on all members: a segment stays longer by the
-//! time between two records at most. And where RocketMQ removes a whole round of segments however
-//! little room is missing, this stops as soon as the use is back at the ratio.
+//! time between two records at most. If a clock has stepped back, its own newest record counts. And
+//! where RocketMQ removes a whole round of segments however little room is missing, this stops as
+//! soon as the use is back at the ratio.
 
 use std::time::Duration;
 
@@ -64,6 +65,8 @@ pub struct SegmentAge {
     pub bytes: u64,
     /// Store time of its first record in ms since 1970; `None` while it has no record.
     pub first_ms: Option<i64>,
+    /// The latest store time in it. The segment does not expire while that is unknown.
+    pub newest_ms: Option<i64>,
 }
 
 /// Use of the file systems of a store; `None` where the operating system does not tell it.
@@ -214,12 +217,15 @@ fn count_expired(
         // Later segments may have no record yet. If none has one, the age is not known.
         let later = segments.iter().filter(|later| later.start >= *end);
         let next_ms = later.filter_map(|later| later.first_ms).next();
-        // Leaders' clocks differ, so this segment's own first record may have the later time: it
-        // counts then.
-        next_ms.is_some_and(|next_ms| {
-            let last_ms = next_ms.max(segment.first_ms.unwrap_or(i64::MIN));
-            now_ms >= last_ms.saturating_add(reserved_ms)
-        })
+        // Store times are not ordered: a clock may have been behind when the next segment began.
+        next_ms
+            .zip(segment.newest_ms)
+            .is_some_and(|(next_ms, newest_ms)| {
+                let last_ms = next_ms
+                    .max(newest_ms)
+                    .max(segment.first_ms.unwrap_or(i64::MIN));
+                now_ms >= last_ms.saturating_add(reserved_ms)
+            })
     };
     free.iter().take_while(is_expired).count()
 }

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use raftmq_proto::code::request::RAFT_PURGE_TOPIC;
 use raftmq_tests::calls::{self, PATIENCE, Sent, request};
 use raftmq_tests::clock::wall_ms;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::later;
-use raftmq_tests::wait::wait_ok;
-use raftmq_tests::wire::Connection;
+use raftmq_tests::wait::{pause, wait_ok};
+use raftmq_tests::wire::{Connection, Request};
 
 const HOUR_MS: i64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
@@ -134,6 +135,41 @@ fn a_group_recovers_when_all_clocks_are_corrected() -> Result<()> {
     wait_ok("retention", PATIENCE, POLL, || {
         let first = calls::min_offset(broker, "Bulk", 0)?;
         ensure!(first >= misdated_end, "the queue begins at {first}");
+        Ok(())
+    })?;
+    cluster.passed()
+}
+
+#[test]
+fn a_clock_that_was_behind_expires_no_young_message() -> Result<()> {
+    let mut cluster = start()?;
+    cluster.create_topic("Short", 1)?;
+    let leader = cluster.wait_leader()?;
+    let broker = &mut Connection::open(&cluster.members[leader].address())?;
+    // A bisection meets the misdated message first, and the second segment begins with such ones.
+    for (hours, count) in [(0, 1), (9, 2), (-1, 1), (9, 2)] {
+        set_all_clocks(&cluster, broker, hours * HOUR_MS)?;
+        for _ in 0..count {
+            send(broker, "Short", &[])?;
+        }
+        if hours < 0 {
+            fill_segment(broker)?;
+        }
+    }
+    set_all_clocks(&cluster, broker, 11 * HOUR_MS)?;
+    let purge = Request::new(RAFT_PURGE_TOPIC).field("topic", "Short");
+    calls::call(
+        broker,
+        &purge.field("beforeTimestamp", wall_ms() + 5 * HOUR_MS),
+    )?;
+    // Several rounds of retention, which must not trim.
+    pause(Duration::from_secs(1));
+    let first = calls::min_offset(broker, "Short", 0)?;
+    ensure!(first == 1, "the queue begins at {first}");
+
+    set_all_clocks(&cluster, broker, 20 * HOUR_MS)?;
+    wait_ok("retention", PATIENCE, POLL, || {
+        ensure!(calls::min_offset(broker, "Bulk", 0)? > 0);
         Ok(())
     })?;
     cluster.passed()

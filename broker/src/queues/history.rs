@@ -14,6 +14,7 @@ use raftmq_store::{Boundary, QueueBounds, State};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::age::{Cutoff, young_chunk};
 use super::read::{self, off_the_event_loop};
 use crate::base::request::Refusal;
 
@@ -266,6 +267,23 @@ impl History {
                 return Ok(offset);
             }
         }
+    }
+
+    /// The offset of the first young message that only the archive has, or else the log's minimum.
+    pub(crate) async fn first_young(
+        &self,
+        (topic, queue_id): (&str, i32),
+        cutoff: Cutoff,
+    ) -> Result<u64, Refusal> {
+        let (local, archived) = below_log(self.state(), topic, queue_id);
+        let young = || young_chunk(self.state(), (topic, queue_id), local.min, cutoff);
+        let Some((mut archived, chunk)) = archived.zip(off_the_event_loop(young)?) else {
+            return Ok(local.min);
+        };
+        archived.offsets = archived.offsets.start.max(chunk.first)..chunk.end();
+        let search = || self.0.offset_by_time(&archived, local.min, cutoff.time_ms);
+        let first = self.within(FETCH_WITHIN, search).await?;
+        Ok(first.unwrap_or(local.min))
     }
 
     /// Brings the message at a physical offset into memory if it is archived, for

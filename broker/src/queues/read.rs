@@ -144,11 +144,6 @@ pub(crate) fn offset_by_time(
     waiting(|| state.offset_by_time(topic, queue_id, time_ms, boundary))
 }
 
-/// One entry, unless it is trimmed or corrupt. This may wait for the disk.
-pub(crate) fn entry(log: &CommitLog, index: u64) -> Option<StoredEntry> {
-    log.read(index, index.checked_add(1)?, None).ok()?.pop()
-}
-
 /// The store time of the log's first message.
 pub(crate) fn earliest_store_time(log: &CommitLog) -> Option<i64> {
     off_the_event_loop(|| {

@@ -214,7 +214,12 @@ impl CommitLog {
             let first_index = active.first_index().unwrap_or(first.header.id.index);
             let mut anchors = active.anchors.lock();
             let was_empty = anchors.is_empty();
-            for Planned { header, .. } in run {
+            for Planned { header, body, .. } in run {
+                let body = match body {
+                    Payload::Fresh(body) => body,
+                    Payload::Stored(raw) => raw.get(HEADER..).unwrap_or_default(),
+                };
+                active.note_time(header, body);
                 anchors.push(
                     header.id.index - first_index,
                     header.position - active.start,

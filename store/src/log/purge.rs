@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::entry::{ENTRY_MAX, LogId, StoredEntry, verify};
+use crate::entry::{ENTRY_MAX, HEADER, LogId, StoredEntry, verify};
 use crate::error::{Error, Result};
 
 use super::base::LogBase;
@@ -162,6 +162,28 @@ impl CommitLog {
             time_ms: shared.time_of(segment, end),
         });
         Ok(infos.collect())
+    }
+
+    /// The latest time of the entries in the segment that holds a position; `i64::MIN` if none has
+    /// a time. After a clock has stepped back, that is not the time of the last entry.
+    ///
+    /// Entries that this process has not appended are read once, up to the first corrupt one, and
+    /// their bytes are subtracted from `budget`. Returns `None` if the budget ends first, or if
+    /// there is no such segment. The next call continues.
+    pub fn newest_time(&self, position: u64, budget: &mut u64) -> Option<i64> {
+        let shared = self.shared();
+        let segment = shared.segment(position)?;
+        let end = shared.end().min(segment.end());
+        loop {
+            let (next, newest_ms) = *segment.newest.lock();
+            let found = (next < end).then(|| shared.look(&segment, next));
+            let Some(Ok(At::Entry(header))) = found else {
+                return Some(newest_ms);
+            };
+            *budget = budget.checked_sub(header.size.into())?;
+            let raw = segment.slice(next - segment.start, header.size.into())?;
+            segment.note_time(&header, raw.get(HEADER..)?);
+        }
     }
 
     /// Where the segment begins that holds a position; the beginning of the log if none does.

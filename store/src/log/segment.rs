@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::disk::{Disk, DiskFile, Open};
-use crate::entry::{FILL, HEADER, Header, filler, u32_at};
+use crate::entry::{FILL, HEADER, Header, filler, time_of, u32_at};
 use crate::error::{Error, Result};
 
 use super::index::Anchors;
@@ -60,6 +60,8 @@ pub(crate) struct Segment {
     first_index: AtomicU64,
     /// See [`time_ms`](Self::time_ms).
     time_ms: AtomicI64,
+    /// A position, and the latest time of the entries before it. Truncated entries still count.
+    pub(super) newest: Mutex<(u64, i64)>,
     /// Offset up to which there is room or an entry was written. Locked while zeros are written
     /// ahead, so that they never overwrite an entry.
     prepared_to: Mutex<u64>,
@@ -195,6 +197,7 @@ impl Segment {
             syncs: Syncs::default(),
             first_index: AtomicU64::new(NO_INDEX),
             time_ms: AtomicI64::new(NO_TIME),
+            newest: Mutex::new((start, NO_TIME)),
             // A file of unknown content counts as prepared to its end; `create` and recovery set
             // the real offset.
             prepared_to: Mutex::new(size),
@@ -235,6 +238,16 @@ impl Segment {
     pub(crate) fn set_time_ms(&self, time: Option<i64>) {
         self.time_ms
             .store(time.unwrap_or(NO_TIME), Ordering::Relaxed);
+    }
+
+    /// Includes an entry in [`newest`](Self::newest), if all entries before it are.
+    pub(super) fn note_time(&self, header: &Header, body: &[u8]) {
+        let mut newest = self.newest.lock();
+        if header.position <= newest.0 {
+            let parts = body.split_at_checked(header.command_len as usize);
+            let time = parts.and_then(|(command, records)| time_of(header.kind, command, records));
+            *newest = (header.end(), newest.1.max(time.unwrap_or(NO_TIME)));
+        }
     }
 
     pub(crate) fn file(&self) -> Result<Arc<dyn DiskFile>> {

@@ -13,6 +13,7 @@ fn hourly(count: u64) -> Vec<SegmentAge> {
         start: n * GIB,
         bytes: GIB,
         first_ms: Some(i64::try_from(n).unwrap() * HOUR_MS),
+        newest_ms: Some(i64::MIN),
     };
     (0..count).map(segment).collect()
 }
@@ -274,6 +275,7 @@ fn age_is_that_of_the_next_record_whichever_segment_has_it() {
             start: n as u64 * GIB,
             bytes: GIB,
             first_ms: *first_ms,
+            newest_ms: Some(i64::MIN),
         };
         let segments: Vec<_> = first.iter().enumerate().map(segment).collect();
         outcome(plan(&segments, &at(4), &both(disk(100, 10)), &options)).0
@@ -300,6 +302,17 @@ fn age_is_that_of_the_next_record_whichever_segment_has_it() {
 }
 
 #[test]
+fn a_segment_with_a_young_or_unknown_record_does_not_expire() {
+    let options = RetentionOptions::default();
+    for (newest_ms, expired) in [(Some(3 * HOUR_MS), 10), (Some(98 * HOUR_MS), 2), (None, 2)] {
+        let mut segments = hourly(100);
+        segments[2].newest_ms = newest_ms;
+        let trim = plan(&segments, &at(4), &both(disk(100, 10)), &options);
+        assert_eq!(outcome(trim).0, expired, "{newest_ms:?}");
+    }
+}
+
+#[test]
 fn either_disk_may_want_room() {
     let options = RetentionOptions::default();
     assert!(!wants_room(&both(disk(100, 75)), &options));
@@ -321,6 +334,7 @@ fn segments() -> impl Strategy<Value = Vec<SegmentAge>> {
                 start,
                 bytes,
                 first_ms: hour.map(|hour| hour * HOUR_MS),
+                newest_ms: Some(i64::MIN),
             };
             start += bytes;
             segment

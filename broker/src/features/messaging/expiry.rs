@@ -16,7 +16,7 @@ use raftmq_proto::retention::{self, RESERVE_TIME};
 use raftmq_proto::table::FEATURE_LEVEL_EXPIRY;
 use raftmq_raft::Group;
 use raftmq_remoting::log_limited;
-use raftmq_store::{Boundary, State};
+use raftmq_store::Store;
 
 use crate::base::names::listed;
 use crate::base::request::Refusal;
@@ -27,7 +27,7 @@ use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{Change, MetadataWriter, require_level};
 use crate::features::messaging::holders::Holders;
 use crate::features::messaging::pop::Pops;
-use crate::queues::{self, History};
+use crate::queues::{self, Cutoff, History};
 
 const TICK: Duration = Duration::from_secs(1);
 /// A topic is checked ten times within its retention time, and at least this often.
@@ -85,23 +85,19 @@ impl Expiry {
         require_level(state, FEATURE_LEVEL_EXPIRY, "purgeTopic")?;
         let config = state.topic(topic).ok_or_else(|| Refusal::no_topic(topic))?;
         let (term, mut archived) = (self.term(), BTreeMap::new());
-        for id in 0..=state.last_queue_id(topic).unwrap_or(-1) {
-            let bounds = queues::bounds(state, topic, id);
-            if state.archived(topic, id).is_some() {
-                let min = match before_ms {
-                    Some(time) => {
-                        self.history
-                            .search(topic, id, time, Boundary::Lower)
-                            .await?
-                    }
-                    None => bounds.max,
-                };
-                archived.insert(id, min);
+        if let Some(cutoff) = before_ms.map(|it| self.cutoff(it)) {
+            for id in 0..=state.last_queue_id(topic).unwrap_or(-1) {
+                archived.insert(id, self.history.first_young((topic, id), cutoff).await?);
             }
         }
         let count = self.remove(term, config, before_ms, Some(archived)).await?;
         self.purged.fetch_add(count, Relaxed);
         Ok(count)
+    }
+
+    fn cutoff(&self, time_ms: i64) -> Cutoff {
+        let now_ms = self.group.clock().now_ms();
+        Cutoff { time_ms, now_ms }
     }
 
     fn term(&self) -> u64 {
@@ -118,12 +114,13 @@ impl Expiry {
         purge: Option<BTreeMap<i32, u64>>,
     ) -> Result<u64, Refusal> {
         let state = &self.group.store().state;
-        let (own, topic) = (Arc::clone(state), Arc::clone(&config));
+        let (own, topic) = (self.group.store().clone(), Arc::clone(&config));
+        let cutoff = before_ms.map(|it| self.cutoff(it));
         let (holders, is_purge) = (Arc::clone(&self.holders), purge.is_some());
         let found = spawn_blocking(move || {
             let indexed = holders.indexed(&topic)?.filter(|_| !is_purge);
             let (name, archived) = (topic.topic_name.clone(), purge.unwrap_or_default());
-            find(&own, name, before_ms, &archived, indexed.as_ref())
+            find(&own, name, cutoff, &archived, indexed.as_ref())
         });
         let (expire, count) = found.await??;
         let Some((&queue_id, &min)) = expire.minimums.first_key_value() else {
@@ -193,23 +190,21 @@ impl Expiry {
 /// The new minimums, and how many messages are below them. None passes the lite index, if `indexed`
 /// is given. Reads the disk.
 fn find(
-    state: &State,
+    store: &Store,
     topic: String,
-    before_ms: Option<i64>,
+    cutoff: Option<Cutoff>,
     archived: &BTreeMap<i32, u64>,
     indexed: Option<&BTreeMap<i32, u64>>,
 ) -> raftmq_store::Result<(Expire, u64)> {
-    let (mut minimums, mut count) = (BTreeMap::new(), 0);
+    let (state, mut minimums, mut count) = (&store.state, BTreeMap::new(), 0);
     // A topic that was shrunk has messages beyond its configured queues.
     for id in 0..=state.last_queue_id(&topic).unwrap_or(-1) {
-        let bounds = state.queue_bounds(&topic, id);
-        let min = match (archived.get(&id), before_ms) {
-            (Some(min), _) => *min,
-            (None, None) => bounds.max,
-            (None, Some(time)) => match first_young(state, &topic, id, bounds.min, time)? {
-                Some(min) => min,
-                None => continue,
-            },
+        let in_log = match cutoff {
+            Some(cutoff) => queues::first_young(store, (&topic, id), cutoff)?,
+            None => Some(state.next_offset(&topic, id)),
+        };
+        let Some(min) = in_log.or_else(|| archived.get(&id).copied()) else {
+            continue;
         };
         let min = indexed.map_or(min, |it| min.min(it.get(&id).copied().unwrap_or(0)));
         let old = queues::bounds(state, &topic, id).min;
@@ -219,22 +214,6 @@ fn find(
         }
     }
     Ok((Expire { topic, minimums }, count))
-}
-
-/// The log's first offset that was stored at or after a time, if the log has an older one.
-fn first_young(
-    state: &State,
-    topic: &str,
-    queue_id: i32,
-    min: u64,
-    time_ms: i64,
-) -> raftmq_store::Result<Option<u64>> {
-    if queues::store_time_at(state, topic, queue_id, min) >= Some(time_ms) {
-        return Ok(None);
-    }
-    let first = queues::offset_by_time(state, topic, queue_id, time_ms, Boundary::Lower)?;
-    // The search also passes messages that are trimmed meanwhile, which may be young and archived.
-    Ok((first > state.queue_bounds(topic, queue_id).min).then_some(first))
 }
 
 impl LeaderService for Expiry {

@@ -270,6 +270,37 @@ fn segments_and_their_times() {
     assert_eq!(log.last_before(segments[3].position).unwrap(), None);
 }
 
+#[test]
+fn the_newest_time_of_a_segment_survives_a_step_back_and_a_restart() {
+    let disk = MemoryDisk::new();
+    let store = |log: &CommitLog, at| {
+        let mut body = message("t", &[7; 900]);
+        raftmq_proto::message::record::stamp_store_timestamp(&mut body, at);
+        let entry = NewEntry::Fresh {
+            id: crate::LogId::new(1, log.next_index()),
+            kind: EntryKind::Data,
+            command_len: 0,
+            body,
+        };
+        log.append([entry], ignore()).unwrap();
+        log.flush().unwrap();
+    };
+    let log = open(&disk, &by_hand(4096)).unwrap();
+    for at in [5_000, 9_000, 1_000, 2_000] {
+        store(&log, at);
+    }
+    assert_eq!(log.newest_time(0, &mut 0), Some(9_000));
+    assert_eq!(log.newest_time(4096, &mut 0), Some(2_000));
+    drop(log);
+
+    let log = open(&disk, &by_hand(4096)).unwrap();
+    store(&log, 1_500);
+    assert_eq!(log.newest_time(4096, &mut 0), None);
+    assert_eq!(log.newest_time(4096, &mut 4096), Some(2_000));
+    assert_eq!(log.newest_time(0, &mut 1500), None);
+    assert_eq!(log.newest_time(0, &mut 2500), Some(9_000));
+}
+
 /// If the first entry is damaged when it is removed, its CRC is not known from then on.
 #[test]
 fn a_damaged_genesis_is_unknown() {

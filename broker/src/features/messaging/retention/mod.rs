@@ -37,6 +37,8 @@ const TICK: Duration = Duration::from_millis(250);
 /// The hour with which a follower plans, which is no hour of the day: only the leader has expired segments removed at the hours of
 /// `deleteWhen`. A follower asks for a trim only when its disk needs space.
 const NO_HOUR: u8 = u8::MAX;
+/// Bytes that one look reads at most to find the newest times of segments, after a restart.
+const READ_BYTES_MAX: u64 = 1 << 30;
 
 /// Watches the disks of a member, and trims the log.
 pub(crate) struct Retention {
@@ -180,7 +182,7 @@ impl Retention {
         };
         let is_purged = store.log.min_position() >= round.log_start;
         // Listed before the disks are measured: a purge in between must not cause a longer trim.
-        let mut segments = ages(&store.log, now_ms)?;
+        let mut segments = ages(&store.log, now_ms, self.config.get().options.reserved)?;
         if store.log.full().is_some() && store.log.last_before(round.log_start).is_err() {
             // The log cannot be cut at a corrupt entry, so only a longer trim frees these segments.
             segments.retain(|segment| segment.start >= round.log_start);
@@ -389,12 +391,23 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// The segments of the log, as [`retention::plan`] takes them.
-fn ages(log: &CommitLog, now_ms: i64) -> raftmq_store::Result<Vec<SegmentAge>> {
-    let age = |segment: SegmentInfo| SegmentAge {
-        start: segment.position,
-        bytes: segment.bytes,
-        // A segment stamped by a clock that was ahead expires with the next plausible one.
-        first_ms: segment.time_ms.filter(|time| !is_future(*time, now_ms)),
+fn ages(log: &CommitLog, now_ms: i64, reserved: Duration) -> raftmq_store::Result<Vec<SegmentAge>> {
+    let reserved_ms = i64::try_from(reserved.as_millis()).unwrap_or(i64::MAX);
+    // A segment stamped by a clock that was ahead expires with the next plausible one.
+    let plausible = |time: i64| Some(time).filter(|time| !is_future(*time, now_ms));
+    let mut budget = READ_BYTES_MAX;
+    let age = |segment: SegmentInfo| {
+        let first_ms = segment.time_ms.and_then(plausible);
+        let may_expire = now_ms > 0 && first_ms <= Some(now_ms.saturating_sub(reserved_ms));
+        let newest_ms = may_expire.then(|| log.newest_time(segment.position, &mut budget));
+        SegmentAge {
+            start: segment.position,
+            bytes: segment.bytes,
+            first_ms,
+            newest_ms: newest_ms
+                .flatten()
+                .map(|it| plausible(it).unwrap_or(i64::MIN)),
+        }
     };
     Ok(log.segments()?.into_iter().map(age).collect())
 }
