@@ -71,7 +71,7 @@ pub(crate) fn rank(key: &str, value: &str) -> Option<i64> {
     rank(value)
 }
 
-fn default_of(key: &str) -> &'static str {
+pub(crate) fn default_of(key: &str) -> &'static str {
     keys::find(key).map_or("", |it| it.default)
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct Row {
     pub(crate) values: Texts,
     /// The log whose members `files` describes. A restored group has other files.
     log_id: String,
-    /// What each member stated at its last start.
+    /// What each member stated at its last start, and what commands have saved in its file since.
     files: BTreeMap<u64, Texts>,
     /// Whether all members have reported once. Until then, a member without a key counts with the
     /// default, which was in force whenever it led.
@@ -129,9 +129,16 @@ impl Row {
     /// Applies an `updateBrokerConfig`.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
         let stated = self.files.values().filter_map(|it| it.get(key).cloned());
-        let stated = Vec::from_iter(stated);
+        let stated = Vec::from_iter(stated.filter(|it| rank(key, it) != rank(key, value)));
         self.overrule(key, stated);
         self.values.insert(key.to_owned(), value.to_owned());
+    }
+
+    /// Records that a command has written values into a member's file. Otherwise a file that loses
+    /// them before its next start would look unchanged.
+    pub(crate) fn save(&mut self, member: u64, mut values: Texts) {
+        values.retain(|key, value| rank(key, value).is_some());
+        self.files.entry(member).and_modify(|it| it.extend(values));
     }
 
     fn overrule(&mut self, key: &str, values: impl IntoIterator<Item = String>) {
@@ -307,6 +314,17 @@ mod tests {
             assert_eq!(group.restart_all(file), "30d", "{file:?}");
         }
         assert_eq!(group.restart_all(Some("7d")), "7d");
+    }
+
+    #[test]
+    fn a_key_that_a_command_has_saved_returns_to_its_default_when_it_is_removed() {
+        let mut group = Group::new(RESERVED_TIME, [None; 3]);
+        group.row.set(RESERVED_TIME, "1");
+        group
+            .row
+            .save(0, [(RESERVED_TIME.to_owned(), "1".to_owned())].into());
+        assert_eq!(group.start(1, None), "1", "this file never had the key");
+        assert_eq!(group.start(0, None), "72");
     }
 
     #[test]

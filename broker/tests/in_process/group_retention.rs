@@ -60,3 +60,20 @@ async fn a_command_reaches_all_members_and_only_edited_files_replace_it() {
         member.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_is_in_no_file_is_reported() {
+    let member = Member::start("").await;
+    member.group().raise_feature_level().await;
+    assert!(!member.info().await.contains_key("retentionOverruled"));
+    let change = RemotingCommand::request(request::UPDATE_BROKER_CONFIG);
+    succeeds(&member, change.with_body(b"fileReservedTime=720".to_vec())).await;
+
+    let member = Box::pin(member.restart_with("")).await;
+    until("the warning", async || {
+        let warning = member.info().await.remove("retentionOverruled");
+        warning.is_some_and(|it| it.ends_with(": fileReservedTime = 720, not the default 72"))
+    })
+    .await;
+    member.stop().await;
+}

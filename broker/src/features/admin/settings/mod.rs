@@ -121,6 +121,9 @@ impl Settings {
         {
             self.make_topics().await;
         }
+        if changed.lost_at_restart.is_none() {
+            self.report_saved(&changed.settings).await;
+        }
         let mut answer = RemotingCommand::success();
         if let Some(why) = changed.lost_at_restart {
             let until = match is_replicated {

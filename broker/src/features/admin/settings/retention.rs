@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::Settings;
 use crate::base::request::{Outcome, Refusal};
 use crate::base::time::next_tick;
-use crate::config::group_retention::{BACKUP_WINDOW, Report, Texts, rank};
+use crate::config::group_retention::{BACKUP_WINDOW, Report, Texts, default_of, names, rank};
 use crate::features::cluster::group_retention::{adopt, context, is_replicated, row};
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::refusal_of;
@@ -31,6 +31,7 @@ const FOLLOW_PERIOD: Duration = Duration::from_millis(250);
 enum Change {
     Command(Texts),
     Start(Report),
+    Saved { member: u64, values: Texts },
 }
 
 /// A member's part in changing the row.
@@ -49,20 +50,33 @@ impl Default for RetentionChanges {
     }
 }
 
+fn of_group(settings: &BTreeMap<&'static str, String>) -> Texts {
+    let own = settings.iter().filter(|it| rank(it.0, it.1).is_some());
+    own.map(|it| ((*it.0).to_owned(), it.1.clone())).collect()
+}
+
 impl Settings {
     /// Stores those of the validated `settings` that belong to the group. Returns whether all do.
     pub(super) async fn set_retention(
         &self,
         settings: &BTreeMap<&'static str, String>,
     ) -> Result<bool, Refusal> {
-        let own = settings.iter().filter(|it| rank(it.0, it.1).is_some());
-        let own: Texts = own.map(|it| ((*it.0).to_owned(), it.1.clone())).collect();
+        let own = of_group(settings);
         if own.is_empty() || !is_replicated(&self.group) {
             return Ok(false);
         }
         let is_all = own.len() == settings.len();
         self.request(Change::Command(own)).await?;
         Ok(is_all)
+    }
+
+    /// Tells the group that this member's config file has these settings now.
+    pub(super) async fn report_saved(&self, settings: &BTreeMap<&'static str, String>) {
+        let (member, values) = (self.group.self_id(), of_group(settings));
+        if !values.is_empty() && is_replicated(&self.group) {
+            // A leader of 0.10.0 rejects it. `doctor` then reports a file that loses a key.
+            drop(self.request(Change::Saved { member, values }).await);
+        }
     }
 
     /// Has the leader make a change, and waits briefly until this member has applied it.
@@ -130,6 +144,7 @@ impl Settings {
                     commands.insert(key.clone(), Instant::now());
                 }
             }
+            Change::Saved { member, values } => after.save(member, values),
             Change::Start(report) => {
                 let uptime = Duration::from_millis(report.uptime_ms);
                 let is_outdated =
@@ -187,18 +202,20 @@ impl Settings {
         }
     }
 
-    /// Names the keys in which this member's config file has no effect, for `doctor`.
+    /// Names the keys in which this member's config file has no effect, for `doctor`. An absent key
+    /// counts with its default.
     pub(crate) fn retention_warning(&self) -> Option<(&'static str, String)> {
         let settings = self.topics.owner();
-        let in_force = settings.texts();
-        let overruled = settings
-            .stated_retention()
-            .into_iter()
-            .filter_map(|(key, own)| {
-                let value = in_force.get(key.as_str())?;
-                (rank(&key, value) != rank(&key, &own))
-                    .then(|| format!("{key} = {value}, not {own}"))
-            });
+        let (in_force, stated) = (settings.texts(), settings.stated_retention());
+        let overruled = names().filter_map(|key| {
+            let (value, given) = (in_force.get(key)?, stated.get(key));
+            let own = given.map_or_else(|| default_of(key), String::as_str);
+            (rank(key, value) != rank(key, own)).then(|| match (given, own) {
+                (Some(_), _) => format!("{key} = {value}, not {own}"),
+                (None, "") => format!("{key} = {value}, not unset"),
+                (None, _) => format!("{key} = {value}, not the default {own}"),
+            })
+        });
         let overruled = Vec::from_iter(overruled).join("; ");
         let text =
             format!("the broker group's retention differs from its config file: {overruled}");
