@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::calls::{delete_topic, heartbeat};
+use crate::support::until;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn audit_mode_counts_and_allows_all_but_grants() {
@@ -78,6 +79,35 @@ async fn only_a_trusted_relay_names_the_source() {
         assert!(!is_allowed("office", direct).await);
         assert!(!is_allowed("local", relayed.clone()).await);
         assert_eq!(is_allowed("office", relayed).await, is_trusted);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trace_shows_only_the_address_that_a_trusted_relay_names() {
+    for (proxies, is_trusted) in [("", false), ("trustedProxies=127.0.0.1\n", true)] {
+        let member = start_one(proxies).await;
+        let topic =
+            r#"{"topicConfigList":[{"topicName":"Traced","attributes":{"+trace.grpc":"true"}}]}"#;
+        let create = command(request::UPDATE_AND_CREATE_TOPIC_LIST, &[]);
+        succeeds(
+            &member,
+            signed("root", create.with_body(topic.as_bytes().to_vec())),
+        )
+        .await;
+        let send = message("Traced", "UNIQ_KEY\u{1}A\u{2}", b"x").with_field(FRONT_FIELD, "true");
+        succeeds(
+            &member,
+            signed("root", send.with_field(RELAYED_FOR, "192.0.2.7")),
+        )
+        .await;
+
+        let state = &member.group().store().state;
+        let traces = || state.units("RMQ_SYS_TRACE_TOPIC", 0, 0, 1).unwrap();
+        until("the trace", async || !traces().is_empty()).await;
+        let bytes = state.record(&traces()[0]).unwrap();
+        let record = raftmq_proto::message::record::RecordRef::parse(&bytes).unwrap();
+        let expected = if is_trusted { "192.0.2.7" } else { "127.0.0.1" };
+        assert_eq!(record.born_host().ip().to_string(), expected);
     }
 }
 

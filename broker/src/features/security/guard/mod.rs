@@ -81,13 +81,9 @@ impl Guard {
         action: Action,
     ) -> Principal {
         let mut identity = Identity::default();
-        if self.is_on() {
-            identity.source = source(request, session);
-        }
-        let Some(name) = signature::access_key(request) else {
-            return Principal::Client(identity);
-        };
-        if self.is_on() {
+        let name = signature::access_key(request);
+        let is_signed = name.is_some();
+        if let Some(name) = name.filter(|_| self.is_on()) {
             let rules = self.rules.current();
             let user = rules.user(name);
             // An unknown user costs the same time as a known one.
@@ -101,8 +97,16 @@ impl Guard {
                 None => rejections::shown(name).into(),
             });
         }
-        request.ext_fields.remove(SIGNATURE);
-        request.ext_fields.remove(SECURITY_TOKEN);
+        if is_signed {
+            request.ext_fields.remove(SIGNATURE);
+            request.ext_fields.remove(SECURITY_TOKEN);
+        }
+        if self.is_on() {
+            identity.source = source(request, session);
+            if is_from_front(request) {
+                name_source(request, session, identity.source);
+            }
+        }
         Principal::Client(identity)
     }
 
@@ -260,6 +264,16 @@ fn source(request: &RemotingCommand, session: &Session) -> Option<IpAddr> {
     }
     let named = request.ext_fields.get(RELAYED_FOR);
     named.filter(|_| session.is_trusted_proxy())?.parse().ok()
+}
+
+/// Traces show [`RELAYED_FOR`], or else the session's peer. A client can claim both, the second
+/// with a PROXY header, so the field gets the address that is known.
+fn name_source(request: &mut RemotingCommand, session: &Session, source: Option<IpAddr>) {
+    let known = source.unwrap_or_else(|| session.source().ip());
+    request.ext_fields.remove(RELAYED_FOR);
+    if known != session.peer().ip() {
+        request.ext_fields.insert_display(RELAYED_FOR, known);
+    }
 }
 
 /// A gRPC client's signature covers no request, so it is good only for what the gRPC API can do.
