@@ -287,6 +287,8 @@ codes! {
         RAFT_ADOPTION_STATUS = 41_038,
         /// Changes the stage or the settings of an adoption.
         RAFT_ADOPT = 41_039,
+        /// A topic link tells its source which topics it copies, including future ones.
+        RAFT_LINK_TOPICS = 41_040,
         DELETE_TOPIC_IN_BROKER_LIST = 5002,
         DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
     }

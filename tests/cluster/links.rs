@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use raftmq_proto::body::TopicConfig;
+use raftmq_proto::code::request::RAFT_SCALING_STATUS;
 use raftmq_proto::retention;
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
@@ -12,7 +13,7 @@ use raftmq_tests::figures::say;
 use raftmq_tests::lite;
 use raftmq_tests::suite::sized;
 use raftmq_tests::wait::{pause, wait_ok};
-use raftmq_tests::wire::Connection;
+use raftmq_tests::wire::{Connection, Request};
 use serde_json::Value;
 
 const TOPIC: &str = "Orders";
@@ -339,10 +340,8 @@ fn a_copy_of_the_destination_does_not_move_the_offset_of_the_original() -> Resul
     wait_offset(&from, &original, 1)?;
 
     to.kill_all();
-    let store = to.members[0].store.clone();
-    let moved = store.with_extension("original");
-    std::fs::rename(&store, &moved)?;
-    crate::starts::copy(&moved, &store)?;
+    // As the manual prescribes for a clone.
+    std::fs::remove_file(to.members[0].store.join("vote"))?;
     send(&from, "", "second")?;
     to.start_all()?;
     wait_offset(&from, &own_group(&to)?, 2)?;
@@ -435,4 +434,70 @@ fn a_new_topic_gets_a_longer_retention_of_its_source_and_no_shorter_one() -> Res
     send(&from, "", "kept for less")?;
     status_says(&to, "topic Orders lacks the reserve.time")?;
     from.passed().and_then(|()| to.passed())
+}
+
+#[test]
+fn a_retirement_waits_for_a_topic_that_a_paused_link_has_not_seen() -> Result<()> {
+    let (mut from, mut to) = (single(Options::default())?, single(Options::default())?);
+    let waits_for = |from: &Cluster, topic: &str, group: &str| {
+        let request = Request::new(RAFT_SCALING_STATUS).body(br#"{"scope":{}}"#.to_vec());
+        let status: Value =
+            serde_json::from_slice(&calls::call(&mut connect(from)?, &request)?.body)?;
+        let items = status["remaining"].as_array().context("no remainders")?;
+        anyhow::Ok(
+            items
+                .iter()
+                .any(|it| it["topic"] == topic && it["group"] == group),
+        )
+    };
+    send(&from, "", "first")?;
+    link(&from, &to, "-l east -t Ord*")?;
+    let group = own_group(&to)?;
+    wait_offset(&from, &group, 1)?;
+    admin(&to, "updateLink -l east --paused true")?;
+    for topic in ["OrdersNew", "Other"] {
+        from.create_topic(topic, 1)?;
+        calls::send(
+            &mut connect(&from)?,
+            &calls::send_request(topic, 0, "", b"m"),
+        )?;
+    }
+    from.kill_all();
+    from.start_all()?;
+    from.wait_serving()?;
+    ensure!(waits_for(&from, "OrdersNew", &group)? && !waits_for(&from, "Other", &group)?);
+
+    admin(&to, "updateLink -l east --paused false -t Orders")?;
+    until("the new rules", || {
+        ensure!(!waits_for(&from, "OrdersNew", &group)?);
+        Ok(())
+    })?;
+    from.passed()?;
+    to.passed()
+}
+
+#[test]
+fn a_renamed_destination_copies_new_queues() -> Result<()> {
+    let (mut from, mut to) = (single(Options::default())?, single(Options::default())?);
+    send(&from, "", "first")?;
+    link(&from, &to, "-l east -t Orders")?;
+    has(&to, &["first"])?;
+    to.kill_all();
+    let conf = &to.members[0].conf;
+    std::fs::write(
+        conf,
+        std::fs::read_to_string(conf)? + "brokerName=renamed\n",
+    )?;
+    to.start_member(0)?;
+    until("the update", || admin(&to, "updateLink -l east"))?;
+
+    from.create_topic(TOPIC, 2)?;
+    calls::send(
+        &mut connect(&from)?,
+        &calls::send_request(TOPIC, 1, "", b"second"),
+    )?;
+    has(&to, &["first", "second"])?;
+    from.passed()?;
+    to.kill_all();
+    to.passed()
 }

@@ -22,7 +22,7 @@ mod rules;
 pub use copy::{Marked, Purpose, Target, without_mark};
 pub use reader::{Batch, Pull, Pulled, Reader, Reading, reset};
 pub use rules::{
-    Rules, consumer_group, is_consumer_group, next_id, own_consumer_group, owner, updated,
+    Rules, consumer_group, is_consumer_group, next_id, own_consumer_group, owner, selects, updated,
 };
 
 #[cfg(test)]

@@ -95,6 +95,23 @@ impl Rules {
         named.map(|rule| rule.from.as_str())
     }
 
+    /// The left side of each rule: `TOPIC` or `PREFIX*`.
+    pub fn sources(&self) -> Vec<String> {
+        let star = |rule: &Rule| if rule.is_prefix { "*" } else { "" };
+        Vec::from_iter(self.0.iter().map(|it| it.from.clone() + star(it)))
+    }
+
+    /// Checks one of [`sources`](Self::sources).
+    ///
+    /// # Errors
+    /// The text says why it is no topic or prefix.
+    pub fn check_source(source: &str) -> Result<(), String> {
+        match source.strip_suffix('*') {
+            Some("") => Ok(()),
+            prefix => name::check_topic(prefix.unwrap_or(source)).map_err(|it| it.to_string()),
+        }
+    }
+
     /// Whether a rule does not rename.
     pub fn keeps_a_name(&self) -> bool {
         self.kept_name().is_some()
@@ -147,6 +164,14 @@ pub fn next_id(id: &str, random: u64) -> String {
         .and_then(|it| it.get(..4)?.parse().ok());
     let count: u32 = count.unwrap_or(0);
     format!("r{:04}{:08x}", (count + 1).min(9999), random >> 32)
+}
+
+/// Whether one of [`Rules::sources`] selects a topic.
+pub fn selects(source: &str, topic: &str) -> bool {
+    match source.strip_suffix('*') {
+        Some(prefix) => topic.starts_with(prefix) && !is_reserved(topic),
+        None => source == topic,
+    }
 }
 
 /// Whether a consumer group is named like that of a link.

@@ -427,6 +427,9 @@ pub(crate) fn find(code: i32) -> Option<Row> {
             Later(|d, r| Box::pin(d.links.delete(r)))),
         RAFT_LINK_STATUS                    => row(List, cluster, ConfirmedLeader(Reads),
             Later(|d, r| Box::pin(d.links.status(r)))),
+        // The source's side of a link, which is a consumer here.
+        RAFT_LINK_TOPICS                    => row(Sub, group, Leader(Idempotent),
+            Later(|d, r| Box::pin(d.admin.holders.note_link(&d.subscriptions, r)))),
 
         // Adoption. The group signs requests to any address for it, so it needs a super user.
         RAFT_ADOPT                          => row(Grant, cluster, ConfirmedLeader(Idempotent),
@@ -679,6 +682,7 @@ mod tests {
                     POP_LITE_MESSAGE,
                     LITE_SUBSCRIPTION_CTL,
                     BATCH_ACK_MESSAGE,
+                    RAFT_LINK_TOPICS,
                 ],
             ),
             (

@@ -60,6 +60,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[PULL_MESSAGE, LITE_PULL_MESSAGE, POP_MESSAGE, NOTIFICATION, PEEK_MESSAGE, POLLING_INFO,
           ACK_MESSAGE, CHANGE_MESSAGE_INVISIBLETIME, POP_LITE_MESSAGE, RAFT_LITE_RENEW],
         both.clone(), SUB);
+    add(&[RAFT_LINK_TOPICS], group.clone(), Each(&[(G, "Sub")]));
     add(&[LITE_SUBSCRIPTION_CTL], json(r#"{"subscriptionSet":[{"topic":"X","group":"g"}]}"#), SUB);
     add(&[GET_PARENT_TOPIC_INFO, RAFT_LIST_LITE_TOPICS], topic.clone(), Each(&[(T, "Get")]));
     add(&[GET_LITE_TOPIC_INFO], with(&[("parentTopic", "X")]), Each(&[(T, "Get")]));

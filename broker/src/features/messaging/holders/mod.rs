@@ -11,6 +11,7 @@
 
 mod consumers;
 mod internal;
+mod links;
 mod remaining;
 mod unread;
 

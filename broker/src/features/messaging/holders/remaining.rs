@@ -35,6 +35,8 @@ impl Holders {
         // The consumer groups of which some broker group knows the topics.
         let mut known = BTreeSet::from_iter(scope.consumers.values().flatten().cloned());
         known.extend(self.lite_groups().values().flatten().cloned());
+        let links = self.link_rules();
+        known.extend(links.iter().map(|(_, group)| group.clone()));
         let mut stored = 0;
         for are_dead_letters in [false, true] {
             for config in self.state().topics() {
@@ -42,7 +44,13 @@ impl Holders {
                 if name::is_dlq_topic(topic) != are_dead_letters {
                     continue;
                 }
-                let (consumers, queues) = (self.consumers(topic), self.queues(topic));
+                let (mut consumers, queues) = (self.consumers(topic), self.queues(topic));
+                let copying = links
+                    .iter()
+                    .filter(|(rule, _)| raftmq_link::selects(rule, topic));
+                consumers
+                    .remembered
+                    .extend(copying.map(|(_, group)| group.clone()));
                 if !name::is_retry_topic(topic) {
                     known.extend(consumers.clustering.union(&consumers.broadcasting).cloned());
                 }

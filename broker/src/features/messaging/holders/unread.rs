@@ -6,7 +6,8 @@
 //! also takes a sample just before each removal of its own.
 //!
 //! The counts are in a KV namespace. A row also keeps its group a consumer of the topic while it
-//! has no offset there.
+//! has no offset there. The [rules of links](super::links) are rows too, so that they are deleted
+//! with their consumer group.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -30,6 +31,8 @@ use crate::features::messaging::offsets::KNOWN_CONSUMERS;
 
 /// Key: `topic@group`. Value: [`Unread`] as JSON.
 const NAMESPACE: &str = KNOWN_CONSUMERS;
+/// Precedes a link's rule in the place of a topic. No topic has this character.
+const RULE_MARK: &str = "*";
 /// Rows of deleted topics may fill half of this, and are dropped beyond that.
 const ROWS_MAX: usize = 100_000;
 /// With the longest names, these fit the smallest segment.
@@ -143,6 +146,52 @@ impl Holders {
         }
     }
 
+    /// The rules that links have announced, each with its consumer group.
+    pub(super) fn link_rules(&self) -> Vec<(String, String)> {
+        let rows = self.rows();
+        let from = rows.all.range((RULE_MARK.to_owned(), String::new())..);
+        let rules = from.map_while(|(key, _)| Some((key.0.strip_prefix(RULE_MARK)?, &key.1)));
+        let current = rules.filter(|(_, group)| self.state().group(group).is_some());
+        Vec::from_iter(current.map(|(rule, group)| (rule.to_owned(), group.clone())))
+    }
+
+    /// Replaces the rules of a link, and replicates them.
+    pub(super) async fn set_link_rules(
+        &self,
+        group: &str,
+        rules: &[String],
+    ) -> Result<(), Refusal> {
+        let mut old = self.link_rules();
+        old.retain(|it| it.1 == group);
+        let term = {
+            let mut rows = self.rows();
+            for (rule, group) in old.iter().filter(|it| !rules.contains(&it.0)) {
+                let key = (format!("{RULE_MARK}{rule}"), group.clone());
+                rows.all.remove(&key);
+                rows.unsaved.insert(key);
+            }
+            for rule in rules
+                .iter()
+                .filter(|rule| old.iter().all(|it| it.0 != **rule))
+            {
+                if rows.all.len() >= ROWS_MAX / 2 {
+                    return Err(Refusal::error(format!(
+                        "this broker group knows {} subscriptions without offsets, which is the \
+                         limit for links; delete unused consumer groups",
+                        rows.all.len()
+                    )));
+                }
+                rows.edit(&format!("{RULE_MARK}{rule}"), group);
+            }
+            rows.term
+        };
+        self.save().await?;
+        match term.is_some() && term == self.leadership() {
+            true => Ok(()),
+            false => Err(Refusal::not_leader("the leader has changed")),
+        }
+    }
+
     /// Drops the rows of deleted consumer groups, and the empty ones that offsets have replaced.
     fn drop_obsolete_rows(&self) {
         let (state, mut rows) = (self.state(), self.rows());
@@ -151,7 +200,9 @@ impl Holders {
         all.retain(|key, it| {
             let is_obsolete = state.group(&it.group).is_none()
                 || (it.total() == 0 && self.has_offset(&it.group, &it.topic))
-                || (is_crowded && state.topic(&it.topic).is_none());
+                || (is_crowded
+                    && !it.topic.starts_with(RULE_MARK)
+                    && state.topic(&it.topic).is_none());
             if is_obsolete {
                 unsaved.insert(key.clone());
             }

@@ -111,7 +111,12 @@ impl Links {
                 self.names.broker
             ))),
             (Change::Update(change, secret), stored) => {
-                let new = self.updated(name, stored, change, secret)?;
+                let (cursors, broker) =
+                    (rows::cursors(&self.group, name).await?, &self.names.broker);
+                let share = stored
+                    .as_ref()
+                    .map_or_else(|| broker.clone(), |it| it.share(&cursors, broker));
+                let new = self.updated((name, share), stored, change, secret)?;
                 self.check_source(&new).await?;
                 Ok((vec![new.write()], to_json(&new.config)))
             }
@@ -161,7 +166,7 @@ impl Links {
 
     fn updated(
         &self,
-        name: &str,
+        (name, own_name): (&str, String),
         stored: Option<StoredLink>,
         change: LinkChange,
         secret: Option<String>,
@@ -184,7 +189,7 @@ impl Links {
             },
             ..StoredLink::default()
         });
-        let config = raftmq_link::updated(old.config, change, &self.names.broker);
+        let config = raftmq_link::updated(old.config, change, &own_name);
         let config = config.map_err(Refusal::invalid)?;
         Filter::of(&config)?;
         let secret_key = match secret {
@@ -208,6 +213,7 @@ impl Links {
                 secret_key,
                 dropped: old.dropped,
                 history: old.history,
+                own_name,
             });
         };
         Err(Refusal::invalid(why))

@@ -49,6 +49,13 @@ fn first_queue(topic: &str, broker: &str) -> SourceQueue {
 
 impl Link {
     pub(super) async fn find_queues(&self) -> Result<Found, String> {
+        if !self.config.groups.contains(&self.share) {
+            return Err(format!(
+                "this broker group was renamed before it had copied a queue, so its share is \
+                 unknown: give it its former name, one of {}, and run updateLink",
+                self.config.groups.join(", ")
+            ));
+        }
         self.source.find_leaders().await?;
         let named: BTreeSet<String> = self.rules.named().map(str::to_owned).collect();
         let (mut topics, mut found) = (named.clone(), Found::default());
@@ -169,7 +176,7 @@ impl Link {
 
     /// Returns the first queue for which there is no room.
     fn add_queues(&self, found: &Found) -> Option<SourceQueue> {
-        let (mut queues, own) = (self.queues.lock(), Some(&*self.links.names.broker));
+        let (mut queues, own) = (self.queues.lock(), Some(&*self.share));
         for (first, share) in &found.shares {
             for queue_id in 0..share.to.queues {
                 let queue = SourceQueue {

@@ -110,6 +110,8 @@ pub(super) struct Link {
     /// Set under the gate. Aborting the tasks alone would leave them time for one more step.
     pub(super) is_stopped: AtomicBool,
     pub(super) config: LinkConfig,
+    /// See [`StoredLink::share`].
+    pub(super) share: String,
     pub(super) dropped: Totals,
     pub(super) rules: Rules,
     pub(super) filter: Filter,
@@ -167,6 +169,7 @@ impl Running {
             rules: Rules::parse(&stored.config.topics).map_err(Refusal::error)?,
             filter: Filter::of(&stored.config)?,
             source: Source::new(&stored, links.tls.as_ref()),
+            share: stored.share(&cursors, &links.names.broker),
             config: stored.config,
             dropped: stored.dropped,
             memory: Semaphore::new(MEMORY_MAX),
@@ -217,6 +220,7 @@ impl Link {
         tokio::select! {
             () = leaders => {}
             () = routes => {}
+            () = self.announce() => {}
         }
     }
 }

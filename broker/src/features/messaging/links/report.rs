@@ -1,13 +1,14 @@
-//! Tells the source how far this very link has copied a queue.
+//! Tells the source which topics this very link copies, and how far it has copied a queue.
 //!
 //! Pulls commit the offsets of a consumer group that all links with one name share. The source
 //! must wait for the slowest of them, so each also commits to a group of its own.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftmq_link::own_consumer_group;
 use raftmq_proto::link::SourceQueue;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::link::Link;
 
@@ -17,6 +18,37 @@ const PERIOD: Duration = Duration::from_secs(1);
 const OVERDUE: Duration = Duration::from_secs(5);
 /// The pause of a whole link after the source has rejected its group.
 const REJECTED_PAUSE: Duration = Duration::from_secs(30);
+/// When a broker group is told the link's topics again: after a success, as it may have been
+/// restored or upgraded since, and after a failure.
+const ANNOUNCE_PERIOD: Duration = Duration::from_secs(300);
+const ANNOUNCE_RETRY: Duration = Duration::from_secs(10);
+
+impl Link {
+    /// Tells each broker group of the source the link's topics. A retirement there then also waits
+    /// for topics that are created while the link is paused or down. Never returns.
+    pub(super) async fn announce(&self) {
+        let Some(group) = own_consumer_group(&self.config) else {
+            return std::future::pending().await;
+        };
+        let (topics, mut due) = (self.rules.sources(), BTreeMap::new());
+        let mut leaders = self.source.leaders.subscribe();
+        loop {
+            let brokers = Vec::from_iter(leaders.borrow_and_update().keys().cloned());
+            due.retain(|_, at| *at > Instant::now());
+            for broker in brokers {
+                if due.contains_key(&broker) {
+                    continue;
+                }
+                let pause = match self.source.announce(&broker, &group, &topics).await {
+                    true => ANNOUNCE_PERIOD,
+                    false => ANNOUNCE_RETRY,
+                };
+                due.insert(broker, Instant::now() + pause);
+            }
+            drop(timeout(ANNOUNCE_RETRY, leaders.changed()).await);
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Report {

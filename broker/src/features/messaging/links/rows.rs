@@ -24,6 +24,8 @@ pub(super) struct StoredLink {
     pub(super) dropped: Totals,
     /// The history in which the link got its ID; empty until it has run with one.
     pub(super) history: String,
+    /// The name of this broker group when it got the link; empty in a row of 0.10.0.
+    pub(super) own_name: String,
 }
 
 /// The sums over cursors. Those of dropped cursors are stored, so that no count ever falls.
@@ -47,6 +49,20 @@ impl Totals {
 }
 
 impl StoredLink {
+    /// Which of [`LinkConfig::groups`] this broker group is. A rename, or a restore under another
+    /// name, does not change its share of the queues. In an older row, any cursor shows it.
+    pub(super) fn share(&self, cursors: &[(SourceQueue, Cursor)], broker: &str) -> String {
+        let groups = &self.config.groups;
+        let stored = Some(&*self.own_name).filter(|it| !it.is_empty());
+        let shown = || raftmq_link::owner(groups, &cursors.first()?.0);
+        let sole = groups
+            .first()
+            .filter(|_| groups.len() == 1)
+            .map(String::as_str);
+        let share = stored.or_else(shown).or(sole);
+        share.unwrap_or(broker).to_owned()
+    }
+
     pub(super) fn write(&self) -> Write {
         Write::put(table::LINKS, &*self.config.name, to_json(self))
     }
@@ -89,4 +105,30 @@ pub(super) async fn cursors(
         )
     });
     own.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renamed_group_keeps_its_share() {
+        let mut link = StoredLink::default();
+        link.config.groups = vec!["a".to_owned()];
+        assert_eq!(link.share(&[], "new"), "a");
+
+        link.config.groups.push("b".to_owned());
+        assert_eq!(link.share(&[], "b"), "b");
+        let shares = [0, 1].map(|queue_id| {
+            let queue = SourceQueue {
+                queue_id,
+                ..SourceQueue::default()
+            };
+            link.share(&[(queue, Cursor::default())], "new")
+        });
+        assert!(shares == ["a", "b"] || shares == ["b", "a"], "{shares:?}");
+
+        link.own_name = "b".to_owned();
+        assert_eq!(link.share(&[], "a"), "b");
+    }
 }

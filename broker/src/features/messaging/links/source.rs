@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftmq_link::{Pull, Pulled};
 use raftmq_proto::absent::Listing;
 use raftmq_proto::body::{
-    ClusterInfo, EXPRESSION_TAG, MASTER_ID, TopicConfig, TopicList, from_json,
+    ClusterInfo, EXPRESSION_TAG, MASTER_ID, TopicConfig, TopicList, from_json, to_json,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -313,6 +313,23 @@ impl Source {
             }
             _ => Err(rejection(&leader.address, &it)),
         }
+    }
+
+    /// Tells a broker group which topics the link copies. Returns whether it has stored them, or
+    /// has no use for them, as RocketMQ and earlier versions.
+    pub(super) async fn announce(&self, broker: &str, group: &str, topics: &[String]) -> bool {
+        let request = RemotingCommand::request(request::RAFT_LINK_TOPICS);
+        let request = request
+            .with_field("consumerGroup", group)
+            .with_body(to_json(&topics));
+        let asked = self.ask_leader(broker, request, RESPONSE_WITHIN).await;
+        let is_done = |code| {
+            matches!(
+                code,
+                response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED
+            )
+        };
+        asked.is_ok_and(|(_, it)| is_done(it.code))
     }
 
     /// Also commits `copied_to` as the offset of the link's consumer group. Returns the name of the

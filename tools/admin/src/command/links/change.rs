@@ -217,6 +217,7 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
     let id = survey.links.iter().map(|it| it.config.id.clone()).max();
     let id = id.filter(|it| !it.is_empty());
     change.id = Some(id.unwrap_or_else(|| format!("{:08x}", random() >> 32)));
+    let mut names = BTreeSet::from_iter(survey.links.iter().map(|it| it.broker_name.clone()));
     match survey.links.pop().map(|it| it.config) {
         Some(link) => {
             let given = change.groups.iter().flatten().collect::<BTreeSet<_>>();
@@ -243,12 +244,18 @@ async fn update(mut call: Call<'_>) -> anyhow::Result<()> {
         let found = survey.addresses.get(group).cloned();
         found.with_context(|| format!("the cluster has no broker group {group}"))
     };
-    let addresses = change
-        .groups
-        .iter()
-        .flatten()
-        .map(address)
-        .collect::<Result<_, _>>()?;
+    // A broker group that was renamed has the link, and keeps its former name in it.
+    let groups = BTreeSet::from_iter(change.groups.iter().flatten());
+    if names.len() < groups.len() {
+        let (known, unknown): (Vec<&String>, Vec<_>) = groups
+            .iter()
+            .partition(|it| survey.addresses.contains_key(**it));
+        names.extend(known.into_iter().cloned());
+        if names.len() < groups.len() {
+            names.extend(unknown.into_iter().cloned());
+        }
+    }
+    let addresses = names.iter().map(address).collect::<Result<_, _>>()?;
     let mut request =
         RemotingCommand::request(request::RAFT_UPDATE_LINK).with_body(to_json(&change));
     if let Some(secret) = secret {

@@ -59,10 +59,13 @@ impl Survey {
             ..it.config.clone()
         };
         parts.iter().find_map(|part| {
-            let name = &part.config.name;
-            let group = part.config.groups.iter().find(|group| {
+            let (name, groups) = (&part.config.name, &part.config.groups);
+            // A broker group that was renamed keeps its former name in the link.
+            let peers = || parts.iter().filter(|it| it.config.groups == *groups);
+            let group = groups.iter().find(|group| {
                 match parts.iter().find(|it| it.broker_name == **group) {
                     Some(other) => settings(other) != settings(part),
+                    None if peers().count() >= groups.len() => false,
                     // A silent group has its own finding.
                     None => self.failure.is_none() || self.addresses.contains_key(*group),
                 }
@@ -109,6 +112,8 @@ mod tests {
             Vec::from_iter(problems.into_iter().map(|it| it.what))
         };
         assert_eq!(problems(vec![part("a", ""), part("b", "")]), [""; 0]);
+        assert_eq!(problems(vec![part("a", ""), part("renamed", "")]), [""; 0]);
+        assert_eq!(problems(vec![part("a", ""), part("renamed", "x")]).len(), 1);
         let expected = ["link east is missing or has other settings in b"];
         assert_eq!(problems(vec![part("a", "")]), expected);
         assert_eq!(problems(vec![part("a", ""), part("b", "x")]), expected);

@@ -104,13 +104,23 @@ fn of_cluster(
     advice: &mut Vec<Finding>,
 ) {
     let mut layouts = BTreeMap::<String, (BTreeSet<u64>, bool)>::new();
-    for item in all.values_mut().flat_map(|it| it.items.values_mut()) {
+    let items = all
+        .iter_mut()
+        .flat_map(|(name, it)| it.items.values_mut().map(move |it| (name, it)));
+    for (name, item) in items {
         if let Item::Topic(topic) = item {
             // Windows have a finding of their own.
             topic.config.attributes.remove(dedup::WINDOW);
             let (numbers, is_resizing) =
                 layouts.entry(topic.config.topic_name.clone()).or_default();
             numbers.insert(layout::number(&topic.config));
+            // A renamed broker group is in the layout under its former name, so it has none.
+            let layout = layout::Layout::of(&topic.config);
+            numbers.extend(
+                layout
+                    .filter(|it| !it.queues.contains_key(*name))
+                    .map(|_| 0),
+            );
             *is_resizing |= topic.resize.is_some();
         }
     }
