@@ -128,7 +128,10 @@ impl HalfCluster {
             }
             other => panic!("unexpected request {other}"),
         };
-        let response = RemotingCommand::success().with_body(body);
+        let mut response = RemotingCommand::success().with_body(body);
+        if request.ext_fields.get("topic") == Some("%DLQ%failing") {
+            response = response.with_field(raftmq_proto::retention::PURGED_FIELD, "37");
+        }
         match *self.has_absent.lock().unwrap() {
             true => response.with_field(absent::FIELD, r#"{"gone":{"cluster":"Whole"}}"#),
             false => response,
@@ -381,6 +384,16 @@ async fn nothing_is_changed_if_one_broker_group_would_deny_it() {
             "{line}"
         );
     }
+}
+
+#[tokio::test]
+async fn the_deletion_of_a_consumer_group_counts_its_dead_letters() {
+    let (said, error) = tools().run("deleteSubGroup -c Whole -g failing").await;
+    assert_eq!(error, None);
+    assert!(
+        said.contains("removed 37 message(s) of topic %DLQ%failing at "),
+        "{said}"
+    );
 }
 
 #[tokio::test]

@@ -1,11 +1,13 @@
 //! `deleteSubGroup`: deletes a consumer group.
 
+use raftmq_client::{Admin, Result};
 use raftmq_proto::code::request;
 use raftmq_proto::message::name;
+use raftmq_proto::retention::PURGED_FIELD;
 use serde_json::json;
 
 use super::{Call, Command, Running, clusters};
-use crate::command::delete_topic::delete_route;
+use crate::command::delete_topic::{delete_in_turn, delete_route};
 use crate::command::rollout::{Rollout, naming, servers};
 use crate::options::{Need, Opt};
 
@@ -31,6 +33,13 @@ pub(super) const COMMAND: Command = Command {
     ],
     run: |call| -> Running<'_> { Box::pin(run(call)) },
 };
+
+/// Deletes a topic, and returns the number of its messages. RocketMQ does not count them.
+async fn delete_at(admin: &Admin, address: &str, topic: &str) -> Result<Option<u64>> {
+    let request = naming(request::DELETE_TOPIC_IN_BROKER, "topic", topic);
+    let fields = delete_in_turn(admin, address, &request).await?.ext_fields;
+    Ok(fields.get(PURGED_FIELD).and_then(|it| it.parse().ok()))
+}
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let group = call.given.required("g");
@@ -66,11 +75,14 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let mut deleted = Vec::new();
     for topic in &topics {
         let what = format!("deletion of topic {topic}");
-        let delete = |address| admin.delete_topic_at(address, topic);
-        deleted.push((topic, rollout.each(&what, done.clone(), delete).await.len()));
+        let delete = |address| delete_at(admin, address, topic);
+        deleted.push((topic, rollout.each(&what, done.clone(), delete).await));
     }
     let cluster = cluster.unwrap_or_default();
-    for (topic, count) in deleted {
+    let counts = deleted.iter().flat_map(|(_, counts)| counts);
+    let total: Option<u64> = counts.map(|(_, count)| *count).sum();
+    for (topic, counts) in deleted {
+        let count = counts.len();
         if count == leaders.addresses.len() {
             lines.push(format!(
                 "delete topic [{topic}] from cluster [{cluster}] success."
@@ -79,10 +91,17 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         if count > 0 && delete_route(&mut rollout, admin, cluster, topic).await {
             lines.push(format!("delete topic [{topic}] from NameServer success."));
         }
+        for (address, removed) in counts {
+            if let Some(removed @ 1..) = removed {
+                lines.push(format!(
+                    "removed {removed} message(s) of topic {topic} at {address}"
+                ));
+            }
+        }
     }
     for line in lines.iter().filter(|_| is_text) {
         writeln!(call.out, "{line}")?;
     }
-    call.json(|| json!({"group": group, "brokers": done}))?;
+    call.json(|| json!({"group": group, "brokers": done, "deleted": total}))?;
     rollout.finish_at(&leaders)
 }
