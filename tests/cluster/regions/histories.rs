@@ -313,6 +313,31 @@ fn salvage_sends_a_lost_commit_and_only_to_the_new_primary() -> Result<()> {
 }
 
 #[test]
+fn salvage_stores_different_messages_that_have_one_dedup_key() -> Result<()> {
+    let mut cluster = two_regions()?;
+    let send_keyed = |cluster: &Cluster, member, body: &[u8]| {
+        let request = calls::send_request(TOPIC, 0, "DEDUP_KEY\u{1}sensor\u{2}", body);
+        calls::send(&mut connect(cluster, member)?, &request)
+    };
+    lose_standby(&mut cluster)?;
+    for body in [b"a", b"b", b"b"] {
+        send_keyed(&cluster, EAST, body)?;
+    }
+    take_over(&mut cluster)?;
+    cluster.admin(&["alterTopic", "-t", TOPIC, "-a", "+dedup.window=600"])?;
+    // Its producer resends one of them.
+    send_keyed(&cluster, WEST, b"b")?;
+    fence(&mut cluster)?;
+
+    let said = storetool(&cluster, EAST, &["salvage", "--send"])?;
+    let end = calls::max_offset(&mut connect(&cluster, WEST)?, TOPIC, 0)?;
+    ensure!(end == 13, "the queue ends at {end}: {said}");
+    ensure!(said.contains("1 message(s) were duplicates"), "{said}");
+    cluster.kill_all();
+    cluster.passed()
+}
+
+#[test]
 fn a_site_that_was_installed_again_is_fenced_salvaged_and_rejoins() -> Result<()> {
     let mut cluster = two_regions()?;
     // The new log must be the shorter one, so that its entry IDs fit.

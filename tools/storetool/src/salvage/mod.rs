@@ -8,7 +8,7 @@ mod primary;
 mod sort;
 mod tail;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -148,6 +148,7 @@ fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         require_topics(sender, changes.configured.intersection(&topics))?;
     }
     let (mut messages, mut open, mut not_sent) = (0_u64, 0_u64, BTreeMap::new());
+    let (mut copies, mut duplicates) = (HashSet::new(), 0_u64);
     let mut salvage = |record: RecordRef<'_>, is_copy| {
         let (at, fate) = (record.physical_offset(), outcomes.fate(record, is_copy));
         match (fate, sender) {
@@ -156,9 +157,12 @@ fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
                 *not_sent.entry(why.names()).or_insert(0_u64) += 1;
                 return Ok(());
             }
-            (Fate::Resend, Some(sender)) => sender.send(record).with_context(|| {
-                format!("{messages} messages were sent; continue with --from {at}")
-            })?,
+            (Fate::Resend, Some(sender)) => {
+                let is_duplicate = sender.send(record, &mut copies).with_context(|| {
+                    format!("{messages} messages were sent; continue with --from {at}")
+                })?;
+                duplicates += u64::from(is_duplicate);
+            }
             _ => {}
         }
         *if fate == Fate::Open {
@@ -182,6 +186,11 @@ fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     for change in &changes.lines {
         out.text(format!("not salvaged, repeat it: {change}"))?;
     }
+    if duplicates > 0 {
+        out.text(format!(
+            "{duplicates} message(s) were duplicates, which the new primary had already"
+        ))?;
+    }
     let verb = if sends { "sent" } else { "found" };
     out.text(format!(
         "{verb} {messages} message(s); {open} open transaction(s); this log ends at entry {last}"
@@ -203,7 +212,7 @@ fn salvage(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         "messages": messages, "sent": sends, "openTransactions": open,
         "lostChanges": changes.lines, "term": last.term, "index": last.index, "rejoins": rejoins,
         "damagedEntries": damaged, "unreadableMessages": skipped, "trimmedOffsets": gaps,
-        "notSent": not_sent,
+        "notSent": not_sent, "duplicates": duplicates,
     }))?;
     out.flush()
 }

@@ -1,20 +1,21 @@
 //! The leader of the region that has taken over: what it has, and sends to it. Messages are sent
 //! one at a time to keep their order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
 use raftmq_client::{Admin, Error};
-use raftmq_proto::code::request::{PULL_MESSAGE, SEND_MESSAGE_V2};
+use raftmq_proto::code::request::{PULL_MESSAGE, SEND_MESSAGE_V2, VIEW_MESSAGE_BY_ID};
 use raftmq_proto::code::response;
+use raftmq_proto::dedup::DUPLICATES_FIELD;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{PullMessageRequestHeader, SendMessageRequestHeader};
 use raftmq_proto::message::properties::{self as p, PropertiesBuilder};
 use raftmq_proto::message::record::RecordRef;
-use raftmq_proto::message::{name, pull_sys_flag, sys_flag};
+use raftmq_proto::message::{id, name, pull_sys_flag, sys_flag};
 use raftmq_raft::generation_of;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
@@ -25,6 +26,8 @@ const SEND_WITHIN: Duration = Duration::from_secs(10);
 /// A pull is repeated for this long while the leader downloads its chunk.
 const PULL_WITHIN: Duration = Duration::from_secs(60);
 const PULL_PAUSE: Duration = Duration::from_millis(50);
+/// The producer group whose sends a topic does not deduplicate, as for `queryMsgById -s`.
+const RESEND_GROUP: &str = "ReSendMsgById";
 /// What the broker has added, or what would make the message pending again from now on.
 const DROPPED: [&str; 9] = [
     p::REAL_TOPIC,
@@ -143,16 +146,43 @@ impl Primary {
             && theirs.body() == ours.body())
     }
 
-    pub(super) fn send(&self, record: RecordRef<'_>) -> anyhow::Result<()> {
-        let sent = self
-            .admin
-            .invoke(&self.leader, request(record), SEND_WITHIN);
-        Ok(self.runtime.block_on(sent).map(drop)?)
+    /// Sends a message, and returns whether the primary had it already.
+    ///
+    /// Messages that were stored further apart than a dedup window arrive here within one. So a
+    /// duplicate counts only if its first copy has the same body, and stands for no other message
+    /// of this log. `copies` has the positions of those that do.
+    pub(super) fn send(
+        &self,
+        record: RecordRef<'_>,
+        copies: &mut HashSet<u64>,
+    ) -> anyhow::Result<bool> {
+        let call = |request| self.wait(self.admin.invoke(&self.leader, request, SEND_WITHIN));
+        let fields = call(request(record, "salvage"))?.ext_fields;
+        let copy = fields
+            .get("msgId")
+            .and_then(|it| id::parse_offset_message_id(it).ok());
+        let position = copy.map(|(_, position)| position);
+        if fields.get(DUPLICATES_FIELD).is_none() {
+            copies.extend(position);
+            return Ok(false);
+        }
+        let has_body = |position: u64| {
+            let view = RemotingCommand::request(VIEW_MESSAGE_BY_ID)
+                .with_field("topic", real_topic(record));
+            call(view.with_field("offset", position.to_string())).is_ok_and(|it| {
+                RecordRef::parse(&it.body.into_bytes()).is_ok_and(|it| it.body() == record.body())
+            })
+        };
+        if position.is_some_and(|it| has_body(it) && copies.insert(it)) {
+            return Ok(true);
+        }
+        call(request(record, RESEND_GROUP))?;
+        Ok(false)
     }
 }
 
 /// The producer's request, as far as the record tells.
-fn request(record: RecordRef<'_>) -> RemotingCommand {
+fn request(record: RecordRef<'_>, producer_group: &str) -> RemotingCommand {
     let mut properties = PropertiesBuilder::from_encoded(record.properties());
     for name in DROPPED {
         properties.remove(name);
@@ -172,7 +202,7 @@ fn request(record: RecordRef<'_>) -> RemotingCommand {
     let real_queue = real_queue.and_then(|it| it.parse().ok());
     let kept = sys_flag::COMPRESSED | sys_flag::COMPRESSION_TYPE_MASK | sys_flag::MULTI_TAGS;
     let header = SendMessageRequestHeader {
-        producer_group: "salvage".to_owned(),
+        producer_group: producer_group.to_owned(),
         topic: topic.to_owned(),
         default_topic: name::AUTO_CREATE_TOPIC.to_owned(),
         default_topic_queue_nums: 4,
