@@ -185,17 +185,25 @@ fn roll_back_with_file_copies(options: Options) -> Result<()> {
         copy(store, &store.with_extension("copy"))?;
     }
 
-    // A restart is no fork, so a consumer continues where it is.
+    // A move to another disk is no fork, so a consumer continues where it is.
+    for store in &stores {
+        std::fs::remove_dir_all(store)?;
+        copy(&store.with_extension("copy"), store)?;
+        std::fs::write(store.join("birth"), "1\n")?;
+    }
     cluster.start_all()?;
     let broker = &mut connect(&mut cluster)?;
     send(broker, 0, "LOST", 5)?;
     let pulled = calls::pull(broker, GROUP, TOPIC, 0, 6, HOLD)?;
     ensure!((pulled.code, pulled.next) == (0, 7), "{}", pulled.code);
+    cluster.wait_all_vote()?;
+    ensure!(stores.iter().all(|store| !store.join("birth").exists()));
 
     cluster.kill_all();
     for store in &stores {
         std::fs::remove_dir_all(store)?;
         std::fs::rename(store.with_extension("copy"), store)?;
+        std::fs::remove_file(store.join("vote"))?;
     }
     cluster.start_all()?;
     let broker = &mut connect(&mut cluster)?;
@@ -218,11 +226,11 @@ fn roll_back_with_file_copies(options: Options) -> Result<()> {
 }
 
 #[test]
-fn consumers_are_moved_back_after_a_rollback_with_file_copies() -> Result<()> {
+fn consumers_are_moved_back_after_a_rollback_without_vote_files() -> Result<()> {
     roll_back_with_file_copies(Options::default())
 }
 
 #[test]
-fn a_single_member_notices_its_file_copy_too() -> Result<()> {
+fn a_single_member_without_its_vote_file_begins_a_fork_too() -> Result<()> {
     roll_back_with_file_copies(Options::single())
 }

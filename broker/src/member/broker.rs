@@ -26,7 +26,6 @@ use crate::listeners::grpc::{self, EndpointPort, FrontMember};
 use crate::listeners::peers::FromPeers;
 use crate::listeners::ports::{ClientPorts, ENDPOINT_KEY};
 use crate::listeners::start_error::StartError;
-use crate::member::copied_store;
 use crate::member::metrics::MemberFigures;
 use crate::member::observer::Observer;
 use crate::member::options::{group_options, prepare_store, restrict_store, store_options};
@@ -103,7 +102,8 @@ impl Broker {
             let directories = store_options(group_config, node);
             prepare_store(&directories);
             let store = open_store(&options, directories.clone()).await?;
-            copied_store::check(&store, &options)?;
+            // Version 0.10.0 wrote it, and would take the store for a copy if it were outdated.
+            drop(std::fs::remove_file(store.root().join("birth")));
             for warning in restrict_store(&directories) {
                 tracing::warn!("{warning}");
             }
@@ -233,6 +233,11 @@ impl Broker {
             // The member has ended: [`failed`](Self::failed) says why.
             std::future::pending::<()>().await;
         }
+    }
+
+    /// Waits for a nameserver's first decision. `Some` if the broker name belongs to another log.
+    pub(super) async fn name_conflict(&self) -> Option<String> {
+        self.registrar.known.first_conflict().await
     }
 
     /// Returns once a nameserver lists this member.

@@ -2,7 +2,6 @@
 
 pub(crate) mod background;
 pub(crate) mod broker;
-mod copied_store;
 pub mod metrics;
 mod observer;
 pub mod options;

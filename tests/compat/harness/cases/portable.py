@@ -1,7 +1,6 @@
 """The portable packages, with the loader and libraries of glibc 2.17. ARM64 runs under QEMU."""
 
 import os
-import shutil
 from functools import partial
 from pathlib import Path
 
@@ -59,14 +58,9 @@ def guard(ctx: Context) -> None:
 
 @plain_case("portable/old-kernel", shared=False, only="ours")
 def old_kernel(ctx: Context) -> None:
-    """Messages are read from a cold disk, and a copied store is still told from the original."""
+    """Messages are read from a cold disk."""
     cluster = OurCluster(ctx.work / "cluster")
     quickstart = partial(succeed, binaries() / "quickstart", env={"NAMESRV_ADDR": cluster.namesrv})
-
-    def copies_noticed() -> int:
-        logs = cluster.folder.glob("logs/*/broker.*.log")
-        return sum(it.read_text().count("this store is a file copy") for it in logs)
-
     try:
         on_old_kernel(cluster.start)
         quickstart("producer")
@@ -77,19 +71,6 @@ def old_kernel(ctx: Context) -> None:
         for segment in segments:
             succeed("dd", f"if={segment}", "iflag=nocache", "count=0")
         check(quickstart("consumer", "-c", 1000).count("Receive New") == 1000, "too few messages")
-        check(copies_noticed() == 0, "a restart was taken for a copy")
-        cluster.kill("n0")
-        birth = min(cluster.folder.glob("*/birth"))
-        check(int(birth.read_text().split()[0]) >> 64 == birth.stat().st_ino, "statx has worked")
-        # The restored file is likely to get the same inode number.
-        backup = shutil.copy2(birth, ctx.work)
-        birth.unlink()
-        shutil.copy2(backup, birth)
-        on_old_kernel(partial(cluster.restart, "n0"))
-        check(copies_noticed() == 1, "the copy was not noticed")
-        cluster.kill("n0")
-        cluster.restart("n0")
-        check(copies_noticed() == 1, "a kernel upgrade was taken for a copy")
     finally:
         cluster.stop()
 

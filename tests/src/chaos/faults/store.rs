@@ -92,7 +92,7 @@ impl FaultInjector {
         let directory = tempfile::tempdir_in(self.subject.cluster()?.root())?;
         self.kill(vec![member])?;
         copy(&store, directory.path())?;
-        // As a disk snapshot, the copy does not show that it is one. Older versions lack the file.
+        // As a disk snapshot, the copy does not show that it is one. Only 0.10.0 has the file.
         drop(std::fs::remove_file(directory.path().join("birth")));
         self.start(member)?;
         let other = self.others(member).find(|other| *other != leader);
