@@ -56,6 +56,9 @@ impl Member {
         let Some(byte) = content.get(offset as usize) else {
             return format!("{} has no byte {offset}", path.display());
         };
+        if self.log_ends_in_zeros() {
+            return "is spared, as corruption of its last entry would pass for a torn write".into();
+        }
         self.suspect = true;
         self.needs_operator |= path.ends_with("identity");
         if random.percent(70) {
@@ -67,6 +70,20 @@ impl Member {
         let truncated = file.and_then(|file| file.set_size(offset).and_then(|()| file.sync_data()));
         truncated.expect("a disk without faults");
         format!("{} is truncated at {offset}", path.display())
+    }
+
+    /// Whether the last flushed entry has only zeros in its last sector.
+    fn log_ends_in_zeros(&self) -> bool {
+        let (size, last) = (
+            self.settings.segment_bytes,
+            self.flushed_end.saturating_sub(1),
+        );
+        let path = (self.folder).join(format!("commitlog/{:020}", last / size * size));
+        let (content, last) = (self.disk.content(&path), (last % size) as usize);
+        let piece = content
+            .as_ref()
+            .and_then(|it| it.get(last / 512 * 512..=last));
+        piece.is_some_and(|piece| piece.iter().all(|byte| *byte == 0))
     }
 
     pub fn snapshot(&mut self) -> Snapshot {

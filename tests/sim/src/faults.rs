@@ -230,8 +230,8 @@ impl Plan {
                 .extend(partial.repeat(plan.kinds.len().div_ceil(4)));
             plan.trouble += 3 * SECOND;
         }
-        if let Some(flaw @ (Flaw::NoTailCheck | Flaw::NoWitnesses)) = flaw {
-            let tail = flaw == Flaw::NoTailCheck;
+        if let Some(flaw @ (Flaw::NoTailCheck | Flaw::NoSectorCheck | Flaw::NoWitnesses)) = flaw {
+            let tail = flaw != Flaw::NoWitnesses;
             plan.kinds = vec![if tail { Kind::Corrupt } else { Kind::OlderCopy }];
             (plan.at_leader_percent, plan.async_flush) = (0, false);
             plan.trouble += 3 * SECOND;

@@ -48,6 +48,8 @@ pub struct Member {
     pub recovering: bool,
     /// A file was corrupted, and the log has not been seen intact since.
     pub suspect: bool,
+    /// The end of its flushed log when its last process ended.
+    pub flushed_end: u64,
     /// Its store was replaced by an older copy at some time.
     pub restored: bool,
     /// A file is corrupt that the member cannot repair by itself.
@@ -125,6 +127,7 @@ impl Member {
             paused: false,
             recovering: id < MEMBERS,
             suspect: false,
+            flushed_end: 0,
             restored: false,
             needs_operator: false,
             rejoins: false,
@@ -289,9 +292,10 @@ impl Member {
         };
         self.wakes = None;
         self.paused = false;
-        // After either, a torn write may not be told from a lost entry.
-        self.recovering |= power || failed;
+        // A failed write can end within a sector, which looks like corruption.
+        self.recovering |= (power && self.settings.async_flush) || failed;
         if let Some(life) = self.life.take() {
+            self.flushed_end = life.store.log.flushed_position();
             life.alive.store(false, Ordering::Relaxed);
             life.started.lock().take();
             let MemberProcess {
@@ -324,6 +328,11 @@ impl Member {
                 .sync_dir(&self.folder)
                 .expect("a disk without faults");
         }
+    }
+
+    /// Whether it has a reason not to vote.
+    pub fn may_have_lost(&self) -> bool {
+        self.recovering || self.suspect || self.restored
     }
 
     pub fn group(&self) -> Option<&Group> {

@@ -14,8 +14,8 @@ const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --membe
     --outages, --messages-only, --failover, --pop, --lite, --dedup, --link, --adopt, --regions, \
     --takeover, \
     --archive, --pods, --flaw \
-    lying-disk|forgetful|no-term-recovery|no-tail-check|no-witnesses|two-leaders|forged|\
-    overruled|gap|lost|scribbled|stuck|\
+    lying-disk|forgetful|no-term-recovery|no-tail-check|no-sector-check|no-witnesses|\
+    two-leaders|forged|overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
     lite-skipping|lite-unordered|lite-acking|lite-eager|lite-early|lite-shared|\
@@ -52,6 +52,8 @@ pub enum Flaw {
     NoTermRecovery,
     /// Members take corruption of their last entries for a torn write.
     NoTailCheck,
+    /// After a power loss, members take damage without a sector of zeros for a torn write.
+    NoSectorCheck,
     /// Members do not notice that their store is an older copy.
     NoWitnesses,
     /// A follower is shown as a leader of its term.
@@ -178,11 +180,12 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 41] = [
+    const ALL: [Flaw; 42] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
         Flaw::NoTailCheck,
+        Flaw::NoSectorCheck,
         Flaw::NoWitnesses,
         Flaw::TwoLeaders,
         Flaw::Forged,
@@ -228,6 +231,7 @@ impl Flaw {
             Flaw::Forgetful => "forgetful",
             Flaw::NoTermRecovery => "no-term-recovery",
             Flaw::NoTailCheck => "no-tail-check",
+            Flaw::NoSectorCheck => "no-sector-check",
             Flaw::NoWitnesses => "no-witnesses",
             Flaw::TwoLeaders => "two-leaders",
             Flaw::Forged => "forged",
@@ -273,7 +277,7 @@ impl Flaw {
         match self {
             Flaw::NoTermRecovery => &[Safeguard::TermRecovery],
             // A witness would often make up for the missing check.
-            Flaw::NoTailCheck => &[Safeguard::LostTail, Safeguard::Witnesses],
+            Flaw::NoTailCheck | Flaw::NoSectorCheck => &[Safeguard::LostTail, Safeguard::Witnesses],
             Flaw::NoWitnesses => &[Safeguard::Witnesses],
             Flaw::NoGenerations => &[Safeguard::Generations],
             Flaw::PopEager | Flaw::LiteEager => &[Safeguard::RowsBeforeResponses],

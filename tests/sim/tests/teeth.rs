@@ -50,6 +50,7 @@ fn wiped_members_that_acknowledge_a_deposed_leader() {
 #[test]
 fn members_that_take_a_corrupt_tail_for_a_torn_write() {
     breaks("no-tail-check", &["leader_completeness"]);
+    breaks("no-sector-check", &["leader_completeness"]);
 }
 
 #[test]

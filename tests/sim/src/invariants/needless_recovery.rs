@@ -1,5 +1,7 @@
 //! An intact member votes. One that recovers without a reason can stop its group: it waits for
-//! members that may be down.
+//! members that may be down. A power loss with `SYNC_FLUSH` is no reason.
+
+use raftmq_raft::era_of;
 
 use crate::history::Check;
 use crate::member::Member;
@@ -7,9 +9,11 @@ use crate::violation;
 
 pub fn check(member: &Member) -> Check {
     // A spare machine starts without a log.
-    let has_reason = member.recovering || member.suspect || member.restored;
     let is_spare = member.id >= crate::MEMBERS;
-    if !has_reason && !is_spare && member.group().is_some_and(|group| group.recovering()) {
+    if !member.may_have_lost()
+        && !is_spare
+        && member.group().is_some_and(|group| group.recovering())
+    {
         return violation!(
             "needless_recovery",
             "n{} has lost nothing and does not vote",
@@ -17,4 +21,15 @@ pub fn check(member: &Member) -> Check {
         );
     }
     Ok(())
+}
+
+/// For a leader of a group whose intact members have always been a quorum.
+pub fn check_era(member: usize, term: u64) -> Check {
+    match era_of(term) {
+        0 => Ok(()),
+        _ => violation!(
+            "needless_recovery",
+            "n{member} leads a new era in term {term}, although a quorum has lost nothing"
+        ),
+    }
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use raftmq_raft::{Role, RoleState};
+use raftmq_store::CommitLog;
 
 use super::process::PANICKED;
 use super::{Due, Simulation};
@@ -12,7 +13,7 @@ use crate::invariants::{
     election_safety, leader_completeness, liveness, marked_loss, needed_records, needless_recovery,
     state_machine_order,
 };
-use crate::member::DiskFault;
+use crate::member::{DiskFault, Member};
 use crate::os::{self, MS};
 use crate::replay::mark;
 use crate::run::Flaw;
@@ -88,6 +89,13 @@ impl Simulation {
     }
 
     fn look_at_group(&mut self, id: usize) -> Check {
+        let losses = self.members.iter().filter(|it| it.may_have_lost()).count();
+        let has_entries = |it: &Member| {
+            it.life
+                .as_ref()
+                .is_some_and(|it| it.store.log.next_index() > 1)
+        };
+        self.majority_lost |= losses > 1 && self.members.iter().any(has_entries);
         let member = &mut self.members[id];
         // Where no member has the first entry, each discards its vote and restarts.
         let is_blank = self.history.committed.is_empty()
@@ -157,6 +165,10 @@ impl Simulation {
                     })?;
                 marked_loss::check(&self.history, committed, id, role.term)?;
                 leader_completeness::check(&self.history, id, role.term, log)?;
+                let is_plain = self.plan.machines == crate::MEMBERS && self.plan.flaw.is_none();
+                if is_plain && !self.majority_lost {
+                    needless_recovery::check_era(id, role.term)?;
+                }
                 needed_records::check(id, &life.store)?;
             }
             self.note(format_args!(
@@ -173,6 +185,13 @@ impl Simulation {
     pub(super) fn start(&mut self, id: usize) -> Check {
         if self.members[id].life.is_some() {
             return Ok(());
+        }
+        if self.absent == Some(id) {
+            if !(self.members.iter()).any(|it| it.leads() || it.may_have_lost()) {
+                self.after(100 * MS, Due::Start(id));
+                return Ok(());
+            }
+            self.absent = None;
         }
         self.network.power_on(id);
         let started = self.members[id].start();
@@ -192,7 +211,7 @@ impl Simulation {
             let fault = self.members[id].fault.lock().take();
             match fault {
                 Some(fault) => {
-                    self.members[id].recovering = true;
+                    self.members[id].recovering |= fault == DiskFault::Error;
                     return self.crash(id, fault == DiskFault::Stop);
                 }
                 None => return self.call_operator(id, &error),
@@ -201,7 +220,13 @@ impl Simulation {
         // With a vote and no entry, a member cannot tell whether it has lost its log.
         let member = &mut self.members[id];
         let log = member.life.as_ref().map(|life| &life.store.log);
-        member.recovering |= log.is_some_and(|log| log.last().or(log.purged()).is_none());
+        let is_empty = |log: &CommitLog| log.last().or(log.purged()).is_none();
+        let holes = log.map(CommitLog::holes).unwrap_or_default();
+        member.recovering |=
+            log.is_some_and(is_empty) || holes.iter().any(|it| it.first_index == 0);
+        if holes.iter().any(|hole| hole.torn) {
+            self.count("torn-holes");
+        }
         self.look_at(id)
     }
 

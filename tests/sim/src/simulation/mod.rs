@@ -146,6 +146,10 @@ struct Simulation {
     healed: Option<Nanos>,
     /// No new fault begins before this time.
     calm_until: Nanos,
+    /// After a blackout, this member stays down until the others have a leader.
+    absent: Option<usize>,
+    /// Whether the intact members have been no quorum at some time since the group was formed.
+    majority_lost: bool,
     snapshot: Option<Snapshot>,
     outage: Option<Outage>,
     /// Clients want nothing new stored.
@@ -210,6 +214,8 @@ impl Simulation {
             said: Arc::default(),
             healed: None,
             calm_until: 0,
+            absent: None,
+            majority_lost: false,
             snapshot: None,
             outage: None,
             closing: false,

@@ -12,6 +12,7 @@ use crate::invariants::liveness;
 use crate::member::Member;
 use crate::net::DiskLatency;
 use crate::os::{self, MS, Nanos, SECOND};
+use crate::run::Flaw;
 
 /// Time in which the leader's evidence reaches a restored member. Without it, nothing could detect
 /// the older copy, so no other fault is injected meanwhile.
@@ -121,7 +122,10 @@ impl Simulation {
     }
 
     fn stop_for_corruption(&mut self, victim: usize) -> Check {
-        let power = self.random.percent(40);
+        let power = match self.plan.flaw {
+            Some(flaw) => flaw == Flaw::NoSectorCheck,
+            None => self.random.percent(40),
+        };
         self.crash(victim, power)?;
         self.members[victim].recovering = true;
         self.after(SECOND, Due::Stage(Stage::Scrub { member: victim }));

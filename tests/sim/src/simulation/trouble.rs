@@ -74,6 +74,8 @@ impl Simulation {
                 if self.plan.async_flush && self.plan.flaw.is_none() {
                     self.history.forget();
                 }
+                let is_plain = self.plan.machines == crate::MEMBERS && self.plan.flaw.is_none();
+                self.absent = (is_plain && self.random.percent(50)).then_some(id);
             }
             Kind::StopInWrite | Kind::IoError => {
                 let fault = match kind {
