@@ -10,7 +10,8 @@ trap 'rm -rf "$WORK"' EXIT
 export CARGO_TARGET_DIR="$WORK/target" CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_DEBUG=false
 export CARGO_PROFILE_RELEASE_OPT_LEVEL="${CARGO_PROFILE_RELEASE_OPT_LEVEL:-1}"
 
-for release in format-1:de197e9 format-2:a7e3f59 format-5:a37dd0e format-13:f32c52e; do
+for release in format-1:de197e9 format-2:a7e3f59 format-5:a37dd0e format-13:f32c52e \
+    format-14:54caefee; do
     name="${release%:*}" commit="${release#*:}"
     if [ -x "$CACHE/releases/$name/quickstart" ] || [ -d "${RAFTMQ_RELEASES:-/nonexistent}/$name" ]; then
         continue

@@ -18,7 +18,7 @@ const COMBINED: &str = "raftmq";
 
 /// The store formats of earlier releases. A format is also the highest feature level of its
 /// release.
-pub(crate) const FORMATS: [u64; 4] = [1, 2, 5, 13];
+pub(crate) const FORMATS: [u64; 5] = [1, 2, 5, 13, 14];
 
 /// The programs of the version that wrote stores of `format`; `None`, said loudly, where they are
 /// missing. They are unpacked once for all checkouts.

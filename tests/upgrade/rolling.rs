@@ -53,6 +53,11 @@ fn groups_of_format_13_change_their_version_led_by_either() -> Result<()> {
     change_version(13)
 }
 
+#[test]
+fn groups_of_format_14_change_their_version_led_by_either() -> Result<()> {
+    change_version(14)
+}
+
 /// Two groups at once: most of the time a member that stops waits for its clients to go.
 fn change_version(format: u64) -> Result<()> {
     let Some(earlier) = earlier::programs(format)? else {
