@@ -19,13 +19,10 @@ pub(super) fn write_adoption(page: &mut Page, adoption: &Adoption) {
         let help = "Messages of the adopted broker that were left after the last round of copying.";
         page.gauge("raftmq_adoption_lag_messages", help, &[], lag);
     }
-    let help = "Issues of the adoption that need an operator.";
-    page.gauge(
-        "raftmq_adoption_issues",
-        help,
-        &[],
-        status.issues.len() as u64,
-    );
-    let help = "Sends that the adopted broker acknowledged after the cut.";
-    page.counter("raftmq_adoption_strays_total", help, &[], status.strays);
+    metrics! { page, &[];
+        gauge "raftmq_adoption_issues" = status.issues.len(),
+            "Issues of the adoption that need an operator.";
+        counter "raftmq_adoption_strays_total" = status.strays,
+            "Sends that the adopted broker acknowledged after the cut.";
+    }
 }

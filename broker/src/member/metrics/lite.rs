@@ -16,13 +16,10 @@ pub(super) fn write_lite(page: &mut Page, lites: &Lites) {
     }
     let parents = statuses.iter().map(|(name, it)| (&**name, it.counts));
     for (topic, counts) in largest(parents.collect(), |it| it.lite_topics, OTHERS) {
-        let help = "Lite topics, by parent: the 50 largest, and all others together.";
-        page.gauge(
-            "raftmq_lite_topics",
-            help,
-            &[("topic", topic)],
-            counts.lite_topics,
-        );
+        metrics! { page, &[("topic", topic)];
+            gauge "raftmq_lite_topics" = counts.lite_topics,
+                "Lite topics, by parent: the 50 largest, and all others together.";
+        }
     }
     let groups = statuses.iter().flat_map(|(topic, status)| {
         let groups = status.groups.iter();
@@ -41,66 +38,31 @@ pub(super) fn write_lite(page: &mut Page, lites: &Lites) {
     page.gauge("raftmq_lite_topics_limit", help, &[], max);
     let (help, max) = ("maxLiteSubscriptionCount.", lites.config.subscriptions_max);
     page.gauge("raftmq_lite_subscriptions_limit", help, &[], max);
-    for (name, help, count) in [
-        (
-            "raftmq_lite_expired_total",
-            "Lite topics that have expired.",
-            &lites.shared.expired,
-        ),
-        (
-            "raftmq_lite_skipped_total",
-            "Messages that were removed before a subscribed group consumed them.",
-            &lites.shared.skipped,
-        ),
-        (
-            "raftmq_lite_redelivered_total",
-            "Redelivered messages of lite topics.",
-            &lites.shared.redelivered,
-        ),
-        (
-            "raftmq_lite_dead_letters_total",
-            "Messages of lite topics that moved to a dead-letter topic.",
-            &lites.shared.dead_letters,
-        ),
-    ] {
-        page.counter(name, help, &[], count.load(Relaxed));
+    metrics! { page, &[];
+        counter "raftmq_lite_expired_total" = lites.shared.expired.load(Relaxed),
+            "Lite topics that have expired.";
+        counter "raftmq_lite_skipped_total" = lites.shared.skipped.load(Relaxed),
+            "Messages that were removed before a subscribed group consumed them.";
+        counter "raftmq_lite_redelivered_total" = lites.shared.redelivered.load(Relaxed),
+            "Redelivered messages of lite topics.";
+        counter "raftmq_lite_dead_letters_total" = lites.shared.dead_letters.load(Relaxed),
+            "Messages of lite topics that moved to a dead-letter topic.";
     }
 }
 
 fn write_group(page: &mut Page, labels: &[(&str, &str)], counts: Counts) {
-    for (name, help, value) in [
-        (
-            "raftmq_lite_lag_messages",
-            "Unconsumed messages in a group's active lite topics: the 50 largest, and all others.",
-            counts.lag,
-        ),
-        (
-            "raftmq_lite_clients",
-            "Clients with subscriptions to lite topics.",
-            counts.clients,
-        ),
-        (
-            "raftmq_lite_subscriptions",
-            "Client subscriptions to lite topics.",
-            counts.subscriptions,
-        ),
-        (
-            "raftmq_lite_active_topics",
-            "Subscribed lite topics with unconsumed messages that are in memory.",
-            counts.active,
-        ),
-        (
-            "raftmq_lite_in_flight_topics",
-            "Active lite topics that are waiting for an acknowledgement or a retry.",
-            counts.in_flight,
-        ),
-        (
-            "raftmq_lite_overflowing_groups",
-            "1 for each group whose active lite topics exceed its share of liteActiveMax.",
-            counts.overflowing,
-        ),
-    ] {
-        page.gauge(name, help, labels, value);
+    metrics! { page, labels;
+        gauge "raftmq_lite_lag_messages" = counts.lag,
+            "Unconsumed messages in a group's active lite topics: the 50 largest, and all others.";
+        gauge "raftmq_lite_clients" = counts.clients, "Clients with subscriptions to lite topics.";
+        gauge "raftmq_lite_subscriptions" = counts.subscriptions,
+            "Client subscriptions to lite topics.";
+        gauge "raftmq_lite_active_topics" = counts.active,
+            "Subscribed lite topics with unconsumed messages that are in memory.";
+        gauge "raftmq_lite_in_flight_topics" = counts.in_flight,
+            "Active lite topics that are waiting for an acknowledgement or a retry.";
+        gauge "raftmq_lite_overflowing_groups" = counts.overflowing,
+            "1 for each group whose active lite topics exceed its share of liteActiveMax.";
     }
 }
 

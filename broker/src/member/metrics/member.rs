@@ -110,13 +110,10 @@ impl MemberFigures {
             &dispatch.sends.lifecycle,
             &dispatch.group.store().state,
         );
-        let help = "Share of about the last minute in which the member's event loop had work.";
-        page.gauge(
-            "raftmq_event_loop_busy_ratio",
-            help,
-            &[],
-            dispatch.group.event_loop_load(),
-        );
+        metrics! { page, &[];
+            gauge "raftmq_event_loop_busy_ratio" = dispatch.group.event_loop_load(),
+                "Share of about the last minute in which the member's event loop had work.";
+        }
         write_regions(page, &dispatch.group);
         if let Some(withdrawal) = &dispatch.admin.withdrawal {
             write_withdrawal(page, &withdrawal.status());
@@ -163,58 +160,35 @@ impl MemberFigures {
     fn write_messages(&self, page: &mut Page, dispatch: &Dispatch) {
         let stats = &dispatch.admin.stats;
         let totals = stats.totals();
-        for (name, help, value) in [
-            (
-                "raftmq_stored_messages_total",
+        metrics! { page, &[];
+            counter "raftmq_stored_messages_total" = totals.stored,
                 "Consumable messages applied on this member. All members apply the same messages: \
-                 do not sum across members.",
-                totals.stored,
-            ),
-            (
-                "raftmq_stored_bytes_total",
+                 do not sum across members.";
+            counter "raftmq_stored_bytes_total" = totals.stored_bytes,
                 "Bytes of the consumable messages applied on this member. Do not sum across \
-                 members.",
-                totals.stored_bytes,
-            ),
-            (
-                "raftmq_acknowledged_messages_total",
-                "Messages stored while this member was the leader, for clients of any member.",
-                totals.put,
-            ),
-            (
-                "raftmq_delivered_messages_total",
-                "Messages that this member delivered to consumers.",
-                totals.transferred,
-            ),
-            (
-                "raftmq_delivered_bytes_total",
-                "Bytes of the messages that this member delivered to consumers.",
-                totals.transferred_bytes,
-            ),
-            (
-                "raftmq_pulls_beyond_end_total",
+                 members.";
+            counter "raftmq_acknowledged_messages_total" = totals.put,
+                "Messages stored while this member was the leader, for clients of any member.";
+            counter "raftmq_delivered_messages_total" = totals.transferred,
+                "Messages that this member delivered to consumers.";
+            counter "raftmq_delivered_bytes_total" = totals.transferred_bytes,
+                "Bytes of the messages that this member delivered to consumers.";
+            counter "raftmq_pulls_beyond_end_total" = stats.beyond_end.load(Relaxed),
                 "Pulls beyond the end of their queue. They may show that stores were wiped or \
-                 rolled back.",
-                stats.beyond_end.load(Relaxed),
-            ),
-        ] {
-            page.counter(name, help, &[], value);
+                 rolled back.";
         }
         let mut tops = self.tops.lock();
         let (largest, others) = tops.topics.tell(stats.topic_totals(), NAMES_TOLD);
         let largest = largest.iter().map(|(topic, told)| (&**topic, *told));
         for (topic, [messages, bytes]) in largest.chain([(OTHERS, others)]) {
             let labels = [("topic", topic)];
-            let help = "Messages applied on this member, by topic: the 50 largest, and all others \
-                together.";
-            page.counter(
-                "raftmq_topic_stored_messages_total",
-                help,
-                &labels,
-                messages,
-            );
-            let help = "Bytes of the messages applied on this member, by topic.";
-            page.counter("raftmq_topic_stored_bytes_total", help, &labels, bytes);
+            metrics! { page, &labels;
+                counter "raftmq_topic_stored_messages_total" = messages,
+                    "Messages applied on this member, by topic: the 50 largest, and all others \
+                     together.";
+                counter "raftmq_topic_stored_bytes_total" = bytes,
+                    "Bytes of the messages applied on this member, by topic.";
+            }
         }
         let (largest, others) = tops.groups.tell(stats.group_totals(), NAMES_TOLD);
         let largest = largest
@@ -222,16 +196,13 @@ impl MemberFigures {
             .map(|((group, topic), told)| (&**group, &**topic, *told));
         for (group, topic, [messages, bytes]) in largest.chain([(OTHERS, OTHERS, others)]) {
             let labels = [("consumer_group", group), ("topic", topic)];
-            let help = "Messages that this member delivered to consumers, by group and topic: the \
-                50 largest, and all others together.";
-            page.counter(
-                "raftmq_group_delivered_messages_total",
-                help,
-                &labels,
-                messages,
-            );
-            let help = "Bytes that this member delivered to consumers, by group and topic.";
-            page.counter("raftmq_group_delivered_bytes_total", help, &labels, bytes);
+            metrics! { page, &labels;
+                counter "raftmq_group_delivered_messages_total" = messages,
+                    "Messages that this member delivered to consumers, by group and topic: the 50 \
+                     largest, and all others together.";
+                counter "raftmq_group_delivered_bytes_total" = bytes,
+                    "Bytes that this member delivered to consumers, by group and topic.";
+            }
         }
     }
 }
@@ -244,65 +215,38 @@ fn write_role(page: &mut Page, group: &Group) {
         ("candidate", RoleState::Candidate),
         ("learner", RoleState::Learner),
     ] {
-        let help = "1 for this member's current Raft role, 0 for the other roles.";
-        page.gauge(
-            "raftmq_raft_role",
-            help,
-            &[("role", name)],
-            role.state == state,
-        );
+        metrics! { page, &[("role", name)];
+            gauge "raftmq_raft_role" = role.state == state,
+                "1 for this member's current Raft role, 0 for the other roles.";
+        }
     }
     let contact = group.quorum_state().borrow().clone();
-    for (name, help, value) in [
-        (
-            "raftmq_raft_term",
-            "Current Raft term of this member.",
-            role.term as f64,
-        ),
-        (
-            "raftmq_raft_serving",
-            "Whether this member is the leader, has applied all earlier entries, and is in contact \
-             with a quorum.",
-            f64::from(u8::from(checks::leads(group))),
-        ),
-        (
-            "raftmq_raft_leader_known",
-            "Whether this member is in contact with a leader or, as the leader, with a quorum.",
-            f64::from(u8::from(contact == QuorumState::Led)),
-        ),
-        (
-            "raftmq_clock_skew_seconds",
-            "How far the local clock is ahead of group time; negative if it is behind.",
-            group.clock().skew_ms() as f64 / 1000.0,
-        ),
-        (
-            "raftmq_raft_voting",
-            "Whether this member votes: 0 while it may lack entries that it once acknowledged.",
-            f64::from(u8::from(!group.recovering())),
-        ),
-    ] {
-        page.gauge(name, help, &[], value);
+    metrics! { page, &[];
+        gauge "raftmq_raft_term" = role.term, "Current Raft term of this member.";
+        gauge "raftmq_raft_serving" = checks::leads(group),
+            "Whether this member is the leader, has applied all earlier entries, and is in \
+             contact with a quorum.";
+        gauge "raftmq_raft_leader_known" = contact == QuorumState::Led,
+            "Whether this member is in contact with a leader or, as the leader, with a quorum.";
+        gauge "raftmq_clock_skew_seconds" = group.clock().skew_ms() as f64 / 1000.0,
+            "How far the local clock is ahead of group time; negative if it is behind.";
+        gauge "raftmq_raft_voting" = !group.recovering(),
+            "Whether this member votes: 0 while it may lack entries that it once acknowledged.";
     }
     let last = group.watermarks().last.map_or(0, |last| last.index);
     for member in group.progress() {
         let id = member.id.to_string();
         let labels = [("member", id.as_str())];
         let matched = member.matched.map_or(0, |matched| matched.index);
-        let help = "Replication lag of a member in entries; from the leader.";
-        page.gauge(
-            "raftmq_raft_member_lag_entries",
-            help,
-            &labels,
-            last.saturating_sub(matched),
-        );
+        metrics! { page, &labels;
+            gauge "raftmq_raft_member_lag_entries" = last.saturating_sub(matched),
+                "Replication lag of a member in entries; from the leader.";
+        }
         if let Some(silent) = member.silent {
-            let help = "Time since a member last responded to its leader; from the leader.";
-            page.gauge(
-                "raftmq_raft_member_silent_seconds",
-                help,
-                &labels,
-                silent.as_secs_f64(),
-            );
+            metrics! { page, &labels;
+                gauge "raftmq_raft_member_silent_seconds" = silent.as_secs_f64(),
+                    "Time since a member last responded to its leader; from the leader.";
+            }
         }
     }
 }
@@ -323,68 +267,30 @@ fn write_health(page: &mut Page, group: &Group) {
 fn write_log(page: &mut Page, group: &Group) {
     let marks = group.watermarks();
     let store = group.store();
-    for (name, help, value) in [
-        (
-            "raftmq_log_start_position_bytes",
-            "Position of the first byte of the commit log that can be read (commitLogMinOffset).",
-            marks.log_start,
-        ),
-        (
-            "raftmq_log_applied_position_bytes",
-            "Position after the last byte that was applied: what consumers can read.",
-            store.state.applied_position(),
-        ),
-        (
-            "raftmq_log_flushed_position_bytes",
-            "Position after the last byte that is on disk.",
-            marks.flushed_position,
-        ),
-        (
-            "raftmq_log_end_position_bytes",
-            "Position after the last byte that was appended (commitLogMaxOffset).",
-            marks.log_end,
-        ),
-    ] {
-        page.gauge(name, help, &[], value);
-    }
-    for (name, help, id) in [
-        (
-            "raftmq_raft_applied_index",
-            "Index of the last entry that was applied.",
-            marks.applied,
-        ),
-        (
-            "raftmq_raft_committed_index",
-            "Index of the last entry known to be committed.",
-            marks.committed,
-        ),
-        (
-            "raftmq_raft_last_index",
-            "Index of the last entry that was appended.",
-            marks.last,
-        ),
-    ] {
-        page.gauge(name, help, &[], id.map_or(0, |id| id.index));
+    metrics! { page, &[];
+        gauge "raftmq_log_start_position_bytes" = marks.log_start,
+            "Position of the first byte of the commit log that can be read (commitLogMinOffset).";
+        gauge "raftmq_log_applied_position_bytes" = store.state.applied_position(),
+            "Position after the last byte that was applied: what consumers can read.";
+        gauge "raftmq_log_flushed_position_bytes" = marks.flushed_position,
+            "Position after the last byte that is on disk.";
+        gauge "raftmq_log_end_position_bytes" = marks.log_end,
+            "Position after the last byte that was appended (commitLogMaxOffset).";
+        gauge "raftmq_raft_applied_index" = marks.applied.map_or(0, |id| id.index),
+            "Index of the last entry that was applied.";
+        gauge "raftmq_raft_committed_index" = marks.committed.map_or(0, |id| id.index),
+            "Index of the last entry known to be committed.";
+        gauge "raftmq_raft_last_index" = marks.last.map_or(0, |id| id.index),
+            "Index of the last entry that was appended.";
     }
     let load = group.proposer_load();
-    for (name, help, value) in [
-        (
-            "raftmq_proposer_waiting_submissions",
-            "Sends and metadata changes that are waiting to be proposed.",
-            load.submissions,
-        ),
-        (
-            "raftmq_proposer_waiting_bytes",
-            "Bytes of the sends and metadata changes that are waiting to be proposed.",
-            load.bytes,
-        ),
-        (
-            "raftmq_proposer_entries_in_flight",
-            "Entries that were proposed and have no outcome yet.",
-            load.entries,
-        ),
-    ] {
-        page.gauge(name, help, &[], value);
+    metrics! { page, &[];
+        gauge "raftmq_proposer_waiting_submissions" = load.submissions,
+            "Sends and metadata changes that are waiting to be proposed.";
+        gauge "raftmq_proposer_waiting_bytes" = load.bytes,
+            "Bytes of the sends and metadata changes that are waiting to be proposed.";
+        gauge "raftmq_proposer_entries_in_flight" = load.entries,
+            "Entries that were proposed and have no outcome yet.";
     }
     let log = store.log.stats();
     let help = "Known corrupt ranges of the commit log that are not repaired yet.";
@@ -395,25 +301,16 @@ fn write_log(page: &mut Page, group: &Group) {
 
 fn write_durations(page: &mut Page, dispatch: &Dispatch) {
     let (group, requests) = (&dispatch.group, &dispatch.admin.stats.requests);
-    for (name, help, counts) in [
-        (
-            "raftmq_log_flush_duration_seconds",
-            "Latency of commit log flushes.",
-            group.store().log.flush_durations(),
-        ),
-        (
-            "raftmq_raft_commit_duration_seconds",
+    metrics! { page, &[];
+        histogram "raftmq_log_flush_duration_seconds" =
+            &distribution(&group.store().log.flush_durations()),
+            "Latency of commit log flushes.";
+        histogram "raftmq_raft_commit_duration_seconds" = &distribution(&group.commit_durations()),
             "Latency of entries from their proposal on this member until they are committed and \
-             applied.",
-            group.commit_durations(),
-        ),
-        (
-            "raftmq_apply_duration_seconds",
-            "Time taken to apply a batch of committed entries.",
-            group.store().state.apply_durations(),
-        ),
-    ] {
-        page.histogram(name, help, &[], &distribution(&counts));
+             applied.";
+        histogram "raftmq_apply_duration_seconds" =
+            &distribution(&group.store().state.apply_durations()),
+            "Time taken to apply a batch of committed entries.";
     }
     for timed in Timed::ALL {
         let (name, outcome) = match timed {
@@ -448,13 +345,10 @@ fn write_disk(page: &mut Page, group: &Group) {
     let trouble = group.disk_trouble().borrow().is_some();
     page.gauge("raftmq_disk_trouble", help, &[], trouble);
     if let Some(ms) = queues::earliest_store_time(&store.log) {
-        let help = "Store time of the oldest retained message, as Unix time.";
-        page.gauge(
-            "raftmq_log_oldest_message_timestamp_seconds",
-            help,
-            &[],
-            ms as f64 / 1000.0,
-        );
+        metrics! { page, &[];
+            gauge "raftmq_log_oldest_message_timestamp_seconds" = ms as f64 / 1000.0,
+                "Store time of the oldest retained message, as Unix time.";
+        }
     }
 }
 
@@ -471,13 +365,10 @@ fn write_later(page: &mut Page, group: &Group) {
         page.gauge("raftmq_timers_waiting", help, &[], waiting.len());
         let first = waiting.first().and_then(|(key, _)| due_of(key));
         let late_ms = first.map_or(0, |due_ms| (now_ms - due_ms).max(0));
-        let help = "How overdue the earliest pending delayed message is.";
-        page.gauge(
-            "raftmq_timers_late_seconds",
-            help,
-            &[],
-            late_ms as f64 / 1000.0,
-        );
+        metrics! { page, &[];
+            gauge "raftmq_timers_late_seconds" = late_ms as f64 / 1000.0,
+                "How overdue the earliest pending delayed message is.";
+        }
     }
 }
 

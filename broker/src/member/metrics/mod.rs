@@ -3,6 +3,13 @@
 //!
 //! One listener serves the figures of all members of the process. The label `group` tells them apart.
 
+/// Writes a table of metrics that have the same labels. Each row is `KIND "NAME" = VALUE, "HELP";`.
+macro_rules! metrics {
+    ($page:ident, $labels:expr; $($kind:ident $name:literal = $value:expr, $help:literal;)+) => {
+        $($page.$kind($name, $help, $labels, $value);)+
+    };
+}
+
 mod adoption;
 mod archive;
 mod checks;

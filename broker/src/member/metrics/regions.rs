@@ -17,14 +17,11 @@ pub(super) fn write_regions(page: &mut Page, group: &Group) {
         let id = member.id.to_string();
         let labels = [("member", &*id), ("region", &*member.region)];
         if let Some(lag) = member.lag {
-            let help = "Replication lag of a standby member in seconds. It grows while there is no \
-                contact.";
-            page.gauge(
-                "raftmq_standby_lag_seconds",
-                help,
-                &labels,
-                lag.as_secs_f64(),
-            );
+            metrics! { page, &labels;
+                gauge "raftmq_standby_lag_seconds" = lag.as_secs_f64(),
+                    "Replication lag of a standby member in seconds. It grows while there is no \
+                     contact.";
+            }
         }
         if let Some(bytes) = member.lag_bytes {
             let help = "Replication lag of a standby member in bytes.";

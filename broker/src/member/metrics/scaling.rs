@@ -12,20 +12,14 @@ pub(super) fn write_scaling(page: &mut Page, lifecycle: &Lifecycle, state: &Stat
     let stage = lifecycle.stage().map_or(0, |it| it as u64 + 1);
     page.gauge("raftmq_group_retirement_stage", help, &[], stage);
     let topics = resized_topics(state);
-    page.gauge(
-        "raftmq_topics_resizing",
-        "Topics that are being resized.",
-        &[],
-        topics.len(),
-    );
+    metrics! { page, &[];
+        gauge "raftmq_topics_resizing" = topics.len(), "Topics that are being resized.";
+    }
     let fenced = topics
         .iter()
         .filter_map(|it| resize(state, it))
         .filter(|it| it.rejects(true, 0));
-    page.gauge(
-        "raftmq_topics_fenced",
-        "Topics whose resize rejects all sends.",
-        &[],
-        fenced.count(),
-    );
+    metrics! { page, &[];
+        gauge "raftmq_topics_fenced" = fenced.count(), "Topics whose resize rejects all sends.";
+    }
 }

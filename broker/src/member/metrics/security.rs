@@ -9,23 +9,17 @@ use crate::dispatch::Dispatch;
 
 pub(super) fn write_security(page: &mut Page, dispatch: &Dispatch) {
     for (reason, count) in dispatch.guard.rejections.counts() {
-        let help = "Requests that access control rejected, or in audit mode would have rejected.";
-        page.counter(
-            "raftmq_access_rejected_total",
-            help,
-            &[("reason", reason)],
-            count,
-        );
+        metrics! { page, &[("reason", reason)];
+            counter "raftmq_access_rejected_total" = count,
+                "Requests that access control rejected, or in audit mode would have rejected.";
+        }
     }
     let mut status = SecurityStatus::default();
     dispatch.tls.report(&mut status);
-    let help = "Client connections without TLS.";
-    page.gauge(
-        "raftmq_plain_connections",
-        help,
-        &[],
-        status.plain_connections,
-    );
+    metrics! { page, &[];
+        gauge "raftmq_plain_connections" = status.plain_connections,
+            "Client connections without TLS.";
+    }
     let mut earliest = BTreeMap::new();
     for certificate in &status.certificates {
         let expiry = certificate.not_after_ms / 1000;

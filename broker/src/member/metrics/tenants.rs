@@ -15,51 +15,29 @@ pub(super) fn write_quotas(page: &mut Page, quotas: &Quotas) {
         let subject = ("subject", &*quota.subject);
         for (name, rate) in RATE_FIELDS.into_iter().zip(quota.rates.all()) {
             if let Some(rate) = rate {
-                page.gauge(
-                    "raftmq_quota_limit",
-                    "A quota's rate per second.",
-                    &[subject, ("rate", name)],
-                    rate,
-                );
+                metrics! { page, &[subject, ("rate", name)];
+                    gauge "raftmq_quota_limit" = rate, "A quota's rate per second.";
+                }
             }
         }
-        for (name, help, count) in [
-            (
-                "raftmq_quota_delayed_sends_total",
-                "Sends that a quota has delayed.",
-                quota.delayed_sends,
-            ),
-            (
-                "raftmq_quota_rejected_sends_total",
-                "Sends that a quota has rejected.",
-                quota.rejected_sends,
-            ),
-            (
-                "raftmq_quota_delayed_receives_total",
-                "Times that a quota has delayed a pull or pop.",
-                quota.delayed_receives,
-            ),
-        ] {
-            page.counter(name, help, &[subject], count);
+        metrics! { page, &[subject];
+            counter "raftmq_quota_delayed_sends_total" = quota.delayed_sends,
+                "Sends that a quota has delayed.";
+            counter "raftmq_quota_rejected_sends_total" = quota.rejected_sends,
+                "Sends that a quota has rejected.";
+            counter "raftmq_quota_delayed_receives_total" = quota.delayed_receives,
+                "Times that a quota has delayed a pull or pop.";
         }
     }
 }
 
 pub(super) fn write_expiry(page: &mut Page, expiry: &Expiry) {
-    let help = "Messages that reserve.time has removed.";
-    page.counter(
-        "raftmq_messages_expired_total",
-        help,
-        &[],
-        expiry.expired.load(Relaxed),
-    );
-    let help = "Messages that purgeTopic has removed.";
-    page.counter(
-        "raftmq_messages_purged_total",
-        help,
-        &[],
-        expiry.purged.load(Relaxed),
-    );
+    metrics! { page, &[];
+        counter "raftmq_messages_expired_total" = expiry.expired.load(Relaxed),
+            "Messages that reserve.time has removed.";
+        counter "raftmq_messages_purged_total" = expiry.purged.load(Relaxed),
+            "Messages that purgeTopic has removed.";
+    }
     let mut by_group = BTreeMap::<_, u64>::new();
     for it in expiry.holders.unread(|_| true) {
         *by_group.entry((it.group.clone(), "expired")).or_default() += it.expired;
@@ -73,18 +51,10 @@ pub(super) fn write_expiry(page: &mut Page, expiry: &Expiry) {
 }
 
 pub(super) fn write_traces(page: &mut Page, Traces { queue, .. }: &Traces) {
-    let help = "Trace events that were stored for gRPC clients.";
-    page.counter(
-        "raftmq_trace_events_total",
-        help,
-        &[],
-        queue.stored.load(Relaxed),
-    );
-    let help = "Trace events that were dropped.";
-    page.counter(
-        "raftmq_trace_events_dropped_total",
-        help,
-        &[],
-        queue.dropped.load(Relaxed),
-    );
+    metrics! { page, &[];
+        counter "raftmq_trace_events_total" = queue.stored.load(Relaxed),
+            "Trace events that were stored for gRPC clients.";
+        counter "raftmq_trace_events_dropped_total" = queue.dropped.load(Relaxed),
+            "Trace events that were dropped.";
+    }
 }

@@ -44,19 +44,13 @@ pub(super) fn write_storage(page: &mut Page, group: &Group) {
         let used = space.total.saturating_sub(space.available);
         page.gauge("rocketmq_storage_size_bytes", help, &STORAGE, used);
     }
-    for (name, help, position) in [
-        (
-            "rocketmq_storage_flush_behind_bytes",
-            "Bytes that this member has appended and not flushed.",
-            marks.flushed_position,
-        ),
-        (
-            "rocketmq_storage_dispatch_behind_bytes",
-            "Bytes that this member has appended and not applied.",
-            store.state.applied_position(),
-        ),
-    ] {
-        page.gauge(name, help, &STORAGE, marks.log_end.saturating_sub(position));
+    metrics! { page, &STORAGE;
+        gauge "rocketmq_storage_flush_behind_bytes" =
+            marks.log_end.saturating_sub(marks.flushed_position),
+            "Bytes that this member has appended and not flushed.";
+        gauge "rocketmq_storage_dispatch_behind_bytes" =
+            marks.log_end.saturating_sub(store.state.applied_position()),
+            "Bytes that this member has appended and not applied.";
     }
     if let Some(earliest) = queues::earliest_store_time(&store.log) {
         let name = "rocketmq_storage_message_reserve_time_milliseconds";
@@ -124,13 +118,10 @@ impl Progress {
         let help = "Messages that are not consumed.";
         page.gauge("rocketmq_consumer_lag_messages", help, labels, self.lag);
         if let Some(age) = self.lag_age {
-            let help = "Age of the oldest message that is not consumed.";
-            page.gauge(
-                "rocketmq_consumer_lag_latency_milliseconds",
-                help,
-                labels,
-                age,
-            );
+            metrics! { page, labels;
+                gauge "rocketmq_consumer_lag_latency_milliseconds" = age,
+                    "Age of the oldest message that is not consumed.";
+            }
         }
         if self.is_lite {
             return;
