@@ -29,7 +29,7 @@ pub(crate) struct KnownGroups {
     kv: Arc<KvConfig>,
     /// Groups that wait for the disk, which a registration must not do. At most [`GROUPS_MAX`].
     unsaved: Mutex<Groups>,
-    /// Former names that wait for the disk. All are known groups.
+    /// Former names that wait for the disk. All are keys of the KV config.
     former: Mutex<BTreeSet<String>>,
     changed: Notify,
 }
@@ -50,6 +50,7 @@ impl KnownGroups {
 
     /// Notes that a member of a group has registered. Does not block.
     pub(crate) fn note(&self, name: &str, cluster: &str) {
+        self.former.lock().remove(name);
         if self.kv.value(KNOWN_GROUPS, name).as_deref() == Some(cluster) {
             return;
         }
@@ -65,7 +66,7 @@ impl KnownGroups {
     /// named after its host leaves one behind with each container. Does not block.
     pub(crate) fn forget_former_names(&self, log_id: &str, is_registered: impl Fn(&str) -> bool) {
         for name in self.kv.keys_with(LOG_IDS, log_id) {
-            if self.kv.value(KNOWN_GROUPS, &name).is_some() && !is_registered(&name) {
+            if !is_registered(&name) {
                 self.former.lock().insert(name);
                 self.changed.notify_one();
             }
@@ -84,12 +85,6 @@ impl KnownGroups {
     /// Blocks on the disk.
     fn save(&self) {
         let former = std::mem::take(&mut *self.former.lock());
-        for name in former {
-            match self.kv.delete(KNOWN_GROUPS, &name) {
-                Ok(()) => tracing::info!(name, "broker group forgotten: its log has another name"),
-                Err(error) => log_limited!(warn, %error, "cannot save the known broker groups"),
-            }
-        }
         let noted = std::mem::take(&mut *self.unsaved.lock());
         let count = noted.len();
         let admitted = admit(&self.all(), noted);
@@ -103,6 +98,14 @@ impl KnownGroups {
             && let Err(error) = self.kv.extend(KNOWN_GROUPS, admitted)
         {
             log_limited!(warn, %error, "cannot save the known broker groups");
+        }
+        // After the noted names, because a member that replays its log has a former one briefly.
+        let is_known = |name: &String| self.kv.value(KNOWN_GROUPS, name).is_some();
+        for name in former.into_iter().filter(is_known) {
+            match self.kv.delete(KNOWN_GROUPS, &name) {
+                Ok(()) => tracing::info!(name, "broker group forgotten: its log has another name"),
+                Err(error) => log_limited!(warn, %error, "cannot save the known broker groups"),
+            }
         }
     }
 }
@@ -147,6 +150,19 @@ mod tests {
     fn long_names_fill_the_list_sooner() {
         let admitted = admit(&Groups::new(), groups(0..GROUPS_MAX, &"c".repeat(1020)));
         assert_eq!(admitted.len(), BYTES_MAX / 1024);
+    }
+
+    #[test]
+    fn a_former_name_is_forgotten_even_if_it_was_not_saved_yet() {
+        let directory = tempfile::tempdir().unwrap();
+        let kv = KvConfig::open(directory.path().join("kv.json")).unwrap();
+        kv.extend(LOG_IDS, groups(0..2, "log")).unwrap();
+        let known = KnownGroups::new(Arc::new(kv));
+        known.note("0000", "c");
+        known.note("0001", "c");
+        known.forget_former_names("log", |name| name == "0001");
+        known.save();
+        assert_eq!(known.all(), groups(1..2, "c"));
     }
 
     #[test]

@@ -104,5 +104,7 @@ fn an_absent_group_is_reported_until_it_is_forgotten() -> Result<()> {
     ensure!(!done && text.contains(GROUP), "{text}");
     cluster.admin(&forget)?;
     ensure!(!is_reported(&cluster)?, "the group is still reported");
+    // As after a rename, the nameservers have only the name's binding left.
+    cluster.admin(&forget)?;
     cluster.passed()
 }

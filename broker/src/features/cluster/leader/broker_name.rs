@@ -74,7 +74,7 @@ pub(crate) fn log_id(group: &Group) -> Option<String> {
 }
 
 /// The name of a leader's history, once the log has its ID. A restore changes that ID. A takeover,
-/// a file copy and a loss of entries begin an era.
+/// deleted votes and a loss of entries begin an era.
 pub(crate) fn history(group: &Group, leadership: &Leadership) -> Option<String> {
     Some(format!("{}/{}", log_id(group)?, era_of(leadership.term())))
 }

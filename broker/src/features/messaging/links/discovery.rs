@@ -111,7 +111,8 @@ impl Link {
         }
         for (broker, group) in &listing.absent {
             if group.may_have_topic() && !self.is_given_up(broker) {
-                found.problem = Some(no_leader(broker));
+                let remedy = "start it, or use mqadmin forgetBrokerGroup in the source";
+                found.problem = Some(format!("{}: {remedy}", no_leader(broker)));
             }
         }
         for group in &listing.route.queue_datas {

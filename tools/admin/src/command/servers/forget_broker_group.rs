@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftmq_client::{Admin, Error};
+use raftmq_proto::adoption::LOG_IDS;
 use raftmq_proto::code::{request, response};
 use serde_json::json;
 
@@ -34,7 +35,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let (admin, name) = (call.admin, call.given.required("g"));
     let addresses = name_server_settings::addresses(admin)?;
     let (survey, allowed) = tokio::join!(Survey::of(admin), name_server_settings::begin(admin));
-    check(&survey, name)?;
+    check(&survey, name, has_binding(admin, name).await)?;
     allowed?;
     let mut requests = Vec::new();
     for (address, view) in survey.0 {
@@ -91,8 +92,19 @@ async fn tell_members(admin: &Admin, name: &str) {
     }
 }
 
+/// Whether a log has had this name. Nameservers forget a renamed group by themselves, but keep its
+/// binding, which tells its former name from a typo.
+async fn has_binding(admin: &Admin, name: &str) -> bool {
+    let query = naming(request::GET_KV_CONFIG, "key", name).with_field("namespace", LOG_IDS);
+    let mut queries = Vec::new();
+    for address in admin.instance().name_servers().addresses() {
+        queries.push(admin.invoke(address, query.clone(), MEMBER_WITHIN));
+    }
+    join_all(queries).await.iter().any(Result::is_ok)
+}
+
 /// Rejects a group that runs, and a name that all nameservers say they do not know.
-fn check(survey: &Survey<'_>, name: &str) -> anyhow::Result<()> {
+fn check(survey: &Survey<'_>, name: &str, has_binding: bool) -> anyhow::Result<()> {
     if let Some(address) = survey.registered_at(name) {
         anyhow::bail!(
             "broker group {name:?} is registered at nameserver {address}, so nothing was changed: \
@@ -100,7 +112,7 @@ fn check(survey: &Survey<'_>, name: &str) -> anyhow::Result<()> {
         );
     }
     let absent = survey.absent();
-    if !absent.contains_key(name) && survey.views().count() == survey.0.len() {
+    if !has_binding && !absent.contains_key(name) && survey.views().count() == survey.0.len() {
         let names: Vec<_> = absent.keys().collect();
         anyhow::bail!("no nameserver remembers a broker group {name:?}; absent groups: {names:?}");
     }
