@@ -134,7 +134,7 @@ const FINDINGS = {
   ],
   consumers_offline: [
     "{topic} 有 {count} 条消息等待消费组 {consumer_group}，但该组没有在线的消费者",
-    "启动其消费者；如已不再需要：mqadmin deleteSubGroup",
+    "启动其消费者；如该组及其死信已不再需要：mqadmin deleteSubGroup",
   ],
   broker_open: [
     "未开启访问控制，任何人都能读取、发送和删除",

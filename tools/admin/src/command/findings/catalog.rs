@@ -135,7 +135,8 @@ findings! {
     consumers_offline(count, topic, consumer_group):
         "{count} messages of {topic} wait for consumer group {consumer_group}, which has no \
          connected consumer",
-        "start its consumers, or if it is no longer needed: mqadmin deleteSubGroup";
+        "start its consumers, or if it and its dead letters are no longer needed: mqadmin \
+         deleteSubGroup";
 
     // Security
     no_security():
