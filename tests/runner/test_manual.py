@@ -8,7 +8,7 @@ from .paths import PROJECT
 
 DOCS = PROJECT / "docs"
 WORDS_MAX = 34_000
-TOTAL_WORDS_MAX = 76_000
+TOTAL_WORDS_MAX = 69_000
 BLOCK = re.compile(r"(?ms)^ *```.*?^ *```")
 LINK = re.compile(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)")
 
@@ -52,7 +52,8 @@ class Manual(unittest.TestCase):
         self.assertLessEqual(words, WORDS_MAX)
 
     def test_the_whole_manual_is_short(self):
-        words = sum(len(page.read_text().split()) for page in DOCS.glob("*.md"))
+        texts = (page.read_text() for page in DOCS.glob("*.md"))
+        words = sum(bool(word.strip("|-")) for text in texts for word in text.split())
         self.assertLessEqual(words, TOTAL_WORDS_MAX)
 
     def test_links_resolve(self):
