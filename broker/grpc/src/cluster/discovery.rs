@@ -215,7 +215,8 @@ impl Cluster {
             }
             let since = share.down_since.get_or_insert_with(Instant::now);
             let is_remembered = remembered.iter().any(|it| **it == *old.broker);
-            (is_remembered || since.elapsed() < KEEP_DOWN_GROUP).then_some(share)
+            // One that was absent, and is no longer mentioned, has been forgotten or renamed.
+            (is_remembered || !old.is_absent && since.elapsed() < KEEP_DOWN_GROUP).then_some(share)
         });
         let kept = join_all(checks.collect::<Vec<_>>()).await;
         shares.extend(kept.into_iter().flatten());

@@ -49,6 +49,8 @@ pub(crate) struct Share {
     pub(crate) writable: usize,
     /// Since when neither the nameservers list the broker group nor a member responds.
     pub(crate) down_since: Option<Instant>,
+    /// A nameserver has reported the broker group as absent.
+    pub(super) is_absent: bool,
     /// The broker group is absent, and its topic has no setting that an auto-created one lacks.
     pub(crate) is_replaceable: bool,
     /// When a nameserver or a member last confirmed it.
@@ -64,6 +66,7 @@ impl Share {
             readable: count(perm::is_readable(permission), read).unwrap_or(0),
             writable: count(perm::is_writable(permission), write).unwrap_or(0),
             down_since: None,
+            is_absent: false,
             is_replaceable: false,
             confirmed: std::time::Instant::now(),
             failed: Arc::default(),
@@ -78,6 +81,7 @@ impl Share {
     pub(super) fn absent(data: &QueueData, is_replaceable: bool) -> Self {
         Self {
             down_since: Some(Instant::now()),
+            is_absent: true,
             is_replaceable,
             ..Self::listed(data)
         }

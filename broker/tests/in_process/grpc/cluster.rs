@@ -252,6 +252,12 @@ async fn message_groups_of_a_group_that_is_down_fail_and_plain_sends_avoid_it() 
         assert_eq!(code(&sent.status), expected, "{key}");
         client.send(plain("any")).await;
     }
+
+    cluster.nameserver.forget("b").await;
+    assert_eq!(client.route("T").await.message_queues.len(), 2);
+    for key in 0..16 {
+        client.send(keyed(key)).await;
+    }
 }
 
 #[tokio::test]

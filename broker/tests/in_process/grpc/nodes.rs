@@ -154,6 +154,17 @@ impl Nameserver {
         assert_eq!(invoke(&self.0.local_addr().to_string(), put).await.code, 0);
     }
 
+    pub(super) async fn forget(&self, name: &str) {
+        let delete = command(
+            request::DELETE_KV_CONFIG,
+            &[("namespace", KNOWN_GROUPS), ("key", name)],
+        );
+        assert_eq!(
+            invoke(&self.0.local_addr().to_string(), delete).await.code,
+            0
+        );
+    }
+
     /// Lists a broker group with topic `T` at a local port, until the result is dropped.
     pub(super) async fn register(&self, name: &str, port: u16) -> raftmq_remoting::Client {
         let address = format!("127.0.0.1:{port}");
