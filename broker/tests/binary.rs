@@ -101,6 +101,42 @@ impl Drop for Running {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreplicated_broker_that_lost_its_store_exits_with_the_remedy() {
+    let folder = TempDir::new().unwrap();
+    let (port, store) = (free_ports(), folder.path().join("s"));
+    let text = format!(
+        "bindAddress=127.0.0.1\nlistenPort={}\nmetricsExporterType=DISABLE\nkvConfigPath={}/kv",
+        free_ports(),
+        folder.path().display()
+    );
+    let (config, _) = raftmq_namesrv::Config::from_properties(text.as_bytes());
+    let nameserver = raftmq_namesrv::NameServer::start(config).unwrap();
+    let address = nameserver.local_addr().to_string();
+    let conf = conf(port, &store).replace("CommitLog=true", "CommitLog=false");
+    let command = || mqbroker(folder.path(), &conf, &["-n", &address]);
+    let (mut running, line) = Running::start(command());
+    assert!(line.contains("boot success"), "{line}");
+    let is_bound = || {
+        std::fs::read_to_string(folder.path().join("kv"))
+            .is_ok_and(|it| it.contains("BROKER_LOG_ID"))
+    };
+    let deadline = Instant::now() + PATIENCE;
+    while !is_bound() {
+        assert!(Instant::now() < deadline, "the name is not bound");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert!(running.signal("TERM").success());
+
+    std::fs::remove_dir_all(&store).unwrap();
+    let output = refused(command());
+    assert!(!output.status.success() && output.stdout.is_empty());
+    assert!(
+        reason(&output).contains("mqadmin updateKvConfig"),
+        "{output:?}"
+    );
+}
+
 #[test]
 fn prints_the_boot_line_of_the_original_and_stops_on_sigterm() {
     let folder = TempDir::new().unwrap();

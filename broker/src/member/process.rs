@@ -16,7 +16,7 @@ use raftmq_grpc::Front;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{Instrument as _, Span};
 
 use crate::config::cli::{self, Options, Print};
@@ -30,6 +30,9 @@ const LET_GO_WITHIN: Duration = Duration::from_secs(10);
 
 /// A start that waits longer for `brokerIP1` to resolve says so on standard error.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long a sole member with an empty store waits for a nameserver before it prints its boot line.
+const NAME_CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The line of RocketMQ's proxy for which scripts and tests wait.
 pub const PROXY_STARTED: &str = "rocketmq-proxy startup successfully";
@@ -359,6 +362,8 @@ async fn run_member(
         config.group.broker_name.clone(),
         config.node.advertised.get().address(),
     );
+    let is_sole = config.group.peers.len() == 1;
+    let is_plain = place.is_alone && !config.values.flag("enableDLegerCommitLog");
     let resolved = Arc::clone(&config.node.resolved_host);
     let host = config.node.advertised.get().host.clone();
     // The log may go to a file, but an operator who starts the process looks at its output.
@@ -382,6 +387,22 @@ async fn run_member(
     figures.set(&group, broker.figures());
     let booted = async {
         broker.role_known().await;
+        // A container that was recreated without its store must not look as if it served.
+        if is_sole
+            && !namesrv.is_empty()
+            && !broker.group().store().state.has_queues()
+            && let Ok(Some(conflict)) = timeout(NAME_CONFIRMED_WITHIN, broker.name_conflict()).await
+        {
+            // RocketMQ's compose files have no readiness check, so only an exit is noticed.
+            if is_plain {
+                return anyhow::anyhow!(
+                    "{conflict} (or deleteKvConfig without -v, if this empty store is not kept), \
+                     and start this broker again"
+                );
+            }
+            drop(writeln!(std::io::stderr(), "mqbroker: {conflict}"));
+            broker.registered().await;
+        }
         let mut text = format!("The broker[{name}, {address}] boot success. serializeType=JSON");
         if !namesrv.is_empty() {
             text.push_str(&format!(" and name server is {namesrv}"));
@@ -401,10 +422,10 @@ async fn run_member(
             }
             print_line(PROXY_STARTED);
         }
-        std::future::pending::<()>().await;
+        std::future::pending().await
     };
     let ended = tokio::select! {
-        () = booted => return Ok(Ended::Stop),
+        error = booted => Err(error),
         reason = broker.failed() => Err(anyhow::anyhow!("{reason}")),
         () = stop() => Ok(Ended::Stop),
         reason = broker.restart_wanted() => {

@@ -337,7 +337,9 @@ def nameservers(servers: Servers) -> None:
     for name in MEMBERS:
         servers.running[name].kill()
     dns.records[NAMESRV], dns.is_failing = ips[2:4], False
-    servers.broker("rival", servers.ports.base + 61, lookup)
+    peers = f"n0-{LOCAL}:{servers.ports.peer['n0']}"
+    alone = {"enableDLegerCommitLog": "true", "dLegerPeers": peers, "dLegerSelfId": "n0"}
+    servers.broker("rival", servers.ports.base + 61, {**lookup, **alone})
     servers.wait_logged("rival", rf"another commit log.*updateKvConfig.*nameserver=\W?{fourth}")
     for ip in ips[:4]:
         servers.running[ip].kill()
