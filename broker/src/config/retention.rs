@@ -32,7 +32,7 @@ pub(super) fn retention(values: &mut Values) -> RetentionSettings {
             hours: delete_when(values),
             used_max: ratio(values, "diskMaxUsedSpaceRatio", 10, 95),
             forcibly_above: ratio(values, "diskSpaceCleanForciblyRatio", 30, 85),
-            warning: ratio(values, "diskSpaceWarningLevelRatio", 35, 90),
+            warning: ratio(values, "diskSpaceWarningLevelRatio", 35, 100),
             may_force: values.flag("cleanFileForciblyEnable"),
             batch_max: count(values, "deleteFileBatchMax", 1, 1000),
         },
@@ -100,14 +100,14 @@ mod tests {
     fn values_are_taken_and_brought_into_their_bounds() {
         let (config, warnings) = read(
             "fileReservedTime=48\ndeleteWhen=04; 16\ndiskMaxUsedSpaceRatio=99\ndiskSpaceCleanForciblyRatio=90\n\
-             diskSpaceWarningLevelRatio=95\ncleanFileForciblyEnable=false\n",
+             diskSpaceWarningLevelRatio=101\ncleanFileForciblyEnable=false\n",
         );
         let options = config.options;
         assert_eq!(options.reserved, Duration::from_secs(48 * 3600));
         assert_eq!(options.hours, [4, 16]);
         assert_eq!(
             (options.used_max, options.forcibly_above, options.warning),
-            (0.95, 0.85, 0.90)
+            (0.95, 0.85, 1.0)
         );
         assert!(!options.may_force);
         for key in ["diskMaxUsedSpaceRatio", "Forcibly", "WarningLevel"] {

@@ -111,7 +111,7 @@ async fn everything_exists_at_the_ready_line_and_nothing_after_the_exit() -> Res
 }
 
 #[tokio::test]
-async fn a_directory_keeps_messages_and_settings_through_a_kill() -> Result<()> {
+async fn a_directory_keeps_messages_and_settings_until_its_store_is_deleted() -> Result<()> {
     let home = tempfile::tempdir()?;
     let options = "--dir data --topic orders:FIFO";
     let server = Standalone::start(home.path(), options)?;
@@ -138,7 +138,27 @@ async fn a_directory_keeps_messages_and_settings_through_a_kill() -> Result<()> 
         .topic_config(server.address("broker")?, "orders")
         .await?;
     ensure!(config.read_queue_nums == 12 && config.attributes["reserve.time"] == "9");
+    server.stop()?;
+
+    std::fs::remove_dir_all(home.path().join("data/store"))?;
+    let server = Standalone::start(home.path(), options)?;
+    ensure!(server.send("orders").await? == 0);
     server.stop()
+}
+
+#[tokio::test]
+async fn no_disk_ratio_rejects_or_deletes_messages_unless_it_is_set() -> Result<()> {
+    for (options, limit) in [("", "100"), ("--set diskSpaceWarningLevelRatio=97", "97")] {
+        let home = tempfile::tempdir()?;
+        let server = Standalone::start(home.path(), options)?;
+        let config = Admin::start("")?
+            .broker_settings(server.address("broker")?)
+            .await?;
+        ensure!(config["diskSpaceWarningLevelRatio"] == limit);
+        ensure!(config["cleanFileForciblyEnable"] == "false");
+        server.stop()?;
+    }
+    Ok(())
 }
 
 #[tokio::test]

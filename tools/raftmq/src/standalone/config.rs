@@ -4,19 +4,23 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use raftmq_broker::config::{cli, keys};
-use raftmq_proto::properties_file;
+use raftmq_namesrv::kv_config::KvConfig;
+use raftmq_proto::{absent, adoption, properties_file};
 
 use super::arguments::Request;
 use super::ports::Ports;
 
 /// Defaults that differ from `mqbroker`'s. `--set` overrides them.
-const DEFAULTS: [(&str, &str); 4] = [
+const DEFAULTS: [(&str, &str); 6] = [
     // The name in RocketMQ's sample config. A host name would change with each container.
     ("brokerName", "broker-a"),
     // The smallest segment that allows every `maxMessageSize`.
     ("mappedFileSizeCommitLog", "33554432"),
     ("enablePropertyFilter", "true"),
     ("shutdownForwardMs", "0"),
+    // Other files fill a developer's disk, so only its free bytes count.
+    ("diskSpaceWarningLevelRatio", "100"),
+    ("cleanFileForciblyEnable", "false"),
 ];
 
 /// The directory as a config value, unless the broker would read that as another directory.
@@ -43,6 +47,18 @@ pub(super) fn nameserver(
     settings.config_store_path = format!("{directory}/namesrv/namesrv.properties");
     settings.metrics_port = 0;
     config
+}
+
+/// Makes the nameserver forget the brokers of earlier runs. The store may have been deleted or
+/// replaced since, and whatever it holds now gets the broker's name.
+pub(super) fn forget_brokers(nameserver: &raftmq_namesrv::Config) -> Result<()> {
+    let kv = KvConfig::open(&nameserver.settings().kv_config_path)?;
+    for namespace in [adoption::LOG_IDS, absent::KNOWN_GROUPS] {
+        for name in kv.namespace(namespace).unwrap_or_default().keys() {
+            kv.delete(namespace, name)?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn broker(request: &Request, ports: &Ports, directory: &str) -> cli::Options {

@@ -60,7 +60,12 @@ fn run(request: &Request, directory: &Path) -> Result<()> {
     let directory = config::checked_directory(&std::path::absolute(directory)?)?;
     let ports = Ports::reserve(request)?;
     let serve_routes = async {
-        let _nameserver = NameServer::start(config::nameserver(request, &ports, &directory))?;
+        let nameserver = config::nameserver(request, &ports, &directory);
+        // On a full disk, an unchanged store still has its name.
+        if let Err(error) = config::forget_brokers(&nameserver) {
+            tracing::warn!("cannot release the broker's name: {error:#}");
+        }
+        let _nameserver = NameServer::start(nameserver)?;
         prepare::prepare(request, &ports).await?;
         // A test that has closed the pipe may still use the broker.
         writeln!(std::io::stdout(), "{}", ready_line(request, &ports)).ok();
