@@ -31,7 +31,7 @@ const LET_GO_WITHIN: Duration = Duration::from_secs(10);
 /// A start that waits longer for `brokerIP1` to resolve says so on standard error.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a sole member with an empty store waits for a nameserver before it prints its boot line.
+/// How long the boot line of a sole member with an empty store waits for a nameserver.
 const NAME_CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The line of RocketMQ's proxy for which scripts and tests wait.

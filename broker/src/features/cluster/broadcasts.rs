@@ -95,7 +95,7 @@ impl Broadcasts {
         false
     }
 
-    /// The first response. It is empty for an unknown topic, an offline consumer group, or a failure.
+    /// The first response; empty for an unknown topic, an offline consumer group, or a failure.
     async fn get<T: DeserializeOwned + Default>(
         &self,
         addresses: &[String],
