@@ -121,7 +121,7 @@ class Producer:
         """Sends a message of the previous round again, so every step lies between two attempts."""
         message, queue_id = self._invoices.pop(topic, (None, 0))
         # The window may have gone with a message that was given up.
-        if message and not message.excuses:
+        if message and message.unique and not message.excuses:
             for queue in queues:
                 if (topic.home(queue), queue.id) == (message.home, queue_id):
                     key = {"DEDUP_KEY": message.body}
@@ -246,6 +246,8 @@ class PullConsumer(Consumer):
         self._commits = self.kind in ("pull", "latest")
         self._connections = Connections()
         self._offsets: dict[tuple[str, str, int], int] = {}
+        # The offsets from which it was moved back.
+        self._stale: dict[tuple[str, str, int], int] = {}
         self.client_id = self.id
 
     def subscription(self, topic: Topic) -> Subscription:
@@ -333,6 +335,12 @@ class PullConsumer(Consumer):
             self._offsets[key] = int(pulled.fields["nextBeginOffset"])
             if not self._apply_resets(queue.address) and self._offsets[key] == offset:
                 break
+            if self._offsets[key] < offset:
+                self._stale[key] = offset
+        if not self._commits and self._offsets[key] < self._stale.get(key, 0):
+            # Its file may still have the offset from before the fork, for all the broker knows. So
+            # each new connection is moved back, until the consumer has passed that offset again.
+            return
         if self._commits:
             names["commitOffset"] = self._offsets[key]
             committed = call(queue.address, remoting.COMMIT_OFFSET, b"", **names)

@@ -30,8 +30,17 @@ WITH_BROKERS = {"unit", "system", "compat", "bench"}
 NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200
-# Each of these seeds of the operator test finds a fault of release 0.9.0.
-OPERATOR_SEEDS = ["0", "3", "6", "42", "100", "105", "136", "150", "169"]
+# Each of these seeds of the operator test finds another fault of release 0.10.0.
+OPERATOR_SEEDS = [
+    "23",  # A broadcasting consumer is moved back in a queue that it has read.
+    "145",  # A write to the nameserver rewinds consumer groups.
+    "153",  # Another cluster that is switched off stops auto-creation.
+    "177",  # A clock step makes young messages expire.
+    "207",  # A former broker name stops auto-creation, and held queues overrule a command.
+    "247",  # After a move of the stores, a job with its own offsets gets messages again.
+    "477",  # A power loss copies the archive.
+    "681",  # A repeated restore rewinds consumer groups.
+]
 OPERATOR_REPLAYS = {
     # A topic spreads to another broker group and is trimmed there, while its consumers are offline.
     "pull": "add-group group=one/b; create topic=one/Orders on=first; "

@@ -189,6 +189,9 @@ def trim(world: World, group: str) -> None:
     roll(world, group)
     world.state(Retention).trimmed = True
     expire(world)
+    # Deduplication needs the first copy in the log, even if the archive has it.
+    for message in world.state(Retention).aged:
+        message.unique = False
     for topic in world.topics.values():
         if topic.cluster is trimmed.cluster and topic.retention != "long":
             world.release_links_into(topic)
