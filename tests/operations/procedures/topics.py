@@ -161,7 +161,8 @@ def delete(world: World, topic: str) -> None:
         world.state(Deletions).of[topic] = deletion
     deleted.exists, deleted.resize = False, ()
     for consumer in world.consumers.values():
-        consumer.forget(deleted)
+        if consumer.cluster is deleted.cluster:
+            consumer.forget(deleted)
     is_special = any("dedup.window" in it or it.get("message.type") == "FIFO" for it in settings)
     if done.ok and is_special and topic not in world.linked:
         _send_late(world, deleted)
