@@ -64,7 +64,7 @@ GUARANTEES = {
         r"tests/cluster regions::histories::(consumers_from_before_a_takeover|salvage)",
     ],
     "procedures": [r"first command", r"operator (pull|POP|restore)"],
-    "stores of earlier releases": [r"tests/upgrade archived::a_store_of_format_14"],
+    "stores of earlier releases": [r"tests/upgrade archived::a_store_of_format_14_opens"],
     "published clients": [r"compat, first tier"],
 }
 # The cases of `tests/compat/run.sh` in the first tier.

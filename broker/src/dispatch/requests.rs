@@ -675,6 +675,7 @@ mod tests {
                     RAFT_POP_RENEW,
                     RAFT_ENSURE_TOPIC,
                     RAFT_LITE_RENEW,
+                    RAFT_LINK_TOPICS,
                     POP_MESSAGE,
                     ACK_MESSAGE,
                     CHANGE_MESSAGE_INVISIBLETIME,
@@ -682,7 +683,6 @@ mod tests {
                     POP_LITE_MESSAGE,
                     LITE_SUBSCRIPTION_CTL,
                     BATCH_ACK_MESSAGE,
-                    RAFT_LINK_TOPICS,
                 ],
             ),
             (
