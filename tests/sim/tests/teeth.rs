@@ -7,9 +7,9 @@ use std::process::Command;
 /// known one; any change of the members' messages can move it.
 fn breaks(flaw: &str, invariants: &[&str]) {
     let mut seeds = match flaw {
-        "no-generations" => 65..500,
-        "archive-skipping" => 60..500,
-        "pods-unfenced" => 16..500,
+        "no-generations" => 71..500,
+        "archive-skipping" => 73..500,
+        "pods-unfenced" => 21..500,
         _ => 0..40,
     };
     let noticed = seeds.any(|seed| {
