@@ -245,7 +245,9 @@ class Bucket:
         self.is_up = up
 
     def prefixes(self) -> list[str]:
-        return [it.parent.name for it in self.objects.glob("*/group")]
+        """Those with data. A leader that is killed as it begins a move leaves only a marker."""
+        marked = (it.parent for it in self.objects.glob("*/group"))
+        return [it.name for it in marked if len(list(it.glob("*"))) > 1]
 
     def size(self) -> int:
         total = 0
