@@ -56,6 +56,9 @@ _REMOTING: Entries = {
     "A new consumer group on an empty queue": [Rule(r"pulls\.newGroupEmpty\b.*")],
     "Invalid requests are rejected": [Rule(r"pulls\.(badSql|commitPastEnd)\b.*")],
     "A deletion is counted": [Rule(r"topic\.delete\.response\[\d+\]\[purged\]", ABSENT, r"\d+")],
+    "A deleted topic is remembered": [
+        Rule(r"topic\.deletedConfig\.response\[\d+\]\[raftmqDeletedWith\]", ABSENT, _PRESENT)
+    ],
     "Error texts": [
         # The remark of a pull is a status in capitals, which clients may parse.
         Rule(r".*\[remark\]", r".*[a-z].*", _PRESENT),
