@@ -88,8 +88,8 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &LogOptions) -> Result<Reco
     }
     let boot_id = disk.boot_id();
     let is_exact = checkpoint.flush_mark.is_exact(&boot_id);
-    // The first flush in a segment saves a checkpoint. So with `SYNC_FLUSH`, nothing was acknowledged
-    // in a segment that begins after the checkpoint, and a crash may have interrupted its creation.
+    // The first flush in a segment saves a checkpoint. So with `SYNC_FLUSH`, a segment after the
+    // checkpoint has no acknowledged entry, and a crash may have interrupted its creation.
     let flushed_first = checkpoint.flush_mark.flushed_first();
     let is_unused = |start| flushed_first && start > 0 && start >= flushed;
     let used = starts.iter().copied().filter(|start| !is_unused(*start));

@@ -1,8 +1,8 @@
 //! Tells a torn write from corruption, beyond the [flush mark](super::flush_mark).
 //!
-//! A disk writes a sector completely or not at all, and only zeros follow the log. So an entry whose
-//! write was interrupted has a sector of zeros. Flushes are confirmed in order, so neither that
-//! entry nor a later one was acknowledged with `SYNC_FLUSH`.
+//! A disk writes a sector completely or not at all, and only zeros follow the log. So an entry
+//! whose write was interrupted has a sector of zeros. Flushes are confirmed in order, so neither
+//! that entry nor a later one was acknowledged with `SYNC_FLUSH`.
 //!
 //! The test errs only if an acknowledged entry beyond the mark is corrupt and also has a sector of
 //! zeros, whether its own or from the damage.
