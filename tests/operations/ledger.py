@@ -118,6 +118,8 @@ class Ledger:
         self._found: dict[tuple[Kind, str], Violation] = {}
         # By broker group, the messages that precede all of its forks.
         self._before_forks: dict[str, frozenset[Message]] = {}
+        # Broadcasting readers that have taken a new client ID since a fork.
+        self._renamed: set[str] = set()
         # How many prefixes the bucket may have.
         self.prefixes_allowed = 0
 
@@ -212,7 +214,15 @@ class Ledger:
         stored = self.select(home=home)
         for reader in {name for name, _ in self.subscriptions}:
             self.rewind(reader, (it for it in stored if (reader, it) not in mark.done))
+        # The broker's record that such a reader has passed the earlier forks may be lost too.
+        for reader in self._renamed:
+            self.rewind(reader, (it for it in self.beyond_forks() if it in stored))
         self._before_forks[home] = self._before_forks.get(home, mark.certain) & mark.certain
+
+    def renamed(self, reader: str) -> None:
+        """A broadcasting reader has a new client ID."""
+        if self._before_forks:
+            self._renamed.add(reader)
 
     def beyond_forks(self) -> list[Message]:
         """What a broadcasting consumer may receive again under each new client ID."""

@@ -75,6 +75,8 @@ def redeploy(world: World, group: str, client: str, offsets: str) -> None:
         consumer.client_id = f"{consumer.id}@{world.step}"
     if consumer.kind != "broadcast":
         return
+    if client == "new":
+        ledger.renamed(consumer.id)
     if client == "new" and offsets == "kept":
         ledger.rewind(consumer.id, ledger.beyond_forks())
     for topic in consumer.topics if offsets == "lost" else ():
