@@ -127,7 +127,8 @@ impl Guard {
         if !self.is_on() {
             return Ok(());
         }
-        let (request, client) = (&pending.request, pending.client());
+        let request = &pending.request;
+        let client = (pending.client(), pending.session().map(Session::id));
         let resources = || (access.resources)(request);
         let checked = match self.lacks_fresh_rules(pending, access) {
             true => Err(self.rules.outdated()),

@@ -16,11 +16,15 @@ use crate::base::request::Refusal;
 const REMEMBERED_FOR: Duration = Duration::from_secs(3);
 const CLIENTS_MAX: usize = 4096;
 
+/// A client's address, and its session unless the request was forwarded. The address is not enough,
+/// because another client can get the same port as soon as a connection has closed.
+pub(super) type Client = (SocketAddr, Option<u64>);
+
 #[derive(Default)]
-pub(super) struct DeniedQueries(Mutex<HashMap<SocketAddr, (Instant, Refusal)>>);
+pub(super) struct DeniedQueries(Mutex<HashMap<Client, (Instant, Refusal)>>);
 
 impl DeniedQueries {
-    pub(super) fn note(&self, code: i32, client: SocketAddr, refusal: &Refusal) {
+    pub(super) fn note(&self, code: i32, client: Client, refusal: &Refusal) {
         if code != request::QUERY_CONSUMER_OFFSET {
             return;
         }
@@ -34,7 +38,7 @@ impl DeniedQueries {
     }
 
     /// Repeats the rejection for a request that looks for a starting offset.
-    pub(super) fn check(&self, code: i32, client: SocketAddr) -> Result<(), Refusal> {
+    pub(super) fn check(&self, code: i32, client: Client) -> Result<(), Refusal> {
         if ![request::GET_MAX_OFFSET, request::SEARCH_OFFSET_BY_TIMESTAMP].contains(&code) {
             return Ok(());
         }
@@ -42,5 +46,20 @@ impl DeniedQueries {
             Some((at, refusal)) if at.elapsed() < REMEMBERED_FOR => Err(refusal.clone()),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_does_not_pass_to_the_next_connection_from_its_port() {
+        let (denied, address) = (DeniedQueries::default(), ([10, 0, 0, 1], 40_000).into());
+        let refusal = Refusal::new(raftmq_proto::code::response::NO_PERMISSION, "denied");
+        denied.note(request::QUERY_CONSUMER_OFFSET, (address, Some(1)), &refusal);
+        let end = |session| denied.check(request::GET_MAX_OFFSET, (address, Some(session)));
+        assert!(end(1).is_err());
+        assert!(end(2).is_ok());
     }
 }
