@@ -108,6 +108,8 @@ static BLOCK_CACHE: LazyLock<Cache> = LazyLock::new(|| Cache::new_lru_cache(16 *
 
 fn table_options() -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
+    // A later RocksDB may have a newer default, which earlier releases could not read.
+    table.set_format_version(7);
     table.set_block_size(16 * 1024);
     table.set_cache_index_and_filter_blocks(true);
     table
@@ -308,4 +310,34 @@ fn check_log(tables: &Tables, log: &CommitLog, path: &Path) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// RocksDB is linked from outside the crate, so a stale path could bring another version.
+    #[test]
+    fn the_locked_rocksdb_writes_table_format_7() {
+        let (directory, table) = (tempfile::tempdir().unwrap(), table_options());
+        DB::open_cf_descriptors(&options(&table), &directory, families(&table)).unwrap();
+        let files = std::fs::read_dir(&directory).unwrap();
+        let files = files.map(|file| file.unwrap().path());
+        let newest = files.filter(|path| path.to_string_lossy().contains("/OPTIONS-"));
+        let text = std::fs::read_to_string(newest.max().unwrap()).unwrap();
+        let values = |key| -> Vec<&str> {
+            let lines = text.lines();
+            lines.filter_map(|it| it.trim().strip_prefix(key)).collect()
+        };
+        assert_eq!(values("format_version="), ["7", "7"]);
+        let linked = values("rocksdb_version=")[0];
+        let (_, locked) = include_str!("../../../Cargo.lock")
+            .split_once("name = \"librocksdb-sys\"\n")
+            .unwrap();
+        let locked = locked.lines().next().unwrap();
+        assert!(
+            locked.ends_with(&format!("+{linked}\"")),
+            "RocksDB {linked} is linked, but librocksdb-sys has {locked}: run deploy/bin/setup.sh"
+        );
+    }
 }
