@@ -9,6 +9,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use libtest_mimic::Arguments;
 use raftmq_tests::chaos::kind::Kind;
 use raftmq_tests::chaos::run::{Length, RunOptions, run};
 use raftmq_tests::chaos::schedule::ScheduleOptions;
@@ -17,7 +18,7 @@ use raftmq_tests::figures::say;
 use raftmq_tests::linearizability;
 use raftmq_tests::network;
 use raftmq_tests::s3;
-use raftmq_tests::suite::Suite;
+use raftmq_tests::suite;
 
 /// The faults that bear most on retention and pending messages.
 const STORAGE: [Kind; 5] = [
@@ -81,17 +82,17 @@ fn cases() -> [(&'static str, RunOptions); 5] {
 }
 
 fn main() -> ExitCode {
-    let mut suite = Suite::from_args();
-    if !suite.lists() {
+    let arguments = Arguments::from_args();
+    if !arguments.list {
         linearizability::fetch();
     }
     let namespaces = network::enter()
         .and_then(|()| enter_private_mounts())
         .context("no namespace can be made here");
-    for (name, wanted) in cases() {
+    let trials = cases().map(|(name, wanted)| {
         let no_server = wanted.archive.then(s3::find).and_then(Result::err);
         let obstacle = namespaces.as_ref().err().or(no_server.as_ref());
-        suite.run(name, obstacle, || {
+        suite::trial(name, obstacle, move || {
             let again = || format!("to run it again: cargo run --release --bin chaos -- {wanted}");
             let report = run(&wanted).with_context(again)?;
             say(&report);
@@ -102,7 +103,7 @@ fn main() -> ExitCode {
                 again()
             );
             Ok(())
-        });
-    }
-    suite.verdict()
+        })
+    });
+    suite::run(arguments, trials.into())
 }

@@ -11,17 +11,16 @@ mod partial;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use raftmq_tests::suite::Suite;
-use raftmq_tests::{java, network};
+use libtest_mimic::Arguments;
+use raftmq_tests::{java, network, suite};
 
 fn main() -> ExitCode {
-    let mut suite = Suite::from_args();
-    if !suite.lists() {
+    let arguments = Arguments::from_args();
+    if !arguments.list {
         java::fetch();
     }
     let network = network::enter().context("no network namespace can be made here");
-    for (name, case) in cases::ALL.iter().chain(partial::ALL) {
-        suite.run(name, network.as_ref().err(), case);
-    }
-    suite.verdict()
+    let cases = cases::ALL.iter().chain(partial::ALL);
+    let trials = cases.map(|&(name, case)| suite::trial(name, network.as_ref().err(), case));
+    suite::run(arguments, trials.collect())
 }

@@ -76,19 +76,19 @@ fn build(folder: &Path) -> Result<()> {
     command
         .current_dir(workspace)
         .env("CARGO_TARGET_DIR", target)
-        .args([
-            "build",
-            "--quiet",
-            "-p",
-            "raftmq-broker",
-            "-p",
-            "raftmq-namesrv",
-            "-p",
-            "raftmq-admin",
-            "-p",
-            "raftmq-storetool",
-            "--bins",
-        ]);
+        // Another selection of packages would change the features, and compile everything again.
+        .args(["build", "--quiet", "--workspace", "--bins"]);
+    // Cargo has set these for the test. Build scripts such as ring's would see them as a change.
+    let is_of_test = |name: &str| {
+        ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    };
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(is_of_test) {
+            command.env_remove(name);
+        }
+    }
     match folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") => {}
         Some(profile) => {
@@ -97,10 +97,7 @@ fn build(folder: &Path) -> Result<()> {
         None => bail!("{} names no profile", folder.display()),
     }
     let status = command.status().context("run cargo")?;
-    ensure!(
-        status.success(),
-        "building mqbroker, mqnamesrv, mqadmin and storetool failed: {status}"
-    );
+    ensure!(status.success(), "building the binaries failed: {status}");
     Ok(())
 }
 

@@ -26,9 +26,10 @@ mod trimmed;
 use std::process::ExitCode;
 
 use anyhow::Context;
+use libtest_mimic::Arguments;
 use raftmq_tests::cluster::Options;
 use raftmq_tests::disk::enter_private_mounts;
-use raftmq_tests::suite::{Case, Suite};
+use raftmq_tests::suite::{self, Case};
 
 /// Name, test, whether it mounts disks.
 const ALL: &[(&str, Case, bool)] = &[
@@ -99,12 +100,12 @@ const ALL: &[(&str, Case, bool)] = &[
 
 fn main() -> ExitCode {
     let mounts = enter_private_mounts().context("nothing can be mounted here");
-    let mut suite = Suite::from_args();
-    for (name, case, mounting) in ALL {
-        suite.run(name, mounts.as_ref().err().filter(|_| *mounting), case);
-    }
-    archive::run(&mut suite, mounts.as_ref().err());
-    suite.verdict()
+    let no_mounts = mounts.as_ref().err();
+    let trials = ALL
+        .iter()
+        .map(|&(name, case, mounting)| suite::trial(name, no_mounts.filter(|_| mounting), case));
+    let trials = trials.chain(archive::trials(no_mounts)).collect();
+    suite::run(Arguments::from_args(), trials)
 }
 
 /// Bytes of a segment.

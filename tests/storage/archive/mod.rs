@@ -9,11 +9,12 @@ mod retention;
 mod salvage;
 
 use anyhow::{Context, Error, Result, ensure};
+use libtest_mimic::Trial;
 use raftmq_tests::archive::{log_range, status, to_leader, wait_trimmed};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options};
 use raftmq_tests::s3::{self, S3};
-use raftmq_tests::suite::{Case, Suite};
+use raftmq_tests::suite::{self, Case};
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::Connection;
 
@@ -39,15 +40,20 @@ const SEGMENT: u64 = 2304 << 10;
 const FILLER: &str = "Filler";
 static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
 
-pub(crate) fn run(suite: &mut Suite, no_mounts: Option<&Error>) {
-    suite.run("archive::salvage", None, salvage::after_a_trim);
+pub(crate) fn trials(no_mounts: Option<&Error>) -> Vec<Trial> {
+    let mut trials = vec![suite::trial(
+        "archive::salvage",
+        None,
+        salvage::after_a_trim,
+    )];
     let no_server = s3::find().err();
     for (name, case, mounting) in ALL {
         let lacks = no_server
             .as_ref()
             .or_else(|| no_mounts.filter(|_| *mounting));
-        suite.run(name, lacks, case);
+        trials.push(suite::trial(name, lacks, *case));
     }
+    trials
 }
 
 /// Every sealed segment is trimmed as soon as the archive permits it.
