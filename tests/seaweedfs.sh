@@ -7,8 +7,7 @@ set -euo pipefail
 
 CACHED="${RAFTMQ_CACHE:-$HOME/.cache/raftmq}/seaweedfs"
 if ! WEED="$(PATH="$CACHED:$PATH" command -v weed)"; then
-    echo "SeaweedFS is not installed: put weed 4.09 on the PATH, or run deploy/bin/setup.sh --tests" \
-        "with micromamba, mamba or conda on the PATH" >&2
+    echo "SeaweedFS is not installed: put weed 4.09 on the PATH, or run deploy/bin/setup.sh --tests" >&2
     exit 1
 fi
 if [ "$*" = find ]; then

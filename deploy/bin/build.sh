@@ -1,30 +1,33 @@
 #!/bin/bash
-# Builds all binaries into $CARGO_TARGET_DIR/release (default $HOME/.cache/raftmq/target/release). With one of these options it
-# builds a single program that contains all of them, and a link to it for each name:
-#   --quick   into quick: compiled in half the time, for a first look. It is slower, and not for production.
-#   --dist    into dist: for packages, with link-time optimization and RocksDB's own build. It takes much longer.
+# Builds all binaries into target/release, or below $CARGO_TARGET_DIR. The options are:
+#   --quick   into debug, as `cargo build` and the tests do. It is slower, and not for production.
+#   --dist    into dist: one program for packages, with link-time optimization and RocksDB's own
+#             build, and a link to it for each name. It takes much longer.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
-. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=deploy/toolchain/functions.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../toolchain/functions.sh"
 set -euo pipefail
 
 cd "$PROJECT"
-claim_target
-# Packages get RocksDB as its crate builds it, with that crate's flags for the target.
-if [ "${1:-}" = --dist ]; then
-    unset ROCKSDB_LIB_DIR
-else
-    rocksdb_once "${1:-}"
-fi
 case "${1:-}" in
-    --quick | --dist)
-        PROFILE="${1#--}"
-        cargo build --profile "$PROFILE" --locked --package raftmq "${@:2}"
+    --dist)
+        DIRECTORY=dist
+        # Packages get RocksDB as its crate builds it, with that crate's flags for the target.
+        ROCKSDB_COMPILE=1 cargo build --profile dist --locked --package raftmq "${@:2}"
         for program in "${BINARIES[@]}"; do
-            ln -sf raftmq "$CARGO_TARGET_DIR/$PROFILE/$program"
+            ln -sf raftmq "$CARGO_TARGET_DIR/dist/$program"
         done
-        echo "built: $CARGO_TARGET_DIR/$PROFILE/{$(IFS=,; echo "${BINARIES[*]}")}"
-        exit
+        ;;
+    --quick)
+        DIRECTORY=debug
+        rocksdb_once
+        # With --workspace the dependencies get the features that they have in the tests.
+        cargo build --locked --workspace --bin=raftmq "${BINARIES[@]/#/--bin=}" "${@:2}"
+        ;;
+    *)
+        DIRECTORY=release
+        rocksdb_once
+        cargo build --release --locked --workspace --exclude raftmq-sim --bins "$@"
         ;;
 esac
-cargo build --release --locked --workspace --exclude raftmq-sim --bins "$@"
-echo "built: $CARGO_TARGET_DIR/release/{$(IFS=,; echo "${BINARIES[*]}")}"
+echo "built: $CARGO_TARGET_DIR/$DIRECTORY/{$(IFS=,; echo "${BINARIES[*]}")}"

@@ -1,11 +1,10 @@
 #!/bin/bash
-# Runs cargo with the target directory and the prebuilt RocksDB of the other scripts.
+# Runs cargo in this checkout, with the prebuilt RocksDB. After setup.sh, plain cargo does the same.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
-# shellcheck source=deploy/bin/common.sh
-. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=deploy/toolchain/functions.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../toolchain/functions.sh"
 set -euo pipefail
 
 cd "$PROJECT"
-claim_target
-rocksdb_once --release >&2
+rocksdb_once
 exec cargo "$@"

@@ -5,7 +5,7 @@
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/common.sh"
 
 # BIN_DIR may hold an earlier release. A build of this checkout then starts that release's servers.
-for dir in "$BIN_DIR" "$CARGO_TARGET_DIR"/{release,quick,debug}; do
+for dir in "$BIN_DIR" "$CARGO_TARGET_DIR"/{release,debug}; do
     if "$dir/raftmq" try help >/dev/null 2>&1; then
         RAFTMQ_BIN_DIR="$BIN_DIR" exec "$dir/raftmq" try --from-script "$CONF" "$@"
     fi

@@ -2,8 +2,8 @@
 # Builds the portable raftmq for x86_64 with profile-guided optimization, and prints its directory.
 # A first build counts its branches under the benchmarks, and a second one is optimized for them.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
-# shellcheck source=deploy/bin/common.sh
-. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=deploy/toolchain/functions.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../toolchain/functions.sh"
 set -euo pipefail
 
 [ $# = 0 ] || die "usage: guided.sh, without arguments"
@@ -25,9 +25,7 @@ for program in raftmq "${BINARIES[@]}"; do
     ln -s "$COUNTING/raftmq" "$WORK/$program"
 done
 
-# This is the build of test.sh, so it compiles nothing after the tests have run.
-RUSTC_WRAPPER="${RUSTC_WRAPPER:-$PROJECT/tests/runner/rustc.sh}" \
-    "$HERE/cargo.sh" build --locked --workspace --bins --tests >&2
+"$HERE/cargo.sh" build --locked --workspace --bin bench >&2
 train() {
     env --chdir="$WORK" LLVM_PROFILE_FILE="$WORK/%p%c.profraw" RAFTMQ_BIN_DIR="$WORK" \
         "$CARGO_TARGET_DIR/debug/bench" "$@" >&2

@@ -2,8 +2,8 @@
 # Builds raftmq for x86_64 or aarch64 so that it needs only glibc 2.17, and prints its directory.
 # Further arguments go to cargo. The compilers come from conda-forge, and run on an x86-64 host.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
-# shellcheck source=deploy/bin/common.sh
-. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=deploy/toolchain/functions.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../toolchain/functions.sh"
 set -euo pipefail
 
 ARCH="${1:-}"
@@ -30,7 +30,6 @@ export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-conda-linux-gnu-gcc
 export "CC_${TARGET//-/_}=$PREFIX-gcc" "AR_${TARGET//-/_}=$PREFIX-ar"
 export "BINDGEN_EXTRA_CLANG_ARGS_${TARGET//-/_}='--sysroot=$PORTABLE_TOOLS/$PREFIX/sysroot'"
 cd "$PROJECT"
-claim_target
 
 VERSION="$(rocksdb_version "$PROJECT")"
 export ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$PORTABLE_TOOLS/rocksdb-$VERSION-$ARCH"

@@ -4,7 +4,8 @@
 #
 # The crate's own build script compiles each of some 340 files by itself, and most of that time goes into the headers they share.
 # Here a compiler takes several files at once, as RocksDB's own unity build does: less than half the work, with the same flags.
-. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=deploy/toolchain/functions.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../toolchain/functions.sh"
 set -euo pipefail
 
 [ $# = 3 ] || die "usage: rocksdb.sh VERSION DIRECTORY -O2|-O0"
@@ -13,10 +14,8 @@ VERSION="$1" FOLDER="$2" LEVEL="$3"
 FILES_PER_UNIT=14
 [ "$LEVEL" != -O0 ] || FILES_PER_UNIT=24
 
-cd "$PROJECT"
-cargo fetch --locked --quiet
+CRATE="$(rocksdb_sources "$VERSION")"
 SOURCES="${CARGO_HOME:-$HOME/.cargo}/registry/src"
-CRATE="$(find "$SOURCES" -maxdepth 2 -name "librocksdb-sys-$VERSION" | head -1)"
 LZ4="$(find "$SOURCES" -maxdepth 4 -path '*/lz4-sys-*/liblz4/lib' | sort -V | tail -1)"
 [ -d "$CRATE/rocksdb" ] && [ -f "$LZ4/lz4.h" ] || die "no sources of RocksDB $VERSION and LZ4 below $SOURCES"
 
@@ -29,8 +28,9 @@ case "$("${CXX:-c++}" -dumpmachine)" in
     aarch64-*) FLAGS+=(-march=armv8-a+crc+aes+crypto) ;;
 esac
 
-WORK="$(mktemp -d)"
-trap 'rm -rf "$WORK"' EXIT
+# An interrupted build continues with the units that have no object file here yet.
+mkdir -p "$FOLDER/unfinished$LEVEL"
+WORK="$(cd "$FOLDER/unfinished$LEVEL" && pwd)"
 # RaftMQ does not use these utilities, so the linker would discard them. Using one fails the link.
 UNUSED='agg_merge|backup|blob_db|cache_dump|cassandra|fault_injection|persistent_cache|secondary_index'
 UNUSED+='|simulator_cache|transactions/(lock|optimistic|pessimistic|transaction|write)'
@@ -48,10 +48,19 @@ TEXT
 "${CXX:-c++}" "${FLAGS[@]}" -x c++-header "$WORK/prefix.h" -o "$WORK/prefix.h.gch"
 FLAGS+=(-include "$WORK/prefix.h")
 
-compile() { "${CXX:-c++}" "${@:2}" -c "$1" -o "${1%.cc}.o"; }
+compile() {
+    local work="${1%/*}" object="${1%.cc}.o" units objects
+    [ ! -f "$object" ] || return 0
+    # After exit code 255, xargs starts no further compiler.
+    "${CXX:-c++}" "${@:2}" -c "$1" -o "$object.part" && mv "$object.part" "$object" || return 255
+    units=("$work"/*.cc) objects=("$work"/*.o)
+    echo "RocksDB: ${#objects[@]} of ${#units[@]} units compiled"
+}
 export -f compile
-find "$WORK" -name '*.cc' -print0 | xargs -0 -P "$(nproc)" -I '{}' bash -c 'compile "$@"' compile '{}' "${FLAGS[@]}"
+find "$WORK" -name '*.cc' -print0 | xargs -0 -P "$(build_jobs)" -I '{}' bash -c 'compile "$@"' compile '{}' "${FLAGS[@]}" \
+    || die "a compiler failed; if it ran out of memory, run this again with CARGO_BUILD_JOBS=1"
 
-mkdir -p "$FOLDER"
+rm -f "$WORK/librocksdb.a"
 "${AR:-ar}" crs "$WORK/librocksdb.a" "$WORK"/*.o
-mv "$WORK/librocksdb.a" "$FOLDER/librocksdb.a.part" && mv "$FOLDER/librocksdb.a.part" "$FOLDER/librocksdb.a"
+mv "$WORK/librocksdb.a" "$FOLDER"
+rm -r "$WORK"

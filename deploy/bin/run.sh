@@ -26,10 +26,10 @@ done
 
 "$BIN/setup.sh"
 . "$BIN/common.sh"
-# A complete build is brought up to date. Without one the quick build is enough, which takes half the time.
+# A release build is brought up to date. Without one, the build that the tests use is enough.
 if [ -n "${RAFTMQ_BIN_DIR:-}" ]; then
     ensure_built
-elif [ ! -x "$BIN_DIR/mqbroker" ] || [ "$BIN_DIR" = "$CARGO_TARGET_DIR/quick" ]; then
+elif [ ! -x "$BIN_DIR/mqbroker" ] || [ "$BIN_DIR" = "$CARGO_TARGET_DIR/debug" ]; then
     "$BIN/build.sh" --quick
 else
     "$BIN/build.sh"

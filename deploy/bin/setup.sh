@@ -1,15 +1,18 @@
 #!/bin/bash
-# Installs what is missing to build RaftMQ on Debian or Ubuntu; with --tests also what its tests need,
-# and with --first-tier only what a plain test.sh needs.
+# Installs what is missing to build RaftMQ on Debian or Ubuntu, and points cargo to a prebuilt RocksDB.
+#   --compilers    leaves out RocksDB, for build.sh --dist
+#   --first-tier   also installs what a plain test.sh needs
+#   --tests        also installs what all tests need
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
-. "$(dirname "${BASH_SOURCE[0]}")/common.sh"
+# shellcheck source=deploy/toolchain/functions.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../toolchain/functions.sh"
 set -euo pipefail
 
 case "${1:-}" in
-    "") TESTS=false ALL_TESTS=false ;;
+    "" | --compilers) TESTS=false ALL_TESTS=false ;;
     --first-tier) TESTS=true ALL_TESTS=false ;;
     --tests) TESTS=true ALL_TESTS=true ;;
-    *) die "usage: setup.sh [--first-tier | --tests]" ;;
+    *) die "usage: setup.sh [--compilers | --first-tier | --tests]" ;;
 esac
 
 [ "$(uname -s) $(getconf LONG_BIT)" = "Linux 64" ] \
@@ -37,23 +40,20 @@ apt() {
     fi
 }
 
-# from_conda_forge PACKAGE VERSION PROGRAM: puts a program that Debian does not package into the cache.
+# from_conda_forge NAME PATH TARGET: installs a file or directory of a package that Debian lacks.
 from_conda_forge() {
-    local installer scratch
-    for installer in micromamba mamba conda; do
-        has "$installer" || continue
-        echo "setup: installing $1 with $installer"
-        mkdir -p "$CACHE/$1"
-        scratch="$(mktemp -d "$CACHE/$1/unfinished-XXXXXX")"
-        if "$installer" create -qy -p "$scratch/env" --override-channels -c conda-forge "$1=$2"; then
-            cp -L "$scratch/env/bin/$3" "$scratch/$3"
-            mv "$scratch/$3" "$CACHE/$1/$3"
-        fi
-        rm -rf "$scratch"
-        break
-    done
-    [ -x "$CACHE/$1/$3" ] || echo "setup: the tests that need $1 will be skipped"
+    if download "$1" "$CACHE/unfinished-$1"; then
+        mkdir -p "${3%/*}"
+        rm -rf "$3"
+        mv "$CACHE/unfinished-$1/$2" "$3"
+    else
+        echo "setup: cannot download $1; put it on the PATH for the tests that need it"
+    fi
+    rm -rf "$CACHE/unfinished-$1"
 }
+
+# is_at_least VERSION MINIMUM
+is_at_least() { printf '%s\n' "$2" "$1" | sort -CV; }
 
 need gcc gcc
 need g++ g++
@@ -72,10 +72,16 @@ else
         fi
     done
 fi
+# pip fetches the published Python client, and the library that downloads RocksDB. A build can do
+# without it, so it is installed for a build only if that is possible and saves compiling RocksDB.
+saves_compiling() {
+    [ "$1 $(uname -m)" = " x86_64" ] && has apt-get && { [ "$(id -u)" = 0 ] || has sudo; } \
+        && [ ! -f "$CACHE/rocksdb-$(rocksdb_version "$PROJECT")/librocksdb.a" ]
+}
+if $TESTS || saves_compiling "${1:-}"; then
+    python3 -m pip --version >/dev/null 2>&1 || PACKAGES+=(python3 python3-pip ca-certificates)
+fi
 if $TESTS; then
-    need python3 python3
-    # pip fetches the published Python client.
-    python3 -m pip --version >/dev/null 2>&1 || PACKAGES+=(python3-pip)
     need javac default-jdk-headless
     need mvn maven
     need go golang-go
@@ -119,9 +125,8 @@ if ! has cargo || ! has rustc; then
     die "no Rust toolchain: install Rust $WANTED or newer (https://www.rust-lang.org/tools/install) and run this again"
 fi
 FOUND="$(rustc --version | awk '{ print $2 }')"
-if [ "$(printf '%s\n%s\n' "$WANTED" "${FOUND%%-*}" | sort -V | head -1)" != "$WANTED" ]; then
-    die "rustc is $FOUND, $WANTED or newer is needed (rustup update)"
-fi
+is_at_least "${FOUND%%-*}" "$WANTED" || die "rustc is $FOUND, $WANTED or newer is needed (rustup update)"
+[ "${1:-}" = --compilers ] || rocksdb_once
 if $TESTS; then
     for component in rustfmt clippy; do
         if ! cargo "${component/rustfmt/fmt}" --version >/dev/null 2>&1; then
@@ -135,9 +140,15 @@ if $TESTS; then
     fi
 fi
 if $ALL_TESTS; then
-    # The archive's S3 server. Version 4.18 works too, but accepts no write in its first 15 s.
-    "$PROJECT/tests/seaweedfs.sh" find > /dev/null 2>&1 || from_conda_forge seaweedfs 4.09 weed
-    has cargo-deny || [ -x "$CACHE/cargo-deny/cargo-deny" ] || from_conda_forge cargo-deny 0.19.0 cargo-deny
-    has actionlint || [ -x "$CACHE/actionlint/actionlint" ] || from_conda_forge actionlint 1.7.12 actionlint
+    # The archive's S3 server.
+    "$PROJECT/tests/seaweedfs.sh" find > /dev/null 2>&1 || from_conda_forge seaweedfs bin/weed "$CACHE/seaweedfs/weed"
+    for tool in cargo-deny actionlint; do
+        has $tool || [ -x "$CACHE/$tool/$tool" ] || from_conda_forge $tool bin/$tool "$CACHE/$tool/$tool"
+    done
+    # Debian 12's Go 1.19 is enough only for the first tier, and cannot fetch a newer toolchain.
+    GO_WANTED="$(find "$PROJECT"/{tests,examples} -name go.mod -exec sed -n 's/^go //p' {} + | sort -V | tail -1)"
+    has_go() { hash -r && is_at_least "$(go env GOVERSION | sed 's/^go//')" "$GO_WANTED"; }
+    has_go || from_conda_forge go go "$GO_ROOT"
+    has_go || echo "setup: the linters and the Go SDK's tests need Go $GO_WANTED or newer"
 fi
 echo "setup: rustc $FOUND, $(gcc --version | head -1)$($TESTS && echo ", $(java -version 2>&1 | head -1), $(go version)")"

@@ -21,6 +21,8 @@ from .tiers import Tier
 SLOTS = min(2 * len(os.sched_getaffinity(0)), 12)
 # The caller's environment takes precedence over these. Only `--full` draws new seeds.
 SHORT = {"PROPTEST_RNG_SEED": "1"}
+# The first tier alone simulates each feature with a quarter of the usual seeds.
+FIRST = {**SHORT, "SIM_SEEDS": "25"}
 FULL = {"RAFTMQ_TESTS_FULL": "1", "RAFTMQ_STOCK_INTERVALS": "1", "SIM_SEEDS": "2000"}
 
 
@@ -33,9 +35,9 @@ def _arguments() -> argparse.Namespace:
     )
     size = parser.add_mutually_exclusive_group()
     size.add_argument("--quick", action="store_true", help="format, clippy, unit, one leader kill")
-    size.add_argument("--rest", action="store_true", help="what the first tier leaves out")
-    size.add_argument("--all", action="store_true", help="both; the default with --only or FILTER")
-    size.add_argument("--full", action="store_true", help="also long runs and all client versions")
+    size.add_argument("--rest", action="store_true", help="the second tier")
+    size.add_argument("--all", action="store_true", help="both tiers; the default with --only")
+    size.add_argument("--full", action="store_true", help="also long runs and all older versions")
     size.add_argument("--timed", action="store_true", help="targets for times, on an idle machine")
     option = parser.add_argument
     option("--only", metavar="STEP", choices=steps.STEPS, action="append", help="can be repeated")
@@ -52,8 +54,10 @@ def _arguments() -> argparse.Namespace:
 def _tiers(arguments: argparse.Namespace) -> set[Tier]:
     if arguments.rest:
         return {Tier.REST}
-    selects = arguments.quick or arguments.timed or arguments.only or arguments.filter
-    return set(Tier) if arguments.all or arguments.full or selects else {Tier.FIRST}
+    if arguments.full or arguments.timed or arguments.filter:
+        return set(Tier)
+    selects = arguments.all or arguments.quick or arguments.only
+    return {Tier.FIRST, Tier.REST} if selects else {Tier.FIRST}
 
 
 def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
@@ -74,8 +78,9 @@ def _run(arguments: argparse.Namespace, scratch: Path, report: Report) -> None:
     todo = [job for job in steps.checks(quick) + todo if job.step in chosen]
     if chosen == set(steps.STEPS) and (unmatched := tiers.unmatched(todo)):
         sys.exit(f"test.sh: no test matches these patterns of tiers.py: {', '.join(unmatched)}")
-    if Tier.REST not in wanted:
-        report.left_out = [job for job in todo if tiers.tier_of(job) not in wanted]
+    if not arguments.quick and Tier.FULL not in wanted:
+        later = Tier.FULL if Tier.REST in wanted else Tier.REST
+        report.left_out = later, [job for job in todo if tiers.tier_of(job) is later]
     todo = [job for job in todo if tiers.tier_of(job) in wanted]
     if arguments.timed:
         todo = [job for job in todo if tiers.is_timed(job)]
@@ -112,7 +117,8 @@ def main() -> int:
     scratch.chmod(0o755)
     # Some tests expect panics, whose backtraces would hide the message.
     os.environ.update(TMPDIR=str(scratch), RAFTMQ_BIN_DIR=str(BINARIES), RUST_BACKTRACE="0")
-    os.environ.update({**(FULL if arguments.full else SHORT), **os.environ})
+    sizes = FULL if arguments.full else FIRST if _tiers(arguments) == {Tier.FIRST} else SHORT
+    os.environ.update({**sizes, **os.environ})
     report = Report(arguments.verbose)
     try:
         _run(arguments, scratch, report)

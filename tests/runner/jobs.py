@@ -26,6 +26,8 @@ class Job:
     # A job without deadlines uses no slot, and only the CPU time that the others leave.
     background: bool = False
     limit_seconds: int = 900
+    # Its standard error goes to the terminal instead of the log, for progress and sudo's prompt.
+    interactive: bool = False
 
 
 @dataclass(frozen=True)
@@ -89,6 +91,9 @@ def _start(job: Job, logs: Path) -> _Running:
     log.parent.mkdir(parents=True, exist_ok=True)
     # `timeout` creates a process group and forwards signals to all of it.
     prefix = ["timeout", "--kill-after=20", str(job.limit_seconds)]
+    if job.interactive:
+        # Only the terminal's process group may read a password.
+        prefix.insert(1, "--foreground")
     if job.background:
         prefix += ["chrt", "--idle", "0"]
     with log.open("wb") as output:
@@ -98,6 +103,6 @@ def _start(job: Job, logs: Path) -> _Running:
             env={**os.environ, **job.env},
             stdin=subprocess.DEVNULL,
             stdout=output,
-            stderr=subprocess.STDOUT,
+            stderr=None if job.interactive else subprocess.STDOUT,
         )
     return _Running(job, process, log, time.monotonic())

@@ -16,6 +16,8 @@ from .paths import CACHE, PROJECT
 
 CONFIG = PROJECT / "tests/lint"
 PYTHON_TOOLS = ["ruff==0.17.8", "mypy==2.5.0"]
+# For the types that `deploy/toolchain/download.py` uses.
+PYTHON_TOOLS += ["py-rattler==0.30.2"]
 NODE_TOOLS = ["eslint@9.39.1", "@eslint/js@9.39.1", "typescript@5.9.3"]
 # What `.cjs` files, which run in Node, may require.
 NODE_TOOLS += ["@types/node@20.19.9", "@types/google-protobuf@3.15.12"]

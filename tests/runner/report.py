@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from .jobs import Job, Outcome
 from .paths import LOGS
+from .tiers import Tier
 from .verdicts import Status
 
 SLOWEST_LISTED = 10
@@ -41,8 +42,8 @@ class Report:
         self._verbose = verbose
         self._started = time.monotonic()
         self.outcomes: list[Outcome] = []
-        # The jobs of a later tier.
-        self.left_out: list[Job] = []
+        # The next tier, and its jobs.
+        self.left_out: tuple[Tier, list[Job]] = Tier.REST, []
 
     @property
     def failed(self) -> bool:
@@ -64,6 +65,7 @@ class Report:
         for outcome in filter(_failed, self.outcomes):
             print(f"\n==== {outcome.job.name}: {outcome.log}")
             lines = [line for line in _output(outcome) if not re.match(r"PASS | +Compiling ", line)]
+            lines += ["Its errors are printed above."] * outcome.job.interactive
             print(*(line[:400] for line in lines[-120:]), sep="\n")
         print("\n==== the jobs with the most CPU time")
         for one in sorted(self.outcomes, key=lambda it: -it.cpu_seconds)[:SLOWEST_LISTED]:
@@ -77,8 +79,9 @@ class Report:
         for status in Status.SKIP, Status.FAIL:
             for verdict in (v for one in self.outcomes for v in one.verdicts if v.status is status):
                 print(f"{status.name}  {verdict.name}: {verdict.reason}")
-        if self.left_out:
-            print(f"{len(self.left_out)} jobs were left out; `test.sh --rest` runs them:")
-            print(*_suites(self.left_out), sep="\n")
+        tier, left_out = self.left_out
+        if left_out:
+            print(f"{len(left_out)} jobs were left out; `test.sh --{tier.value}` runs them:")
+            print(*_suites(left_out), sep="\n")
         print(f"total {time.monotonic() - self._started:.0f} s")
         print(_counts(self.outcomes) or "no test ran", flush=True)

@@ -39,7 +39,8 @@ def tests(build_output: str, steps: Collection[str]) -> Iterator[Job]:
         if step not in steps:
             continue
         env = {"CARGO_MANIFEST_DIR": str(package)}
-        listing = subprocess.check_output([executable, "--list"], text=True)
+        # These are nextest's options, so it finds the same tests.
+        listing = subprocess.check_output([executable, "--list", "--format", "terse"], text=True)
         for test in re.findall(r"^(.+): test$", listing, re.MULTILINE):
             name = f"{suite} {test}"
             yield Job(

@@ -17,7 +17,7 @@ STEPS = {
     "doc": "cargo doc with its link check, the client crate's API, and the documentation tests",
     "lint": "linters and type checkers for Python, shell, Java, Go, JavaScript and the workflow",
     "deny": "licences, duplicates and sources of dependencies",
-    "tools": "tests of the manual, of this runner, and of the ledger and linearizability checkers",
+    "tools": "tests of the manual, the build scripts, this runner, and the checkers of histories",
     "build": "binaries and tests, with overflow checks and debug assertions",
     "unit": "unit, property and in-process tests",
     "system": "real processes under faults, and the README's first command",
@@ -27,7 +27,7 @@ STEPS = {
 }
 QUICK = {"format", "clippy", "unit", "system"}
 WITH_BROKERS = {"unit", "system", "compat", "bench"}
-NEED_BUILD = {"build", "doc", "unit", "system", "compat", "sim", "bench"}
+NEED_BUILD = {"build", "unit", "system", "compat", "sim", "bench"}
 # Time limit for jobs that compile or download.
 LONG = 7200
 # Each of these seeds of the operator test finds another fault of release 0.10.0.
@@ -74,9 +74,7 @@ def _cargo(verb: str, *options: str, quick: bool = False) -> list[str | Path]:
 def preparation(steps: set[str], quick: bool, full: bool, rest: bool) -> list[Job]:
     """Jobs that run first, one after the other. The last one builds the tests, if any need it."""
     tools = "--tests" if rest and not quick else "--first-tier"
-    jobs = [Job("setup", "setup", [SCRIPTS / "setup.sh", tools])]
-    if steps & (NEED_BUILD | {"clippy"}):
-        jobs.append(Job("setup", "RocksDB", [SCRIPTS / "cargo.sh", "--version"]))
+    jobs = [Job("setup", "setup", ["sh", "-c", 'exec "$@" >&2', "sh", SCRIPTS / "setup.sh", tools])]
     if (full or verdicts.COMPLETE in os.environ) and rest and "system" in steps:
         jobs.append(Job("build", "earlier releases", [PROJECT / "tests/upgrade/build-releases.sh"]))
     if full and steps & {"build", "system", "compat"}:
@@ -86,7 +84,7 @@ def preparation(steps: set[str], quick: bool, full: bool, rest: bool) -> list[Jo
         # A wrapper of the caller, such as sccache, takes precedence.
         env = {"RUSTC_WRAPPER": os.environ.get("RUSTC_WRAPPER", f"{PROJECT}/tests/runner/rustc.sh")}
         jobs.append(Job("build", "build", _cargo("build", *options, quick=quick), env=env))
-    return [replace(job, limit_seconds=LONG) for job in jobs]
+    return [replace(job, limit_seconds=LONG, interactive=True) for job in jobs]
 
 
 def checks(quick: bool) -> list[Job]:
@@ -94,6 +92,7 @@ def checks(quick: bool) -> list[Job]:
     python = [sys.executable, "-B", "-m"]
     targets = ["--lib", "--bins", "--tests", "--examples"]
     runner = [*python, "unittest", "-v", "tests.runner.test_runner", "tests.figures.test_figures"]
+    runner += ["tests.runner.test_toolchain"]
     manual = [*python, "unittest", "-v", "tests.runner.test_manual"]
     ledger = [*python, "unittest", "discover", "-v", "-t", ".", "-s", "tests/operations"]
     doc = _cargo("doc", "--no-deps", "--lib", "--keep-going", quick=True)
@@ -107,6 +106,7 @@ def checks(quick: bool) -> list[Job]:
         Job("doc", "cargo doc and the client API", ["sh", "-c", f'"$@" && {api}', "sh", *doc]),
         Job("doc", "doctest", _cargo("test", "--doc", quick=True)),
         Job("deny", "cargo deny", [PROJECT / "tests/deny.sh"], verdicts.optional),
+        Job("build", "one build", [*python, "tests.runner.one_build"], verdicts.program),
         Job("tools", "manual", manual, verdicts.unittest),
         Job("tools", "runner", runner, verdicts.unittest),
         Job("tools", "ledger", ledger, verdicts.unittest),

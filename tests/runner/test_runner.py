@@ -74,6 +74,8 @@ class Runner(unittest.TestCase):
             ("system", "tests/cluster new", "REST"),
             ("sim", "tests/sim/determinism new", "REST"),
             ("system", "tests/crash wiped::new", "FIRST"),
+            ("system", "tests/upgrade rolling::groups_of_format_1_change", "FULL"),
+            ("system", "tests/upgrade rolling::groups_of_format_15_change", "REST"),
         ]:
             self.assertEqual(tiers.tier_of(Job(step, name, [])).name, tier, name)
 

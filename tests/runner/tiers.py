@@ -1,4 +1,4 @@
-"""Which tests `test.sh` runs by default. `--rest` runs all others, and `--all` runs both.
+"""Which tests `test.sh` runs by default. `--rest` adds the second tier, and `--full` the third.
 
 The first tier has a test of each guarantee, and has ten minutes on two cores. It needs neither
 root, a browser, an S3 server, Kubernetes nor the binaries of earlier releases.
@@ -14,6 +14,7 @@ from .jobs import Job
 class Tier(Enum):
     FIRST = "first"
     REST = "rest"
+    FULL = "full"
 
 
 # The jobs of these steps are in the first tier, except for `SLOW`. The linters are not: they
@@ -67,6 +68,11 @@ GUARANTEES = {
     "stores of earlier releases": [r"tests/upgrade archived::a_store_of_format_14_opens"],
     "published clients": [r"compat, first tier"],
 }
+# Only `--full` runs these. Each repeats a test of another tier with another version or setting.
+REPEATED = [
+    # The last release remains, and the stores of all formats are still opened.
+    r"tests/upgrade rolling::groups_of_format_(1|2|5|13)_",
+]
 # The cases of `tests/compat/run.sh` in the first tier.
 COMPAT = [
     *(
@@ -94,6 +100,8 @@ _FAST = [pattern for patterns in GUARANTEES.values() for pattern in patterns]
 
 
 def tier_of(job: Job) -> Tier:
+    if any(re.match(it, job.name) for it in REPEATED):
+        return Tier.FULL
     is_first_step = job.step in FIRST_STEPS
     is_listed = any(re.match(it, job.name) for it in (SLOW if is_first_step else _FAST))
     return Tier.FIRST if is_first_step != is_listed else Tier.REST
@@ -106,4 +114,5 @@ def is_timed(job: Job) -> bool:
 def unmatched(jobs: Iterable[Job]) -> list[str]:
     """The patterns that match none of all jobs. A renamed test must not change its tier unseen."""
     names = [job.name for job in jobs]
-    return [it for it in SLOW + _FAST + TIMED if not any(re.match(it, name) for name in names)]
+    patterns = SLOW + _FAST + REPEATED + TIMED
+    return [it for it in patterns if not any(re.match(it, name) for name in names)]

@@ -1,8 +1,8 @@
 #!/bin/bash
 # Builds the binaries of earlier releases from git history, unless the upgrade tests find them.
 [ "${BASH##*/}" = bash ] || exec bash "$0" "$@" # started with sh
-# shellcheck source=deploy/bin/common.sh
-. "$(dirname "${BASH_SOURCE[0]}")/../../deploy/bin/common.sh"
+# shellcheck source=deploy/toolchain/functions.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../../deploy/toolchain/functions.sh"
 set -euo pipefail
 
 WORK="$(mktemp -d)"
@@ -23,7 +23,7 @@ for release in format-1:de197e9 format-2:a7e3f59 format-5:a37dd0e format-13:f32c
     git -C "$PROJECT" archive "$commit" | tar -xm -C "$WORK/$name"
     (
         if [ "$(rocksdb_version "$WORK/$name")" = "$(rocksdb_version "$PROJECT")" ]; then
-            rocksdb_once --release
+            rocksdb_once
         fi
         cd "$WORK/$name"
         cargo build --release --locked --bins -p raftmq-broker -p raftmq-namesrv -p raftmq-admin

@@ -11,7 +11,7 @@ from pathlib import Path
 COMPAT = Path(__file__).resolve().parent.parent
 PROJECT = COMPAT.parent.parent
 CACHE = Path(os.environ.get("RAFTMQ_CACHE", Path.home() / ".cache" / "raftmq"))
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", CACHE / "target"))
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", PROJECT / "target"))
 FAST_TRY = PROJECT / "deploy" / "bin" / "fast-try.sh"
 
 # The last 4.x line and the newest 5.x on Maven Central; servers are started from the newest only.
