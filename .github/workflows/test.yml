@@ -43,7 +43,6 @@ jobs:
       options: --privileged --init
     env:
       RAFTMQ_CACHE: /cache
-      CARGO_TARGET_DIR: /target
       CARGO_INCREMENTAL: "0"
       TIER: ${{ github.event_name == 'schedule' && '--full' || '--all' }}
     steps:
@@ -54,14 +53,31 @@ jobs:
           persist-credentials: false
       # The checkout belongs to the runner's user, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # For the programs that Debian does not package.
+      # For the tools of the Kubernetes tests.
       - uses: mamba-org/setup-micromamba@v2
+        if: ${{ matrix.shard == 'compat' }}
       - name: Cache RocksDB, the earlier releases and the tools
         uses: actions/cache@v4
         with:
           path: /cache
-          key: ${{ matrix.shard }}-${{ matrix.rust }}-${{ hashFiles('Cargo.lock', 'deploy/bin/*.sh', 'tests/upgrade/build-releases.sh') }}
+          key: ${{ matrix.shard }}-${{ matrix.rust }}-${{ hashFiles('Cargo.lock', 'deploy/toolchain/*', 'deploy/bin/setup.sh', 'tests/upgrade/build-releases.sh') }}
           restore-keys: ${{ matrix.shard }}-${{ matrix.rust }}-
+      - name: Cache the compiled dependencies
+        uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.shard }}
+          cache-on-failure: true
+      # Brokers delete messages early on a disk that is over 85 % full, as a runner's can be. The
+      # file is sparse, and takes only the space that the tests use at a time.
+      - name: Give the tests a disk of their own
+        if: ${{ matrix.shard != 'checks' }}
+        run: |
+          truncate --size=32G /scratch.img
+          mkfs.ext4 -q /scratch.img
+          mkdir /scratch
+          mount -o loop,discard /scratch.img /scratch
+          chmod 1777 /scratch
+          echo TMPDIR=/scratch >> "$GITHUB_ENV"
       # Some long compat cases need a container engine, which this job lacks. The summary lists them.
       - name: Make a skipped test fail
         if: ${{ env.TIER == '--all' || matrix.shard != 'compat' }}
@@ -71,4 +87,4 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: logs-${{ matrix.shard }}
-          path: /target/test-logs
+          path: target/test-logs
