@@ -1,18 +1,30 @@
 //! Work that waits for the disk, kept off the thread that carries heartbeats.
 
-use futures::FutureExt as _;
-use tokio::task::JoinHandle;
+use std::any::Any;
 
-/// Runs work on a thread for blocking work. A simulation has one thread, so there it is a task.
+use futures::TryFutureExt as _;
+use tokio::task::{JoinError, JoinHandle};
+
+/// Starts work on a thread for blocking work, also if the result is never awaited.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
+) -> impl Future<Output = Result<T, JoinError>> + Send + Unpin {
+    start(Box::new(|| Box::new(work()))).map_ok(|result| match result.downcast() {
+        Ok(result) => *result,
+        Err(_) => unreachable!("the work has returned a T"),
+    })
+}
+
+/// The types are erased, because each type of task compiles its own copy of tokio's task code.
+type Erased = Box<dyn Any + Send>;
+
+/// A simulation has one thread, so there the work is a task.
+fn start(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> {
     let Some(world) = crate::sim::world() else {
         return tokio::task::spawn_blocking(work);
     };
-    let task = async move {
+    tokio::spawn(async move {
         tokio::time::sleep(world.disk_latency()).await;
         work()
-    };
-    tokio::spawn(task.boxed())
+    })
 }

@@ -15,7 +15,7 @@ pub(crate) fn spawn() -> watch::Receiver<f64> {
     let (share, shares) = watch::channel(0.0);
     let metrics = Handle::current().metrics();
     let sample = move || (Instant::now(), metrics.worker_total_busy_duration(0));
-    tokio::spawn(async move {
+    crate::runtime::spawn(async move {
         loop {
             let (begun, before) = sample();
             sleep(SAMPLE_EVERY).await;

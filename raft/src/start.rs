@@ -32,6 +32,7 @@ use crate::read_index::Confirm;
 use crate::recovery::{RollbackCheck, VotingRecovery, Witness, warn_of_override};
 use crate::regions::Regions;
 use crate::role::Role;
+use crate::runtime::spawn;
 use crate::state_machine::StateMachine;
 use crate::transfer::{self, Transfer};
 use crate::types::Raft;
@@ -92,7 +93,7 @@ pub(crate) async fn start(
             .map_err(|error| storage(&error))?;
     }
     if options.vote_despite_loss {
-        tokio::spawn(warn_of_override(options.group.clone(), options.self_id));
+        spawn(warn_of_override(options.group.clone(), options.self_id));
     }
     store.loss_recorded().map_err(|error| storage(&error))?;
     let network = Network {
@@ -165,7 +166,7 @@ pub(crate) async fn start(
         streams_max,
         tls: options.tls.clone(),
     };
-    let server = tokio::spawn(async move {
+    let server = spawn(async move {
         if let Err(error) = serve(listener, server).await {
             tracing::error!(%error, "the Raft port is closed");
         }
@@ -287,8 +288,8 @@ pub(crate) async fn start(
     );
 
     raft.run();
-    tokio::spawn(proposer.run());
-    tokio::spawn(confirm.run());
+    spawn(proposer.run());
+    spawn(confirm.run());
     let (synchronized, clock_synchronized) = watch::channel(false);
     let clock_sync = ClockSync {
         self_id: options.self_id,
@@ -298,7 +299,7 @@ pub(crate) async fn start(
         log: store.log.clone(),
         synchronized,
     };
-    tokio::spawn(clock_sync.run());
+    spawn(clock_sync.run());
     let core_watch = CoreWatch {
         clock_synchronized,
         id: options.self_id,
@@ -312,7 +313,7 @@ pub(crate) async fn start(
         fatal: fatal_tx,
         closing: closing.clone(),
     };
-    tokio::spawn(core_watch.run());
+    spawn(core_watch.run());
     let settle = VotingRecovery {
         options: options.clone(),
         raft: raft.clone(),
@@ -325,7 +326,7 @@ pub(crate) async fn start(
         initial: voter_state,
         voter_state: voter_state_tx,
     };
-    tokio::spawn(settle.run());
+    spawn(settle.run());
     let (removed_tx, removed) = watch::channel(false);
     let succession = PromptElection {
         self_id: options.self_id,
@@ -338,7 +339,7 @@ pub(crate) async fn start(
         removed: removed.clone(),
         repair_source: repair_source.clone(),
     };
-    tokio::spawn(succession.run());
+    spawn(succession.run());
     let removal = Removal {
         options: options.clone(),
         raft: raft.clone(),
@@ -349,7 +350,7 @@ pub(crate) async fn start(
         voter_state: voter_state_rx.clone(),
         removed: removed_tx,
     };
-    tokio::spawn(removal.run());
+    spawn(removal.run());
     let (quorum_tx, quorum_state) = watch::channel(QuorumState::Electing);
     let watch = quorum_state::Watch {
         group: options.group.clone(),
@@ -364,14 +365,14 @@ pub(crate) async fn start(
         role: role.clone(),
         quorum_state: quorum_tx,
     };
-    tokio::spawn(watch.run());
+    spawn(watch.run());
     let give_way = GiveWay {
         transfer: transfer.clone(),
         store: store.clone(),
         lease: lease.clone(),
         health: health.clone(),
     };
-    tokio::spawn(give_way.run());
+    spawn(give_way.run());
     let members = Members {
         options: options.clone(),
         raft: raft.clone(),
@@ -383,15 +384,15 @@ pub(crate) async fn start(
         change_lock: tokio::sync::Mutex::new(()),
     };
     let members = Arc::new(members);
-    tokio::spawn(finish_changes(members.clone(), role.clone()));
+    spawn(finish_changes(members.clone(), role.clone()));
     let regions = Regions::new(
         members.clone(),
         proposer_handle.clone(),
         quorum_state.clone(),
     );
     let regions = Arc::new(regions);
-    tokio::spawn(regions.clone().run());
-    tokio::spawn(generations.run(lease.clone(), Arc::downgrade(&regions)));
+    spawn(regions.clone().run());
+    spawn(generations.run(lease.clone(), Arc::downgrade(&regions)));
     let levels = Levels {
         options: options.clone(),
         raft: raft.clone(),
@@ -410,7 +411,7 @@ pub(crate) async fn start(
         transfer: transfer.clone(),
         flush_stall_max: options.flush_stall_max,
     };
-    tokio::spawn(upkeep.run(damaged, disk_tx));
+    spawn(upkeep.run(damaged, disk_tx));
     tracing::info!(group = %options.group, member = options.self_id, %local, "member started");
     Ok(Parts {
         options,

@@ -110,7 +110,7 @@ impl Transfer {
     /// begun is finished even if the caller stops waiting.
     pub(crate) async fn run(self: &Arc<Self>, to: Option<u64>) -> Result<u64, TransferError> {
         let this = Arc::clone(self);
-        let task = tokio::spawn(async move {
+        let task = crate::runtime::spawn(async move {
             let _one = this.change_lock.lock().await;
             this.hand_over(to).await
         });

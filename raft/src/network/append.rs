@@ -418,7 +418,7 @@ mod tests {
         let addresses = [(1, listener.local_addr().unwrap().to_string())];
         let link = Links::new(0, addresses.into(), Default::default()).link(1, Lane::Append);
         // A follower that accepts one connection only.
-        tokio::spawn(async move {
+        crate::runtime::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();
             drop(listener);
             socket.read_exact(&mut [0; PREFACE.len()]).await.unwrap();

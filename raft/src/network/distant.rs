@@ -52,7 +52,7 @@ impl DistantHeartbeats {
             return response;
         }
         let ((tell, told), late, sent) = (oneshot::channel(), self.late.clone(), Instant::now());
-        tokio::spawn(async move {
+        crate::runtime::spawn(async move {
             let response = timeout(RESPOND_WITHIN, call).await;
             let response = response.unwrap_or_else(|_| Err(Status::unavailable("no response")));
             if let Err(response) = tell.send(response) {

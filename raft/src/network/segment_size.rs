@@ -26,7 +26,7 @@ impl SegmentSize {
         links: Arc<Links>,
     ) -> Result<u64, Status> {
         // The task continues if the leader gives up, so that its next attempt finds the result.
-        let task = tokio::spawn(async move {
+        let task = crate::runtime::spawn(async move {
             // A leader keeps few checkpoints, so only one request is in flight.
             let mut known = self.0.try_lock().map_err(|_busy| "no response yet")?;
             if let Some(known) = *known {

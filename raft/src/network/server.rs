@@ -569,7 +569,8 @@ impl pb::raft_server::Raft for Service {
         let request = self.admit_from_any_generation(request)?;
         let (generations, hears) = (self.parts.generations.clone(), self.hears(LEADER_GONE));
         // On a task of its own: a caller that gives up must not interrupt a change of the files.
-        let responded = tokio::spawn(async move { generations.respond(request, hears).await });
+        let responded =
+            crate::runtime::spawn(async move { generations.respond(request, hears).await });
         let (reply, clock) = (responded.await.map_err(stopped)??, &self.parts.clock);
         Ok(Response::new(pb::GenerationReply {
             group_ms: clock.agreed_ms(),

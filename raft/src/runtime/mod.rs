@@ -4,11 +4,19 @@ mod watch;
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::error::Elapsed;
 use tokio::time::{Sleep, Timeout};
+
+/// Starts a boxed task, because each type of task compiles its own copy of tokio's task code.
+pub(crate) fn spawn<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::spawn(task.boxed())
+}
 
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
@@ -30,7 +38,7 @@ impl AsyncRuntime for Runtime {
     where
         T: Future<Output: OptionalSend + 'static> + OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        spawn(future)
     }
 
     fn sleep(duration: Duration) -> Sleep {
