@@ -57,7 +57,7 @@ compile() {
     echo "RocksDB: ${#objects[@]} of ${#units[@]} units compiled"
 }
 export -f compile
-find "$WORK" -name '*.cc' -print0 | xargs -0 -P "$(build_jobs)" -I '{}' bash -c 'compile "$@"' compile '{}' "${FLAGS[@]}" \
+find "$WORK" -name '*.cc' -print0 | xargs -0 -P "$(build_jobs /)" -I '{}' bash -c 'compile "$@"' compile '{}' "${FLAGS[@]}" \
     || die "a compiler failed; if it ran out of memory, run this again with CARGO_BUILD_JOBS=1"
 
 rm -f "$WORK/librocksdb.a"

@@ -8,7 +8,7 @@ GO_ROOT="$CACHE/go-toolchain"
 export PATH="$GO_ROOT/bin:$PATH"
 
 # Prints the bytes that a build may use: the available memory, or a lower limit of this process's
-# cgroup or of one above it. The argument replaces the root directory, for tests.
+# cgroup or of one above it. The argument is the root directory, which tests replace.
 memory_bytes() {
     local controllers group
     {
@@ -25,15 +25,16 @@ memory_bytes() {
 }
 
 # Prints how many compilers may run at once: CARGO_BUILD_JOBS, or one for each core that has 2 GiB.
+# The argument is that of memory_bytes.
 build_jobs() {
     local jobs="${CARGO_BUILD_JOBS:-}" cores
     if [[ ! "$jobs" =~ ^[1-9][0-9]*$ ]]; then
-        cores="$(nproc)" jobs=$(($(memory_bytes "${1:-}") >> 31))
+        cores="$(nproc)" jobs=$(($(memory_bytes "$1") >> 31))
         jobs=$((jobs > cores ? cores : jobs < 1 ? 1 : jobs))
     fi
     echo "$jobs"
 }
-export CARGO_BUILD_JOBS="${CARGO_BUILD_JOBS:-$(build_jobs)}"
+export CARGO_BUILD_JOBS="${CARGO_BUILD_JOBS:-$(build_jobs /)}"
 
 # download NAME DIRECTORY: unpacks NAME's packages of conda-forge.txt into an emptied directory.
 # It uses the conda project's library rattler, so that no conda has to be installed.

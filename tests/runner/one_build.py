@@ -1,4 +1,4 @@
-"""Checks that the tests reuse everything that `run.sh` compiles: `python3 -m tests.runner.one_build`.
+"""Checks that the tests reuse everything that `run.sh` compiles.
 
 A dev-dependency can turn on a feature of a crate that the servers use too. Cargo then compiles that
 crate and all above it twice. The remedy is to turn the feature on in `tests/Cargo.toml` as well.

@@ -25,8 +25,9 @@ SLOW = [
     r"runner",
     # These test the simulator and its checkers, and not the product.
     r"tests/sim/(determinism|teeth) ",
-    # The two longest searches. The shorter ones check the same invariants.
+    # The longest searches. The shorter ones check the same invariants.
     r"tests/sim/seeds invariants_hold(_through_switchovers)?$",
+    r"tests/sim/seeds history_survives_a_change_of_region",
 ]
 # By guarantee, the jobs of other steps that are in the first tier.
 GUARANTEES = {
@@ -68,10 +69,14 @@ GUARANTEES = {
     "stores of earlier releases": [r"tests/upgrade archived::a_store_of_format_14_opens"],
     "published clients": [r"compat, first tier"],
 }
-# Only `--full` runs these. Each repeats a test of another tier with another version or setting.
+# Only `--full` runs these. Each repeats a test of another tier with another version or size.
 REPEATED = [
     # The last release remains, and the stores of all formats are still opened.
     r"tests/upgrade rolling::groups_of_format_(1|2|5|13)_",
+    # `mixed` draws from the same faults, and `tests/cluster regions::` has switchovers under load.
+    r"tests/chaos (alone|regions)$",
+    # Other tests kill the leader once, or all members under load.
+    r"tests/cluster (failover::the_leader_is_killed_repeatedly|preloaded::)",
 ]
 # The cases of `tests/compat/run.sh` in the first tier.
 COMPAT = [

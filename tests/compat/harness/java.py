@@ -63,13 +63,15 @@ class Jars:
     def _copy_jars(self, lib: Path) -> None:
         print(f"fetching the published RocketMQ {self.version} jars into {self.lib}", flush=True)
         goal = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={lib}"]
-        done = run(["mvn", "-B", "-q", "-f", self.pom, *goal], seconds=1200)
+        # The optimizing compiler costs such a short run more than it saves.
+        briefly = {"MAVEN_OPTS": f"-XX:TieredStopAtLevel=1 {os.environ.get('MAVEN_OPTS', '')}"}
+        done = run(["mvn", "-B", "-q", "-f", self.pom, *goal], seconds=1200, env=briefly)
         if done.returncode != 0:
             raise Failure(f"mvn could not fetch RocketMQ {self.version}:\n{done.stdout[-2000:]}")
 
     def _compile(self, classes: Path) -> None:
         sources = self.own if self.version == SPRING else self.common + self.own
-        command = ["javac", "-J-Xmx256m", "-nowarn", "-encoding", "UTF-8", "-cp", f"{self.lib}/*", "-sourcepath", SOURCES]
+        command = ["javac", "-J-Xmx256m", "-J-XX:TieredStopAtLevel=1", "-nowarn", "-encoding", "UTF-8", "-cp", f"{self.lib}/*", "-sourcepath", SOURCES]
         done = run([*command, "-d", classes, *sources], seconds=300)
         if done.returncode != 0:
             raise Failure(f"javac against RocketMQ {self.version} failed:\n{done.stdout[-4000:]}")

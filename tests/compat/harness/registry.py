@@ -61,8 +61,20 @@ _java: list[tuple] = []
 _other: list[tuple] = []
 
 JAVA = ("java", "javac", "mvn")
-# Cases that a short run does not repeat with older clients, because their JVMs cost the most.
-NEWEST_WHEN_SHORT = {"quickstart", "operate", "lookup", "trace", "rebalance", "retry-orderly"}
+# A short run repeats only these cases with older Java clients.
+REPEATED_WHEN_SHORT = {"sync", "transactions"}
+# A short run omits these cases, because it has another one of the same kind.
+REPRESENTED_BY = {
+    "adopt/late-seal": "adopt/faults",
+    "adopt/plain": "adopt/faults",
+    "deploy/haproxy": "deploy/standby",
+    "deploy/ipv6": "addresses/mapped",
+    "deploy/tutorial": "deploy/package",
+    "deploy/two-clusters": "deploy/fast-try",
+    "go-2.1.1/push": "go-2.1.1/retry",
+    "import/waiting": "import/plain",
+    "reverse/java-broker-in-our-namesrv": "reverse/our-brokers-in-java-namesrv",
+}
 
 
 def java_case(name: str, only: str | None = None, waits: int = 0):
@@ -105,7 +117,7 @@ def cases(versions: list[Jars]) -> list[Case]:
     found = [
         Case(
             f"java-{jars.version}/{name}", action, jars, JAVA, True, only, waits,
-            is_long=name in NEWEST_WHEN_SHORT and jars is not versions[-1],
+            is_long=name not in REPEATED_WHEN_SHORT and jars is not versions[-1],
         )
         for jars in versions
         for name, action, only, waits in _java
@@ -116,4 +128,8 @@ def cases(versions: list[Jars]) -> list[Case]:
         Case(name, action, newest if "java" in tools else None, tools, shared, only, waits, is_long, alone)
         for name, action, tools, shared, only, waits, is_long, alone in _other
     ]
+    by_name = {case.name: case for case in found}
+    for name, representative in REPRESENTED_BY.items():
+        by_name[name].is_long = True
+        assert not by_name[representative].is_long, f"a short run needs {representative}"
     return found

@@ -80,6 +80,10 @@ fn leaders_withdraw_a_minority_and_restore_it() {
 #[test]
 fn history_survives_a_faulty_bucket() {
     run(6, &["--archive"]);
+}
+
+#[test]
+fn history_survives_a_change_of_region() {
     run(1, &["--archive", "--regions"]);
     run(1, &["--archive", "--takeover"]);
 }
