@@ -52,7 +52,7 @@ def follow_tutorial(ctx: Context, archive: Path) -> None:
 def guard(ctx: Context) -> None:
     """An ordinary build is not packaged as a portable one."""
     done = run([PACKAGE, "--portable", ctx.work / "out"], env={"RAFTMQ_BIN_DIR": str(binaries())})
-    is_rejected = done.returncode == 1 and "libstdc++" in done.stdout and "GLIBC_2." in done.stdout
+    is_rejected = done.returncode == 1 and "libgcc_s" in done.stdout and "GLIBC_2." in done.stdout
     check(is_rejected and not any((ctx.work / "out").iterdir()), done.stdout)
 
 
