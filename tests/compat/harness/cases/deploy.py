@@ -408,7 +408,7 @@ def cargo_install(ctx: Context) -> None:
     env = {"CARGO_TARGET_DIR": str(binaries().parent / "install")}
     command = ["cargo", "install", "--locked", "--git", f"file://{PROJECT}", "--root", root, *crates]
     if ctx.short:
-        command += ["--debug"]
+        command += ["--debug", "--config", "profile.dev.opt-level=0"]
     done = run(command, cwd=PROJECT, seconds=3600, env=env)
     check(done.returncode == 0, f"cargo install exited with {done.returncode}:\n{done.stdout[-3000:]}")
     for program in (program for programs in crates.values() for program in programs):
