@@ -67,7 +67,6 @@ REPEATED_WHEN_SHORT = {"sync", "transactions"}
 REPRESENTED_BY = {
     "adopt/late-seal": "adopt/faults",
     "adopt/plain": "adopt/faults",
-    "deploy/haproxy": "deploy/standby",
     "deploy/ipv6": "addresses/mapped",
     "deploy/tutorial": "deploy/package",
     "deploy/two-clusters": "deploy/fast-try",
