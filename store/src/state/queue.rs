@@ -187,6 +187,7 @@ impl Queue {
             return end;
         };
         let first = from.max(begin).min(end);
+        out.reserve((end - first) as usize);
         let nth = self.chunks.partition_point(|chunk| chunk.end() <= first);
         for chunk in self.chunks.range(nth..) {
             if chunk.first >= end {
@@ -320,6 +321,14 @@ mod tests {
         assert_eq!(units(&queue, 250, 602), (602, vec![]));
         queue.push(unit(602));
         assert_eq!(units(&queue, 250, 603), (602, all(602..603)));
+    }
+
+    /// Otherwise the cost of a pull would depend on whether its units were persisted yet.
+    #[test]
+    fn a_read_from_memory_allocates_once() {
+        let mut queue = Queue::new(7, QueueBounds { min: 0, max: 0 }, 0);
+        (0..300).for_each(|n| queue.push(unit(n)));
+        assert_eq!(units(&queue, 240, 273).1.capacity(), 33);
     }
 
     /// The first unit at or above a position, as far as memory can tell.
