@@ -26,6 +26,10 @@ use crate::read::Reader;
 /// First version whose compressed form has the static topics: RocketMQ 5.0.0.
 const VERSION_5_0_0: i32 = 413;
 
+/// The attribute that carries `order`, for which a topic's line has no field. RaftMQ's nameservers
+/// need that flag while the topic's broker group is absent.
+const ORDER_ATTRIBUTE: &str = "raftmq.order";
+
 /// Most bytes a compressed registration may unpack to: some hundred thousand topics.
 pub const REGISTER_BODY_MAX: usize = 64 * 1024 * 1024;
 
@@ -150,7 +154,11 @@ fn topic_to_line(topic: &TopicConfig) -> String {
         ..
     } = topic;
     let filter = topic.topic_filter_type;
-    let attributes = to_json(&topic.attributes);
+    let mut attributes = topic.attributes.clone();
+    if topic.order {
+        attributes.insert(ORDER_ATTRIBUTE.to_owned(), "true".to_owned());
+    }
+    let attributes = to_json(&attributes);
     let attributes = String::from_utf8_lossy(&attributes);
     format!("{topic_name} {read_queue_nums} {write_queue_nums} {perm} {filter} {attributes}")
 }
@@ -165,13 +173,15 @@ fn topic_from_line(line: &str) -> Result<TopicConfig, RegisterBodyError> {
     let filter = part()?;
     // Brokers before 5.0 end here; as in Java, attributes that cannot be read are left out.
     let attributes = parts.next().map(str::as_bytes).map(from_json);
+    let mut attributes: BTreeMap<_, _> = attributes.and_then(Result::ok).unwrap_or_default();
     Ok(TopicConfig {
         topic_name,
         read_queue_nums,
         write_queue_nums,
         perm,
         topic_filter_type: TopicFilterType::from_name(filter).ok_or_else(error)?,
-        attributes: attributes.and_then(Result::ok).unwrap_or_default(),
+        order: attributes.remove(ORDER_ATTRIBUTE).is_some(),
+        attributes,
         ..TopicConfig::default()
     })
 }

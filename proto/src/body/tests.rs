@@ -344,6 +344,7 @@ proptest! {
         body.topic_config_serialize_wrapper.topic_queue_mapping_info_map = Some(BTreeMap::new());
         for name in names {
             let mut topic = TopicConfig::new(name.clone(), queues, 6);
+            topic.order = name.len() % 2 == 0;
             topic.attributes.insert("a b".into(), attribute.clone());
             body.topic_config_serialize_wrapper.topic_config_table.insert(name, topic);
         }
