@@ -35,6 +35,8 @@ build_jobs() {
     echo "$jobs"
 }
 export CARGO_BUILD_JOBS="${CARGO_BUILD_JOBS:-$(build_jobs /)}"
+# With huge pages in its allocator, jemalloc, rustc takes a tenth less time. RaftMQ ignores this.
+export MALLOC_CONF="${MALLOC_CONF-thp:always,metadata_thp:always}"
 
 # download NAME DIRECTORY: unpacks NAME's packages of conda-forge.txt into an emptied directory.
 # It uses the conda project's library rattler, so that no conda has to be installed.
