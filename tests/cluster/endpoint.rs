@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, Options, SERVING_WITHIN, leader_of};
 use raftmq_tests::figures::{Failovers, say};
+use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{pause, wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
@@ -25,17 +26,16 @@ fn with_endpoint() -> Options {
 /// every 30 s, goes on.
 #[test]
 fn a_java_producer_rides_through_kills_of_the_leader() -> Result<()> {
-    const KILLS: usize = 4;
     let mut trial = Trial::begin(
         with_endpoint(),
         Load {
             java: true,
             stay_down: true,
-            ..Load::default()
+            ..Load::light()
         },
     )?;
     let mut figures = Failovers::default();
-    for number in 1..=KILLS {
+    for number in 1..=sized(2, 4) {
         trial.run_for(Duration::from_millis(700))?;
         let (victim, failover) = trial.kill_leader()?;
         // A generous limit for busy machines, but far below the time until a client asks for a new route.

@@ -15,7 +15,7 @@ const STEP: Duration = Duration::from_millis(20);
 /// Each follower is killed and restarted in turn under load; it catches up, and clients do not notice.
 #[test]
 fn followers_are_killed_and_catch_up() -> Result<()> {
-    let mut trial = Trial::begin(Options::default(), Load::default())?;
+    let mut trial = Trial::begin(Options::default(), Load::light())?;
     for _ in 0..2 {
         for step in 1..=2 {
             let leader = trial.cluster.wait_leader()?;

@@ -26,7 +26,7 @@ fn rolling_restart(java_poll: Duration, go: bool, forward_ms: &str) -> Result<()
         java: true,
         java_poll,
         go,
-        ..Load::default()
+        ..Load::light()
     };
     let mut trial = Trial::begin(options, load)?;
     trial.rolling_restart()?;

@@ -20,7 +20,7 @@ const REMOVED: &str = "this member is not in the group's membership";
 /// of the first three is left, and after a restart of all the members are those in the log, not those in the confs.
 #[test]
 fn members_come_and_go_under_load() -> Result<()> {
-    let mut trial = Trial::begin(Options::default(), Load::default())?;
+    let mut trial = Trial::begin(Options::default(), Load::light())?;
     refusals(&trial.cluster)?;
 
     let third = trial.cluster.prepare_joining()?;
@@ -102,7 +102,7 @@ fn members_come_and_go_under_load() -> Result<()> {
 /// A member is stopped and started at another address. Only the group is told; the confs of the others stay as they are.
 #[test]
 fn a_member_moves_under_load() -> Result<()> {
-    let mut trial = Trial::begin(Options::default(), Load::default())?;
+    let mut trial = Trial::begin(Options::default(), Load::light())?;
     let leader = trial.cluster.wait_leader()?;
     let (mover, other) = ((leader + 1) % 3, (leader + 2) % 3);
     trial.cluster.terminate(mover, WITHIN)?;

@@ -17,6 +17,7 @@ use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::{Connection, Request};
+use raftmq_tests::workload::LIGHT_PACE;
 use raftmq_tests::{calls, later};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -39,7 +40,7 @@ fn a_standby_fails_no_send_when_it_hangs_dies_or_takes_its_turn() -> Result<()> 
     let load = Load {
         java: sized(false, true),
         go: sized(false, true),
-        pace: Duration::from_millis(20),
+        pace: sized(LIGHT_PACE, Duration::from_millis(20)),
         ..Load::default()
     };
     let (mut trial, proxies) = (Trial::begin(east(), load)?, Links::new()?);

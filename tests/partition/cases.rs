@@ -40,7 +40,7 @@ fn begin() -> Result<(Network, Trial)> {
 
 fn begin_with(change: fn(Options) -> Options) -> Result<(Network, Trial)> {
     let network = Network::new(3)?;
-    let trial = Trial::begin(change(network.options()), Load::default())?;
+    let trial = Trial::begin(change(network.options()), Load::light())?;
     Ok((network, trial))
 }
 
@@ -452,7 +452,7 @@ fn virtual_ip() -> Result<()> {
     let load = Load {
         java: true,
         stay_down: true,
-        ..Load::default()
+        ..Load::light()
     };
     let cluster = Trial::cluster(options)?;
     let mut keepers = VirtualIp::start(&cluster)?;

@@ -40,10 +40,14 @@ impl Key {
         let mut body = self.to_string().into_bytes();
         body.push(b' ');
         let mut state = (self.producer.wrapping_mul(0x9E37_79B9)) ^ self.seq.wrapping_add(1);
-        while body.len() < size {
+        let mut at = body.len();
+        body.resize(size.max(at), 0);
+        // This crate is not optimized, so calls in this loop would take much of a test's CPU time.
+        let letters = &mut body[..];
+        while at < size {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            let letter = u8::try_from((state >> 24) % 26).expect("below 26");
-            body.push(b'a' + letter);
+            letters[at] = b'a' + ((state >> 24) % 26) as u8;
+            at += 1;
         }
         body
     }

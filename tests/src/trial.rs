@@ -19,10 +19,13 @@ use crate::network::Network;
 use crate::preload::preload;
 use crate::readback::{Contents, read_topic, read_topic_of};
 use crate::segments::require_identical;
+use crate::suite::sized;
 use crate::tail::Tail;
 use crate::wait::{pause, wait_for, wait_ok};
 use crate::wire::Connection;
-use crate::workload::{Acks, GO_FIRST, JAVA_FIRST, PRELOAD_FIRST, Plan, Workload, kind_of};
+use crate::workload::{
+    Acks, GO_FIRST, JAVA_FIRST, LIGHT_PACE, PRELOAD_FIRST, Plan, Workload, kind_of,
+};
 
 /// The topic of every trial.
 pub const TOPIC: &str = "Trial";
@@ -67,6 +70,18 @@ impl Default for Load {
             java_poll: Duration::from_secs(30),
             preloaded: 0,
             pace: Duration::from_millis(2),
+        }
+    }
+}
+
+impl Load {
+    /// For tests whose outcome does not depend on sends that are in flight at one instant. The
+    /// default load takes all the CPU time that it gets, so only `test.sh --full` gives them that.
+    pub fn light() -> Load {
+        let full = Load::default();
+        Load {
+            pace: sized(LIGHT_PACE, full.pace),
+            ..full
         }
     }
 }

@@ -32,6 +32,9 @@ pub const PRELOAD_FIRST: u32 = 3_000;
 /// Number of the Go producer.
 pub const GO_FIRST: u32 = 4_000;
 
+/// The [pace](Plan::pace) of a light load.
+pub const LIGHT_PACE: Duration = Duration::from_millis(80);
+
 /// How long a plain producer keeps to one member, as a client does that polls its route this often.
 /// A count of messages alone takes longer under load than a stopping member waits for its clients.
 const STAY_MAX: Duration = Duration::from_millis(500);
@@ -68,9 +71,11 @@ pub struct Plan {
 
 impl Plan {
     /// Size of a message's body: mostly small, now and then large, so that segments fill and entries span pages.
-    fn body_size(key: Key) -> usize {
+    /// Slow producers send large ones more often, or a test would wait long for a full segment.
+    fn body_size(&self, key: Key) -> usize {
         match key.seq % 16 {
             7 => 40_000,
+            2 | 10 | 13 if self.pace >= LIGHT_PACE => 40_000,
             15 => 2_000,
             _ => 200,
         }
@@ -241,7 +246,7 @@ async fn send_with_client(
             producer: number,
             seq,
         };
-        let message = Message::new(plan.topic.as_str(), key.body(Plan::body_size(key)))
+        let message = Message::new(plan.topic.as_str(), key.body(plan.body_size(key)))
             .with_keys(key.to_string());
         let started = Nanos::now();
         let result = producer.send_to(message, &queue).await;
@@ -355,7 +360,7 @@ fn send_once(
     mut connection: Connection,
 ) -> (Send, Option<Connection>) {
     let properties = calls::keys_property(&key.to_string());
-    let body = key.body(Plan::body_size(key));
+    let body = key.body(plan.body_size(key));
     let request = calls::send_request(&plan.topic, queue, &properties, &body);
     let started = Nanos::now();
     let result = calls::send(&mut connection, &request);

@@ -24,7 +24,7 @@ const REPAIRED: &str = "repaired corruption in the log";
 /// repairs its log from the others.
 pub(crate) fn in_the_log() -> Result<()> {
     let options = options().with("storeScrubRate", "1073741824");
-    let mut trial = Trial::begin(options, Load::default())?;
+    let mut trial = Trial::begin(options, Load::light())?;
     let leader = trial.cluster.wait_leader()?;
     wait_segments(&trial, leader, 3)?;
     let damage: [(usize, &[u64]); 2] = [
@@ -133,7 +133,7 @@ fn wait_voting(trial: &Trial, member: usize) -> Result<()> {
 /// A follower is stopped, loses something, and comes up by itself each time.
 pub(crate) fn while_stopped() -> Result<()> {
     let options = options().with("storeScrubRate", "1073741824");
-    let mut trial = Trial::begin(options, Load::default())?;
+    let mut trial = Trial::begin(options, Load::light())?;
     let leader = trial.cluster.wait_leader()?;
     let victim = (leader + 1) % 3;
     let store = trial.cluster.members[victim].store.clone();

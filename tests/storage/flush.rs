@@ -19,7 +19,7 @@ fn begin() -> Result<Trial> {
         faulty: true,
         ..options().with("flushStallMax", "1000")
     };
-    let mut trial = Trial::begin(options, Load::default())?;
+    let mut trial = Trial::begin(options, Load::light())?;
     trial.run_for(Duration::from_millis(500))?;
     Ok(trial)
 }

@@ -7,9 +7,11 @@ use raftmq_tests::calls::{self, Refusal};
 use raftmq_tests::cluster::Options;
 use raftmq_tests::disk::{fill, relieve};
 use raftmq_tests::figures::say;
+use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::wait::{wait_for, wait_ok};
 use raftmq_tests::wire::Connection;
+use raftmq_tests::workload::LIGHT_PACE;
 
 use crate::options;
 
@@ -26,7 +28,7 @@ pub(crate) fn of_the_leader_and_of_all() -> Result<()> {
         ..options()
     };
     let load = Load {
-        pace: Duration::from_millis(10),
+        pace: sized(LIGHT_PACE, Duration::from_millis(10)),
         ..Load::default()
     };
     let mut trial = Trial::begin(options, load)?;

@@ -8,8 +8,10 @@ use raftmq_tests::cluster::GROUP;
 use raftmq_tests::figures::say;
 use raftmq_tests::ports::free_port;
 use raftmq_tests::segments::{file, last_entry, starts};
+use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, Trial};
 use raftmq_tests::wait::{pause, wait_for};
+use raftmq_tests::workload::LIGHT_PACE;
 
 use crate::trimmed::{trim, wait_segments};
 use crate::{SEGMENT, options};
@@ -22,7 +24,7 @@ const VOTES: &str = "has caught up and votes again";
 
 /// A member is down while the log it would need is trimmed. It is seeded from another one, by itself.
 pub(crate) fn past_the_log() -> Result<()> {
-    let mut trial = Trial::begin(options(), Load::default())?;
+    let mut trial = Trial::begin(options(), Load::light())?;
     trial.run_for(Duration::from_millis(500))?;
     let leader = trial.cluster.wait_leader()?;
     let away = (leader + 1) % 3;
@@ -50,7 +52,7 @@ pub(crate) fn past_the_log() -> Result<()> {
 
 /// A wiped member is seeded although no address in its config file reaches a member any more.
 pub(crate) fn outdated_config() -> Result<()> {
-    let mut trial = Trial::begin(options(), Load::default())?;
+    let mut trial = Trial::begin(options(), Load::light())?;
     let leader = trial.cluster.wait_leader()?;
     wait_segments(&trial, leader, 3)?;
     trim(&mut trial)?;
@@ -81,7 +83,7 @@ pub(crate) fn wiped_and_killed() -> Result<()> {
     let slow = (SEGMENT / 16).to_string();
     let options = options().with("seedRateMax", &slow);
     let load = Load {
-        pace: Duration::from_millis(20),
+        pace: sized(LIGHT_PACE, Duration::from_millis(20)),
         ..Load::default()
     };
     let mut trial = Trial::begin(options, load)?;
@@ -143,7 +145,7 @@ pub(crate) fn wiped_and_killed() -> Result<()> {
 
 /// A member that is added finds that the log it would need is trimmed: it is seeded from another one, and then gets a vote.
 pub(crate) fn a_new_member() -> Result<()> {
-    let mut trial = Trial::begin(options(), Load::default())?;
+    let mut trial = Trial::begin(options(), Load::light())?;
     let leader = trial.cluster.wait_leader()?;
     wait_segments(&trial, leader, 3)?;
     trim(&mut trial)?;

@@ -69,7 +69,7 @@ pub(crate) fn trim(trial: &mut Trial) -> Result<u64> {
 /// Trims twice: all members remove segments and free their space, the queues' minimum offsets rise, and a consumer that is
 /// behind is sent on.
 pub(crate) fn under_load() -> Result<()> {
-    let mut trial = Trial::begin(options(), Load::default())?;
+    let mut trial = Trial::begin(options(), Load::light())?;
     for round in 1..=2 {
         let leader = trial.cluster.wait_leader()?;
         wait_segments(&trial, leader, 3)?;

@@ -7,9 +7,11 @@ use raftmq_tests::binaries::Binaries;
 use raftmq_tests::calls;
 use raftmq_tests::cluster::{Cluster, GROUP, Options};
 use raftmq_tests::figures::{ms, say};
+use raftmq_tests::suite::sized;
 use raftmq_tests::trial::{Load, QUEUES, TOPIC, Trial};
 use raftmq_tests::wait::wait_ok;
 use raftmq_tests::wire::Connection;
+use raftmq_tests::workload::LIGHT_PACE;
 use serde_json::Value;
 
 use crate::consumers::Consumers;
@@ -214,7 +216,7 @@ impl Upgrade {
         let load = Load {
             client_producers: 8,
             plain_producers: 0,
-            pace: Duration::from_millis(10),
+            pace: sized(LIGHT_PACE, Duration::from_millis(10)),
             ..Load::default()
         };
         let has_pending = format >= 2;
