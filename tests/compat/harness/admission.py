@@ -19,9 +19,23 @@ SAMPLES = 20
 SAMPLE_SECONDS = 0.05
 
 
-def _runnable() -> int:
+def _idle_threads() -> list[Path]:
+    """The status files of threads at idle priority, such as the linters'. They delay no case."""
+    found: list[Path] = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if os.sched_getscheduler(int(process.name)) == os.SCHED_IDLE:
+                found += process.glob("task/*/stat")
+    return found
+
+
+def _runnable(idle_threads: list[Path]) -> int:
     time.sleep(SAMPLE_SECONDS)
-    return int(Path("/proc/loadavg").read_text(encoding="ascii").split()[3].split("/")[0])
+    count = int(Path("/proc/loadavg").read_text(encoding="ascii").split()[3].split("/")[0])
+    for status in idle_threads:
+        with contextlib.suppress(OSError):
+            count -= status.read_bytes().rpartition(b") ")[2].startswith(b"R")
+    return count
 
 
 class Admission:
@@ -32,9 +46,9 @@ class Admission:
         self._running: set[int] = set()
 
     def _has_capacity(self) -> bool:
-        samples = []
+        samples, idle_threads = [], _idle_threads()
         while len(self._running) >= CASES_MIN:
-            samples.append(_runnable())
+            samples.append(_runnable(idle_threads))
             if len(samples) == SAMPLES:
                 return statistics.mean(samples) <= self._limit
         return True
