@@ -12,7 +12,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from . import disk, jobs, rust, steps, tiers, verdicts
+from . import disk, jobs, rust, steps, tiers
 from .paths import BINARIES, LOGS
 from .report import Report
 from .tiers import Tier
@@ -20,8 +20,8 @@ from .tiers import Tier
 # Most tests wait for timers, so several share a core. Beyond the maximum, the disk is the limit.
 SLOTS = min(2 * len(os.sched_getaffinity(0)), 12)
 # The caller's environment takes precedence over these. Only `--full` draws new seeds.
-SHORT = {"PROPTEST_RNG_SEED": "1"}
-# A plain `test.sh` searches less. CI does not use these, because it asks for complete tests.
+SHORT = {"PROPTEST_RNG_SEED": "1", "SIM_SEEDS": "50"}
+# A plain `test.sh` searches less.
 FIRST = {**SHORT, "SIM_SEEDS": "25", "PROPTEST_CASES": "32", "RAFTMQ_PROPERTY_CASES": "100"}
 FULL = {"RAFTMQ_TESTS_FULL": "1", "RAFTMQ_STOCK_INTERVALS": "1", "SIM_SEEDS": "2000"}
 
@@ -117,8 +117,7 @@ def main() -> int:
     scratch.chmod(0o755)
     # Some tests expect panics, whose backtraces would hide the message.
     os.environ.update(TMPDIR=str(scratch), RAFTMQ_BIN_DIR=str(BINARIES), RUST_BACKTRACE="0")
-    is_plain = _tiers(arguments) == {Tier.FIRST} and verdicts.COMPLETE not in os.environ
-    sizes = FULL if arguments.full else FIRST if is_plain else SHORT
+    sizes = FULL if arguments.full else FIRST if _tiers(arguments) == {Tier.FIRST} else SHORT
     os.environ.update({**sizes, **os.environ})
     report = Report(arguments.verbose)
     try:

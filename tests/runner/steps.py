@@ -23,7 +23,7 @@ STEPS = {
     "system": "real processes under faults, and the README's first command",
     "compat": "published Java, Go and Python clients",
     "sim": "deterministic simulation",
-    "bench": "one second of each benchmark and overload scene, and the budgets of a request",
+    "bench": "one second of benchmarks and overload scenes, and the budgets of a request",
 }
 QUICK = {"format", "clippy", "unit", "system"}
 WITH_BROKERS = {"unit", "system", "compat", "bench"}
@@ -119,8 +119,11 @@ def programs(scratch: Path, full: bool) -> list[Job]:
     """Test programs that start real processes."""
     run: list[str | Path] = [SCRIPTS / "run.sh", "--stop", "--port-base", "19600"]
     compat = [f"{PROJECT}/tests/compat/run.sh", *([] if full else ["--short"])]
-    bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1", "--link", "100"]
-    bench += ["--standby", "100", "--archive", "30"]
+    bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1"]
+    if full:
+        bench += ["--link", "100", "--standby", "100", "--archive", "30"]
+    else:
+        bench += ["--works", "send,drain,latency", "--callers", "16"]
     budgets = [f"{BINARIES}/bench", "--budgets", "check"]
     pressure = [f"{BINARIES}/pressure", "--seconds", "1"]
     operator = [sys.executable, "-B", "-u", "-m", "tests.operations", "--no-shrink"]

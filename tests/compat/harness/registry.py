@@ -67,12 +67,20 @@ REPEATED_WHEN_SHORT = {"sync", "transactions"}
 REPRESENTED_BY = {
     "adopt/late-seal": "adopt/faults",
     "adopt/plain": "adopt/faults",
+    "deploy/endpoint": "deploy/haproxy",
     "deploy/ipv6": "addresses/mapped",
     "deploy/tutorial": "deploy/package",
     "deploy/two-clusters": "deploy/fast-try",
+    "examples/test-junit": "examples/test-go",
     "go-2.1.1/push": "go-2.1.1/retry",
+    "growth/broadcast": "growth/restarted-broadcast",
     "import/waiting": "import/plain",
+    "java-5.5.0/quickstart": "deploy/package",
+    "later/kill": "dedup/kill",
+    "regions/runbook": "manual/regions",
     "reverse/java-broker-in-our-namesrv": "reverse/our-brokers-in-java-namesrv",
+    "scaling/keys": "scaling/commands",
+    "sdk-java-5.2.2/lite-kill": "sdk-java-5.2.2/kill",
 }
 
 

@@ -19,7 +19,9 @@ fn run(seed: u64) -> Vec<u8> {
 
 #[test]
 fn seeds_replay_exactly() {
-    for seed in 0..12 {
+    // Seeds 1 to 4 and 9 each have another feature.
+    let is_full = std::env::var_os("RAFTMQ_TESTS_FULL").is_some();
+    for seed in (0..12).filter(|seed| is_full || matches!(seed, 1..=4 | 9)) {
         let (once, again) = (run(seed), run(seed));
         assert!(once.len() > 100_000, "seed {seed} says hardly anything");
         let differ = once.split(|byte| *byte == b'\n');

@@ -204,6 +204,7 @@ SETUPS = {
     "4.9": (OldBroker, False),
     "controller": (ControllerCluster, False),
 }
+# All are long. In CI, the operator test exports a group to RocketMQ.
 for case, setup in SETUPS.items():
-    register = plain_case(f"export/{case}", JAVA, False, "ours", 30, is_long=case != "plain")
+    register = plain_case(f"export/{case}", JAVA, False, "ours", 30, is_long=True)
     register(functools.partial(way_back, *setup))
