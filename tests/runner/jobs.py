@@ -22,7 +22,7 @@ class Job:
     directory: Path = PROJECT
     env: Mapping[str, str] = field(default_factory=dict)
     # The share of the scheduler's slots that it occupies.
-    slots: int = 1
+    slots: float = 1
     # A job without deadlines uses no slot, and only the CPU time that the others leave.
     background: bool = False
     limit_seconds: int = 900

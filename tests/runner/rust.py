@@ -18,6 +18,8 @@ SLOTS = {
     r"tests/cluster calm::": ALONE,
     r"tests/cluster preloaded::": ALONE,
 }
+# Unit tests start few processes, and mostly wait.
+UNIT_SLOTS = 0.625
 # The system test that `--quick` runs.
 LEADER_KILL = "tests/cluster failover::the_leader_is_killed_once"
 
@@ -41,6 +43,7 @@ def tests(build_output: str, steps: Collection[str]) -> Iterator[Job]:
         env = {"CARGO_MANIFEST_DIR": str(package)}
         # These are nextest's options, so it finds the same tests.
         listing = subprocess.check_output([executable, "--list", "--format", "terse"], text=True)
+        usual = UNIT_SLOTS if step == "unit" else 1
         for test in re.findall(r"^(.+): test$", listing, re.MULTILINE):
             name = f"{suite} {test}"
             yield Job(
@@ -50,7 +53,7 @@ def tests(build_output: str, steps: Collection[str]) -> Iterator[Job]:
                 verdicts.rust,
                 package,
                 env,
-                slots=next((n for pattern, n in SLOTS.items() if re.match(pattern, name)), 1),
+                slots=next((n for pattern, n in SLOTS.items() if re.match(pattern, name)), usual),
                 background=step == "sim",
                 limit_seconds=7200 if step == "sim" else 600,
             )

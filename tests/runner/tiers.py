@@ -75,8 +75,8 @@ REPEATED = [
     r"tests/upgrade rolling::groups_of_format_(1|2|5|13)_",
     # `mixed` draws from the same faults, and `tests/cluster regions::` has switchovers under load.
     r"tests/chaos (alone|regions)$",
-    # `mixed` has these faults too, and `tests/storage` has small disks and archives.
-    r"tests/chaos small_disks",
+    # `tests/storage`, `crash` and `partition` have each of these faults alone.
+    r"tests/chaos (small_disks|partial)$",
     # Other tests kill the leader once, or all members under load.
     r"tests/cluster (failover::the_leader_is_killed_repeatedly|preloaded::)",
 ]
