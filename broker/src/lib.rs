@@ -28,6 +28,8 @@ pub use features::cluster::lifecycle::adoption_stage;
 #[doc(hidden)]
 pub use features::cluster::withdrawal::pods;
 pub use features::messaging::{filter, timers, transactions};
+#[doc(hidden)]
+pub use listeners::peers::FromPeers;
 pub use listeners::start_error::StartError;
 pub use member::broker::Broker;
 #[doc(hidden)]

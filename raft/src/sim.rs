@@ -49,6 +49,14 @@ pub enum Safeguard {
     RowsBeforeResponses,
     /// A new leader loads the unacknowledged messages of POP consumers.
     OpenMessages,
+    /// A consumer group that is known to consume a topic starts at the beginning of a new queue.
+    KnownStarts,
+    /// A pull at an offset that may be from another history is redirected.
+    ForeignPulls,
+    /// A commit of such an offset has no effect.
+    ForeignCommits,
+    /// The leader records that a consumer's offset is of this history.
+    Visits,
 }
 
 /// One end of a connection.

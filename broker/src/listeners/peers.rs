@@ -11,7 +11,7 @@ use crate::dispatch::Dispatch;
 
 /// The first requests may come before this member is complete.
 #[derive(Default)]
-pub(crate) struct FromPeers {
+pub struct FromPeers {
     /// Weak, because the group holds this and the dispatch holds the group.
     pub(crate) dispatch: OnceLock<Weak<Dispatch>>,
 }

@@ -60,8 +60,6 @@ impl Processors {
             spawn(Arc::clone(&self.dispatch.sends).run_releases()),
             spawn(Arc::clone(&self.dispatch.sends.traces).run()),
             spawn(quotas.follow(move || pulls.resume_all_held())),
-            spawn(Arc::clone(&self.pulls).run_timeouts()),
-            spawn(Arc::clone(&self.pulls).run_leader_changes()),
             spawn(Arc::clone(&self.pulls).run_revocations()),
             spawn(Arc::clone(&self.dispatch.stalled.witness).run()),
             spawn(self.sweep(group)),
@@ -70,8 +68,17 @@ impl Processors {
             spawn(Arc::clone(&self.retention).run()),
             spawn(Arc::clone(&self.retention).run_accounting()),
         ];
+        tasks.extend(self.spawn_polling());
         tasks.extend(self.spawn_delivery(group, node, services));
         tasks
+    }
+
+    /// Starts the tasks that end long polls.
+    pub(super) fn spawn_polling(&self) -> [JoinHandle<()>; 2] {
+        [
+            spawn(Arc::clone(&self.pulls).run_timeouts()),
+            spawn(Arc::clone(&self.pulls).run_leader_changes()),
+        ]
     }
 
     /// Starts the tasks and services that the simulation runs too, and the services in `others`.

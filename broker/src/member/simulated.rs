@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::Group;
+use raftmq_remoting::Session;
 use tokio::sync::watch;
 
 use crate::base::principal::Principal;
@@ -17,6 +18,7 @@ use crate::dispatch::Dispatch;
 use crate::features::cluster::addresses::{Access, Addresses};
 use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::cluster::withdrawal::pods::Pods;
+use crate::listeners::peers::FromPeers;
 use crate::member::observer::Observer;
 use crate::member::processors::Processors;
 
@@ -24,11 +26,13 @@ use crate::member::processors::Processors;
 pub struct SimulatedBroker(Arc<Dispatch>);
 
 impl SimulatedBroker {
-    /// Starts the services that deliver messages or withdraw pods, on the current runtime.
+    /// Starts the services that deliver messages or withdraw pods, on the current runtime. Those
+    /// for pulls are optional, because their timers slow a simulation down.
     pub fn start(
         group: Group,
         config: Config,
         pods: Box<dyn Pods>,
+        serves_pulls: bool,
     ) -> BoxFuture<'static, SimulatedBroker> {
         Box::pin(async move {
             let no_endpoint = watch::Sender::new(Access::None).subscribe();
@@ -37,10 +41,31 @@ impl SimulatedBroker {
             let parts = Processors::new(&group, &config, Arc::clone(&observer.stats), addresses);
             observer.connect(&parts.dispatch);
             let withdrawal = Withdrawal::new(&group, &config.node, |_| pods);
-            let others = Vec::from_iter(withdrawal.map(|it| it as _));
+            let mut others = Vec::from_iter(withdrawal.map(|it| it as _));
+            if serves_pulls {
+                others.push(Arc::clone(&parts.dispatch.admin.expiry) as _);
+                parts.spawn_polling();
+            }
             parts.spawn_delivery(&group, &config.node, others);
             SimulatedBroker(parts.dispatch)
         })
+    }
+
+    /// Takes the requests of other members from now on.
+    pub fn serve(&self, from_peers: &FromPeers) {
+        drop(from_peers.dispatch.set(Arc::downgrade(&self.0)));
+    }
+
+    /// Handles a client's request.
+    pub fn handle_from(&self, session: Session, request: RemotingCommand, reply: Reply) {
+        let pending = PendingRequest::from_session(request, session, reply, &self.0.counters);
+        self.0.handle(pending);
+    }
+
+    /// Ends a client's session.
+    pub fn close(&self, session: &Session) {
+        session.close();
+        self.0.closed(session.id());
     }
 
     /// Handles a request as if another member had forwarded it, so that a follower rejects it.

@@ -114,6 +114,8 @@ pub struct Plan {
     pub padding: u64,
     /// Whether some messages wait for their time.
     pub timers: bool,
+    /// Whether consumers pull.
+    pub pull: bool,
     /// Whether consumers pop.
     pub pop: bool,
     /// Whether consumers subscribe to lite topics.
@@ -202,6 +204,7 @@ impl Plan {
             spares_primary: false,
             takeover: variant.takeover || flaw == Some(Flaw::NoGenerations),
             limits_lag: false,
+            pull: variant.pull || flaw.is_some_and(Flaw::is_in_pull),
             pop: variant.pop || flaw.is_some_and(Flaw::is_in_pop),
             lite: variant.lite || flaw.is_some_and(Flaw::is_in_lite),
             dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
@@ -247,6 +250,10 @@ impl Plan {
         if plan.dedup {
             // The promise ends when the first copy is trimmed.
             plan.trim_every = None;
+        }
+        if plan.pull {
+            // The other producers would take most of the time of a run.
+            plan.think = plan.think.max(60 * MS);
         }
         if plan.lite {
             // A step that indexes a backlog has to fit into a segment.

@@ -6,6 +6,7 @@
 //!   raftmq-sim 0..2000    many, each in a process of its own
 //!   … --members-change    members come and go meanwhile
 //!   … --outages           all lose power at once although they flush late: messages may be lost, the group may not
+//!   … --pull              consumers pull, while an operator changes their topic and their offsets
 //!   … --pop               consumers pop and acknowledge meanwhile
 //!   … --lite              consumers subscribe to lite topics, and take them from each other
 //!   … --dedup             producers repeat sends to a topic that deduplicates them
@@ -33,6 +34,7 @@ mod lying;
 mod member;
 mod net;
 mod os;
+mod pulling;
 mod random;
 mod replay;
 mod run;

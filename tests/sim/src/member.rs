@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raftmq_proto::frame::RemotingCommand;
-use raftmq_raft::{ForwardHandler, Group, GroupOptions, Origin, Peer, RoleState};
+use raftmq_broker::FromPeers;
+use raftmq_raft::{Group, GroupOptions, Peer, RoleState};
 use raftmq_store::disk::{Disk, Fault, MemoryDisk, Operation};
 use raftmq_store::seed::set_aside;
 use raftmq_store::{Error, FlushMode, StateOptions, Store, StoreOptions};
@@ -106,12 +106,6 @@ pub struct MemberProcess {
     pub fenced: Arc<AtomicBool>,
 }
 
-struct Deaf;
-
-impl ForwardHandler for Deaf {
-    fn handle(&self, _: RemotingCommand, _: Origin, _: Box<dyn FnOnce(RemotingCommand) + Send>) {}
-}
-
 impl Member {
     pub fn new(id: usize, settings: Settings) -> Member {
         let folder = PathBuf::from(format!("n{id}"));
@@ -188,9 +182,12 @@ impl Member {
         let tell = started.clone();
         let opened = store.clone();
         runtime.spawn(async move {
-            let group = Group::start(options, opened, Arc::new(Deaf)).await;
+            let from_peers = Arc::new(FromPeers::default());
+            let group = Group::start(options, opened, from_peers.clone()).await;
             let broker = match (&group, settings.features) {
-                (Ok(group), Some(features)) => Some(Broker::start(group, features).await),
+                (Ok(group), Some(features)) => {
+                    Some(Broker::start(group, features, &from_peers).await)
+                }
                 _ => None,
             };
             let group = group.map_err(|error| error.to_string());

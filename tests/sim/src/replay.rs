@@ -13,7 +13,7 @@ use crate::archive::ledger::Ledger;
 use crate::archive::retention_ms;
 use crate::history::{Check, EntryMark, KEYED, QUEUES, Violation, WAITING, place};
 use crate::invariants::needed_records;
-use crate::violation;
+use crate::{pulling, violation};
 
 /// A message as it stands in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +60,8 @@ pub struct Replay {
     pub applied: Vec<Applied>,
     /// The archived topics, which are not among the queues.
     pub ledger: Ledger,
+    /// The topic of the consumers that pull, which is not among them either.
+    pub pulled: pulling::stored::Stored,
 }
 
 /// Attempt and number within it.
@@ -154,6 +156,7 @@ impl Replay {
             Err(error) => return violation!("whole_steps", "entry {index}: {error}"),
         };
         for op in ops {
+            self.pulled.apply(&op);
             match op {
                 Op::Step(step) => {
                     let Some((own, others)) = records.split_at_checked(step.records as usize)
@@ -169,6 +172,10 @@ impl Replay {
                 }
                 _ => {}
             }
+        }
+        let all = record::records(entry.records_slice()).flatten();
+        for record in all.filter(|it| it.topic() == pulling::TOPIC) {
+            self.pulled.push(&record);
         }
         for record in records {
             if self.are_next(std::slice::from_ref(record)) {
@@ -234,7 +241,7 @@ fn records(entry: &StoredEntry) -> Result<Vec<(Message, Place)>, Violation> {
             Ok(record) => record,
             Err(error) => return violation!("dense_offsets", "entry {}: {error}", entry.id),
         };
-        if retention_ms(record.topic()).is_some() {
+        if retention_ms(record.topic()).is_some() || record.topic() == pulling::TOPIC {
             continue;
         }
         let stands_in = (record.topic(), record.queue_id());

@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --failover, --pop, --lite, --dedup, --link, --adopt, --regions, \
-    --takeover, \
-    --archive, --pods, --flaw \
+    --outages, --messages-only, --failover, --pull, --pop, --lite, --dedup, --link, --adopt, \
+    --regions, --takeover, --archive, --pods, --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-sector-check|no-witnesses|\
     two-leaders|forged|overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
+    pull-start|pull-foreign|pull-commit|pull-unrecorded|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
     lite-skipping|lite-unordered|lite-acking|lite-eager|lite-early|lite-shared|\
     dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|adopt-early|no-generations|\
@@ -25,6 +25,7 @@ const MEMBERS_CHANGE: &str = "--members-change";
 const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
 const FAILOVER: &str = "--failover";
+const PULL: &str = "--pull";
 const POP: &str = "--pop";
 const LITE: &str = "--lite";
 const LINK: &str = "--link";
@@ -82,6 +83,14 @@ pub enum Flaw {
     Trimming,
     /// The followers do not notice that the leader was killed.
     SilentKill,
+    /// A consumer group counts as new in a queue that was added to its topic.
+    PullStart,
+    /// After a fork, pulls are served at any offset.
+    PullForeign,
+    /// After a fork, commits are accepted at any offset.
+    PullCommit,
+    /// Leaders do not record that a consumer has returned from a fork.
+    PullUnrecorded,
     /// Leaders respond to pops and acks before their step is applied.
     PopEager,
     /// A new leader does not load the open messages.
@@ -145,6 +154,9 @@ impl fmt::Display for Variant {
         if self.failover {
             write!(f, " {FAILOVER}")?;
         }
+        if self.pull {
+            write!(f, " {PULL}")?;
+        }
         if self.pop {
             write!(f, " {POP}")?;
         }
@@ -180,7 +192,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 42] = [
+    const ALL: [Flaw; 46] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -200,6 +212,10 @@ impl Flaw {
         Flaw::Torn,
         Flaw::Trimming,
         Flaw::SilentKill,
+        Flaw::PullStart,
+        Flaw::PullForeign,
+        Flaw::PullCommit,
+        Flaw::PullUnrecorded,
         Flaw::PopEager,
         Flaw::PopLosing,
         Flaw::PopEarly,
@@ -246,6 +262,10 @@ impl Flaw {
             Flaw::Torn => "torn",
             Flaw::Trimming => "trimming",
             Flaw::SilentKill => "silent-kill",
+            Flaw::PullStart => "pull-start",
+            Flaw::PullForeign => "pull-foreign",
+            Flaw::PullCommit => "pull-commit",
+            Flaw::PullUnrecorded => "pull-unrecorded",
             Flaw::PopEager => "pop-eager",
             Flaw::PopLosing => "pop-losing",
             Flaw::PopEarly => "pop-early",
@@ -281,9 +301,23 @@ impl Flaw {
             Flaw::NoWitnesses => &[Safeguard::Witnesses],
             Flaw::NoGenerations => &[Safeguard::Generations],
             Flaw::PopEager | Flaw::LiteEager => &[Safeguard::RowsBeforeResponses],
+            Flaw::PullStart => &[Safeguard::KnownStarts],
+            Flaw::PullForeign => &[Safeguard::ForeignPulls],
+            Flaw::PullCommit => &[Safeguard::ForeignCommits],
+            Flaw::PullUnrecorded => &[Safeguard::Visits],
             Flaw::PopLosing => &[Safeguard::OpenMessages],
             _ => &[],
         }
+    }
+
+    /// Whether it needs consumers that pull.
+    pub fn is_in_pull(self) -> bool {
+        self.word().starts_with("pull-")
+    }
+
+    /// Whether it shows only after a fork. An outage is the fastest way to one.
+    fn needs_fork(self) -> bool {
+        self.is_in_pull() && self != Flaw::PullStart
     }
 
     /// Whether it needs consumers that pop.
@@ -345,6 +379,8 @@ pub struct Variant {
     pub messages_only: bool,
     /// The only fault is the loss of the leader, and its successor has a time limit.
     pub failover: bool,
+    /// Consumers pull.
+    pub pull: bool,
     /// Consumers pop. It is an option so that the other seeds keep their faults.
     pub pop: bool,
     /// Consumers subscribe to lite topics.
@@ -403,6 +439,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.failover = true;
             continue;
         }
+        if *option == PULL {
+            command.variant.pull = true;
+            continue;
+        }
         if *option == POP {
             command.variant.pop = true;
             continue;
@@ -449,11 +489,16 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             _ => return Err(USAGE),
         }
     }
+    let needs_fork = command.variant.flaw.is_some_and(Flaw::needs_fork);
+    command.variant.outages |= needs_fork && !command.variant.takeover;
     let variant = command.variant;
     if variant.lite
         && (variant.outages || variant.messages_only || variant.archive || variant.takeover)
     {
         return Err("--lite excludes --outages, --messages-only, --archive and --takeover");
+    }
+    if variant.pull && variant.archive {
+        return Err("--pull excludes --archive");
     }
     if variant.pods && (variant.members_change || variant.regions || variant.takeover) {
         return Err("--pods excludes --members-change, --regions and --takeover");
@@ -465,7 +510,8 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
              --messages-only, which has no steps",
         );
     }
-    let has_others = has_steps || variant.lite || variant.regions || variant.takeover;
+    let has_others =
+        has_steps || variant.pull || variant.lite || variant.regions || variant.takeover;
     if variant.adopt && (has_others || variant.outages || variant.messages_only) {
         return Err("--adopt goes only with --members-change, --failover and --pods");
     }
@@ -475,8 +521,8 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         || variant.takeover && (variant.regions || variant.pop || variant.dedup || variant.link)
     {
         return Err(
-            "--regions goes only with --pop, --lite, --dedup, --link and --archive; --takeover \
-             only with --archive",
+            "--regions goes only with --pull, --pop, --lite, --dedup, --link and --archive; \
+             --takeover only with --pull or --archive",
         );
     }
     Ok(command)

@@ -11,6 +11,7 @@ fn run(seed: u64) -> Vec<u8> {
         .args((seed == 2).then_some("--lite"))
         .args((seed == 3).then_some("--dedup"))
         .args((seed == 4).then_some("--link"))
+        .args((seed == 5).then_some("--pull"))
         .env("RUST_LOG", "debug,raftmq_sim=trace")
         .output()
         .expect("the simulation");
@@ -19,9 +20,9 @@ fn run(seed: u64) -> Vec<u8> {
 
 #[test]
 fn seeds_replay_exactly() {
-    // Seeds 1 to 4 and 9 each have another feature.
+    // Seeds 1 to 5 and 9 each have another feature.
     let is_full = std::env::var_os("RAFTMQ_TESTS_FULL").is_some();
-    for seed in (0..12).filter(|seed| is_full || matches!(seed, 1..=4 | 9)) {
+    for seed in (0..12).filter(|seed| is_full || matches!(seed, 1..=5 | 9)) {
         let (once, again) = (run(seed), run(seed));
         assert!(once.len() > 100_000, "seed {seed} says hardly anything");
         let differ = once.split(|byte| *byte == b'\n');

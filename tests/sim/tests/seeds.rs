@@ -53,6 +53,13 @@ fn invariants_hold_after_outages() {
 }
 
 #[test]
+fn consumers_skip_and_repeat_nothing_needlessly() {
+    run(12, &["--pull"]);
+    run(8, &["--pull", OUTAGES]);
+    run(2, &["--pull", "--takeover"]);
+}
+
+#[test]
 fn the_promises_of_pop_hold() {
     run(8, &["--pop"]);
 }

@@ -3,13 +3,14 @@
 use std::process::Command;
 
 /// Runs seeds until one names a broken invariant, not just a member that does not come up. Most
-/// seeds show a flaw. Three flaws show in only a few seeds of 100, so their search begins at a
+/// seeds show a flaw. Some flaws show in only a few seeds of 100, so their search begins at a
 /// known one; any change of the members' messages can move it.
 fn breaks(flaw: &str, invariants: &[&str]) {
     let mut seeds = match flaw {
         "no-generations" => 71..500,
         "archive-skipping" => 73..500,
         "pods-unfenced" => 21..500,
+        "pull-start" | "pull-foreign" | "pull-commit" => 11..500,
         _ => 0..40,
     };
     let noticed = seeds.any(|seed| {
@@ -69,6 +70,14 @@ fn steps_that_are_none() {
     ] {
         breaks(flaw, &[invariant]);
     }
+}
+
+#[test]
+fn leaders_that_misplace_consumers() {
+    for flaw in ["pull-start", "pull-foreign", "pull-commit"] {
+        breaks(flaw, &["no_skipped_message"]);
+    }
+    breaks("pull-unrecorded", &["no_needless_rewind"]);
 }
 
 #[test]

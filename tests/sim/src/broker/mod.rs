@@ -7,12 +7,17 @@ pub mod pop;
 pub mod receive;
 mod setup;
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use raftmq_broker::SimulatedBroker;
+use parking_lot::Mutex;
 use raftmq_broker::config::checked::{self, Environment};
+use raftmq_broker::{FromPeers, SimulatedBroker};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::Group;
+use raftmq_remoting::{ClientError, Push, Pushed, Session};
 use tokio::sync::oneshot;
 
 use crate::api_server::ApiServer;
@@ -25,6 +30,8 @@ pub const TOPIC: &str = "T";
 /// What a run uses apart from timers.
 #[derive(Debug, Clone, Copy)]
 pub struct Features {
+    pull: bool,
+    follower_reads: bool,
     pop: bool,
     lite: bool,
     dedup: bool,
@@ -38,6 +45,7 @@ impl Features {
     /// `None` for a run that needs no broker.
     pub fn of(plan: &Plan) -> Option<Features> {
         let is_needed = plan.timers
+            || plan.pull
             || plan.pop
             || plan.lite
             || plan.dedup
@@ -45,6 +53,8 @@ impl Features {
             || plan.adopt
             || plan.pods;
         is_needed.then_some(Features {
+            pull: plan.pull,
+            follower_reads: plan.width.is_multiple_of(2),
             pop: plan.pop,
             lite: plan.lite,
             dedup: plan.dedup,
@@ -60,10 +70,24 @@ impl Features {
 pub struct Broker {
     member: Arc<SimulatedBroker>,
     features: Features,
+    sessions: Arc<Mutex<BTreeMap<SocketAddr, Session>>>,
+}
+
+/// A client that ignores the broker's requests.
+struct Deaf;
+
+impl Push for Deaf {
+    fn send_oneway(&self, _: RemotingCommand) -> Result<(), ClientError> {
+        Ok(())
+    }
+
+    fn request(&self, _: RemotingCommand, _: Duration) -> Pushed<'_> {
+        Box::pin(std::future::pending())
+    }
 }
 
 impl Broker {
-    pub async fn start(group: &Group, features: Features) -> Broker {
+    pub async fn start(group: &Group, features: Features, from_peers: &FromPeers) -> Broker {
         // Every other member cannot keep all lite topics in memory.
         let active_max = lite::GROUPS.len() * (lite::NAMES.len() - group.self_id() as usize % 2);
         let mut file = format!(
@@ -77,12 +101,22 @@ impl Broker {
             file += "kubernetesPods=n0-a;n1-b;n2-c\nraftHeartbeatIntervalMs=20\n\
                      raftElectionTimeoutMinMs=60\nraftElectionTimeoutMaxMs=100\n";
         }
+        if features.pull {
+            // No queue with a message counts as recent, and new queues are writable at once.
+            file += "accessMessageInMemoryMaxRatio=0\nnewQueueWaitSeconds=0\n";
+            file += &format!("slaveReadEnable={}\n", features.follower_reads);
+        }
         let config = checked::read(file.as_bytes(), &[], &Environment::default());
         let config = config.expect("a valid config file");
         *config.node.resolved_host.lock() = Some([127, 0, 0, 1].into());
-        let member =
-            Arc::new(SimulatedBroker::start(group.clone(), config, Box::new(ApiServer)).await);
-        let broker = Broker { member, features };
+        let pods = Box::new(ApiServer);
+        let member = SimulatedBroker::start(group.clone(), config, pods, features.pull).await;
+        member.serve(from_peers);
+        let broker = Broker {
+            member: Arc::new(member),
+            features,
+            sessions: Arc::default(),
+        };
         tokio::spawn(setup::run(broker.clone(), group.clone()));
         if features.adopt {
             tokio::spawn(adopt::run(broker.clone(), group.clone()));
@@ -104,6 +138,29 @@ impl Broker {
             "a request has its response"
         );
         Some(response)
+    }
+
+    /// Handles a request on the connection from this address, which its first request opens.
+    pub fn handle_from(
+        &self,
+        client: SocketAddr,
+        request: RemotingCommand,
+        reply: Box<dyn FnOnce(RemotingCommand) + Send>,
+    ) {
+        let open = || Session::translated(client, client, Deaf);
+        let session = self
+            .sessions
+            .lock()
+            .entry(client)
+            .or_insert_with(open)
+            .clone();
+        self.member.handle_from(session, request, reply);
+    }
+
+    pub fn disconnect(&self, client: SocketAddr) {
+        if let Some(session) = self.sessions.lock().remove(&client) {
+            self.member.close(&session);
+        }
     }
 
     fn has_flaw(&self, flaw: Flaw) -> bool {

@@ -11,6 +11,8 @@
 //! | [`delivery`] | at the end | what the sender of a delayed message was told |
 //! | [`single_delivery`] | at the end | the same, through changes of leader |
 //! | [`delivery_by_row`] | at the end | the same |
+//! | [`no_skipped_message`] | with `--pull`, at the end | what consumers are owed |
+//! | [`no_needless_rewind`] | with `--pull`, with every response | the same |
 //! | [`pop_promises`] | with `--pop`, at the end | what consumers were told |
 //! | [`lite_promises`] | with `--lite`, at the end | the same |
 //! | [`exactly_once`] | with `--dedup`, at the end | what producers of a topic with `dedup.window` were told |
@@ -52,6 +54,8 @@ pub mod needless_recovery;
 pub mod no_acknowledged_loss;
 pub mod no_leftovers;
 pub mod no_missing_object;
+pub mod no_needless_rewind;
+pub mod no_skipped_message;
 pub mod one_log;
 pub mod pop_promises;
 pub mod readable_history;

@@ -1,5 +1,6 @@
 //! The loop: each task that has something to do runs until it waits; then time jumps to the next event.
 
+mod applications;
 mod archived;
 mod consumers;
 mod failover;
@@ -50,6 +51,7 @@ use crate::invariants::{
 use crate::member::{Member, Settings};
 use crate::net::{DiskLatency, Link, Network};
 use crate::os::{self, MS, Nanos, SECOND};
+use crate::pulling::Applications;
 use crate::random::Random;
 use crate::replay::mark;
 use crate::run::{Flaw, Variant};
@@ -136,6 +138,7 @@ struct Simulation {
     network: Network,
     members: Vec<Member>,
     clients: Vec<Client>,
+    applications: Option<Applications>,
     consumers: Consumers,
     subscribers: Subscribers,
     producers: Producers,
@@ -194,11 +197,14 @@ impl Simulation {
             api_server::start(&plan, random.fork());
         }
         let archive = plan.archive.then(|| Arc::new(World::new(random, &plan)));
+        let may_fork = plan.takeover || variant.outages;
+        let applications = (plan.pull).then(|| Applications::new(random.fork(), may_fork));
         let clients = (0..CLIENTS).map(|id| Client::new(id, &plan, random.fork()));
         Simulation {
             trace,
             digest: 0xCBF2_9CE4_8422_2325,
             clients: clients.collect(),
+            applications,
             consumers: Consumers::default(),
             subscribers: Subscribers::default(),
             producers: Producers::default(),
@@ -303,6 +309,7 @@ impl Simulation {
         }
         loop {
             self.run_members()?;
+            self.run_applications()?;
             self.check_outage()?;
             let has_all_pods = self.check_pods()?;
             if self.is_done()? && has_all_pods {
@@ -310,6 +317,8 @@ impl Simulation {
             }
             let wakes = self.members.iter().filter(|member| !member.paused);
             let wakes = wakes.filter_map(|member| member.wakes);
+            let applications = self.applications.as_ref();
+            let wakes = wakes.chain(applications.and_then(|it| it.site.shared().wakes));
             let agenda = self.agenda.keys().next().map(|(time, _)| *time);
             let next = wakes.chain(agenda).chain(self.network.next()).min();
             let next = next.expect("consumers always come back");
@@ -539,11 +548,13 @@ impl Simulation {
         };
         let is_quiet = leader.and_then(waits) == Some(false) && self.is_all_acked();
         let is_quiet = is_quiet && self.is_lite_consumed();
+        let is_quiet = is_quiet && leader.is_some_and(|id| self.is_all_pulled(*id));
         Ok(is_quiet && leader.is_some_and(|id| self.is_archive_settled(*id)))
     }
 
     fn check_end(&mut self) -> Check {
         self.note(format_args!("all is quiet"));
+        self.check_pulled()?;
         if self.plan.takeover {
             return self.check_reunited();
         }

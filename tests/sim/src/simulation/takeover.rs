@@ -207,6 +207,7 @@ impl Simulation {
         Ok(members.iter().all(is_current)
             && self.clients.iter().all(|it| it.open.is_empty())
             && self.are_regions_settled(leader)
+            && self.is_all_pulled(leader)
             && self.is_archive_settled(leader))
     }
 

@@ -71,7 +71,7 @@ impl Simulation {
                         self.crash(id, true)?;
                     }
                 }
-                if self.plan.async_flush && self.plan.flaw.is_none() {
+                if self.plan.async_flush && self.plan.flaw.is_none_or(Flaw::is_in_pull) {
                     self.history.forget();
                 }
                 let is_plain = self.plan.machines == crate::MEMBERS && self.plan.flaw.is_none();

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use raftmq_raft::sim::{Safeguard, skips};
 use tokio::time::timeout;
 
 use super::{Offsets, SAVED_WITHIN};
@@ -27,7 +28,7 @@ impl Offsets {
         queue_ids: &Range<i32>,
     ) -> Result<(), Refusal> {
         let state = &self.group.store().state;
-        if queue_ids.is_empty() {
+        if queue_ids.is_empty() || skips(Safeguard::KnownStarts) {
             return Ok(());
         }
         let groups = state.groups_of_topic(topic);

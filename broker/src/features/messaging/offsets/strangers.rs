@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use raftmq_proto::body::MessageModel;
 use raftmq_proto::command::Op;
 use raftmq_proto::message::name;
+use raftmq_raft::sim::{Safeguard, skips};
 use raftmq_remoting::log_limited;
 use tokio::sync::Notify;
 
@@ -167,7 +168,7 @@ impl Offsets {
 
     fn note_visit(&self, key: String, visit: Visit) {
         let mut unsaved = self.strangers.unsaved.lock();
-        if unsaved.len() < UNSAVED_MAX {
+        if unsaved.len() < UNSAVED_MAX && !skips(Safeguard::Visits) {
             unsaved.insert(key, visit);
         }
     }
@@ -262,7 +263,10 @@ impl Offsets {
                 (wire(at_fork), Admission::ToFork)
             }
         };
-        if offset <= safe || self.precedes_cut(consumer, offset, fork) {
+        if offset <= safe
+            || self.precedes_cut(consumer, offset, fork)
+            || skips(Safeguard::ForeignPulls)
+        {
             return Ok(Admission::Served);
         }
         if is_broadcasting && consumer.id.is_none() {
@@ -298,6 +302,7 @@ impl Offsets {
     pub(crate) fn is_foreign_commit(&self, consumer: Consumer<'_>, offset: i64) -> bool {
         let (group, topic, queue_id) = (consumer.group, consumer.topic, consumer.queue_id);
         let safe = match self.standing(consumer, offset) {
+            _ if skips(Safeguard::ForeignCommits) => return false,
             None | Some((None, Visit { stale: 0, .. })) => return false,
             Some((None, _)) => self.pulled(group, topic, queue_id),
             Some((Some(fork), _)) if self.precedes_cut(consumer, offset, fork) => return false,

@@ -1,0 +1,33 @@
+//! No consumer is moved back without a command or a fork.
+
+use crate::history::Check;
+use crate::pulling::ledger::{Ledger, Pulled, Reader};
+use crate::violation;
+
+/// A consumer starts at or after its last confirmed commit.
+pub fn start(ledger: &Ledger, reader: Reader, offset: i64) -> Check {
+    let account = &ledger.accounts[&reader];
+    let is_ordered = ledger.was_deleted || account.resets.first().is_some_and(|it| *it <= offset);
+    match account.committed {
+        Some(committed) if offset < committed && !is_ordered && !ledger.has_forked => violation!(
+            "no_needless_rewind",
+            "{reader:?} starts at {offset}, and has committed {committed}"
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// The response to a pull names a lower offset. A fork is no reason if the same connection has just
+/// been served in the same term, because its offset is then known to be of this history.
+pub fn redirect(ledger: &Ledger, reader: Reader, pull: &Pulled) -> Check {
+    let (account, (offset, next)) = (&ledger.accounts[&reader], (pull.offset, pull.next));
+    let is_ordered = ledger.was_deleted || account.resets.contains(&next);
+    let may_be_foreign = ledger.has_forked && account.served != Some((pull.process, pull.route));
+    if is_ordered || may_be_foreign {
+        return Ok(());
+    }
+    violation!(
+        "no_needless_rewind",
+        "{reader:?} is moved from {offset} to {next}"
+    )
+}

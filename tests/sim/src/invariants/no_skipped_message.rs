@@ -1,0 +1,53 @@
+//! No consumer passes a stored message that it is owed.
+//!
+//! A consumer is not owed a message that was removed before it got there, that precedes the start
+//! of a new group, or that an operator had it skip.
+
+use crate::history::Check;
+use crate::os::Nanos;
+use crate::pulling::CONSUMERS;
+use crate::pulling::ledger::{Account, Ledger, Reader};
+use crate::pulling::stored::{Message, Stored};
+use crate::violation;
+
+/// To be called once all consumers are at the ends of their queues.
+pub fn check(ledger: &Ledger, stored: &Stored) -> Check {
+    for (reader, account) in &ledger.accounts {
+        let mut longest = 0;
+        for queues in stored.deleted.iter().chain([&stored.current]) {
+            let messages = queues.get(&reader.queue).map_or(&[][..], Vec::as_slice);
+            // A known limit: the broker may not know who has an offset from before a deletion.
+            let commits = CONSUMERS[reader.consumer].commits();
+            check_queue(
+                *reader,
+                account,
+                messages,
+                if commits { 0 } else { longest },
+            )?;
+            longest = longest.max(messages.len());
+        }
+    }
+    Ok(())
+}
+
+fn check_queue(reader: Reader, account: &Account, messages: &[Message], from: usize) -> Check {
+    // When the reader first received a later message.
+    let mut passed_at = Nanos::MAX;
+    for (offset, message) in messages.iter().enumerate().skip(from).rev() {
+        let number = message.number;
+        if let Some(time) = account.received.get(&number) {
+            passed_at = passed_at.min(*time);
+            continue;
+        }
+        let mut waivers = account.waivers.iter();
+        let is_waived = waivers.any(|it| (offset as i64) < it.below && number <= it.sent);
+        if !is_waived && message.removed_at.is_none_or(|it| it > passed_at) {
+            let kind = CONSUMERS[reader.consumer];
+            return violation!(
+                "no_skipped_message",
+                "{reader:?} ({kind:?}) has skipped message {number} at offset {offset}"
+            );
+        }
+    }
+    Ok(())
+}
