@@ -17,13 +17,13 @@ pub fn start(ledger: &Ledger, reader: Reader, offset: i64) -> Check {
     }
 }
 
-/// The response to a pull names a lower offset. A fork is no reason if the same connection has just
-/// been served in the same term, because its offset is then known to be of this history.
+/// The response to a pull names a lower offset. A fork is no reason if the leader has just served
+/// the same connection, because it then knows that the offset is of its history.
 pub fn redirect(ledger: &Ledger, reader: Reader, pull: &Pulled) -> Check {
     let (account, (offset, next)) = (&ledger.accounts[&reader], (pull.offset, pull.next));
     let is_ordered = ledger.was_deleted || account.resets.contains(&next);
-    let may_be_foreign = ledger.has_forked && account.served != Some((pull.process, pull.route));
-    if is_ordered || may_be_foreign {
+    let is_known = pull.route.serves && account.served == Some((pull.process, pull.route));
+    if is_ordered || (ledger.has_forked && !is_known) {
         return Ok(());
     }
     violation!(

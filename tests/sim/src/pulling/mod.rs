@@ -76,6 +76,8 @@ pub struct Route {
     /// That of its last applied entry.
     pub term: u64,
     pub leads: bool,
+    /// It leads, and has applied an entry of its own term.
+    pub serves: bool,
     /// The number of the topic's queues; 0 if it does not exist.
     pub queues: i32,
 }

@@ -18,6 +18,7 @@ fn route(member: &Member) -> Option<Route> {
         life: life.number,
         term: state.applied().filter(|_| !is_fenced)?.term,
         leads: member.leads(),
+        serves: member.group()?.serves(),
         queues: state.topic(TOPIC).map_or(0, |it| it.read_queue_nums),
     })
 }
