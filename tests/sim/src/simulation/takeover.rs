@@ -184,7 +184,9 @@ impl Simulation {
 
     /// True once all members have one log again, and every client has got through.
     pub(super) fn is_reunited(&mut self, healed: Nanos) -> Result<bool, Violation> {
-        if os::now() > healed + WITHIN {
+        // A slow bucket takes minutes for the backlog of a long outage, at 40 KB a second.
+        let periods = 1 + u64::from(self.archive.is_some());
+        if os::now() > healed + periods * WITHIN {
             self.check_overdue_archive()?;
             let state = |it: &Member| {
                 let group = it.group();
