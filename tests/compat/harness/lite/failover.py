@@ -20,8 +20,6 @@ BATCH = 32
 # Undelivered messages of a name. More would hide when its delivery resumes.
 BACKLOG = 2
 RESUMES_MS = 5000
-# A short run shares its cores. This is still less than is left until the SDK's first sync.
-RESUMES_WHEN_SHORT_MS = 15_000
 
 
 class Traffic:
@@ -29,7 +27,7 @@ class Traffic:
 
     def __init__(self, s: Session, kind: str) -> None:
         self.parent = Parent(s.named(kind), kind, EXCLUSIVE)
-        self.names = LETTERS[: 16 if s.ctx.short else 48]
+        self.names = LETTERS[:48]
         taken = self.names[len(self.names) // 2 :]
         self.consumers = [self.parent.consumer(*self.names), self.parent.consumer(*taken)]
         self.owners = {name: self.consumers[name in taken] for name in self.names}
@@ -111,7 +109,7 @@ def kill_leaders(s: Session) -> None:
     cluster = s.ctx.cluster
     assert isinstance(cluster, OurCluster)
     victims = sorted(s.leaders(), reverse=True)[-2:]
-    flows = [Traffic(s, kind) for kind in (s.kinds[-1:] if s.ctx.short else s.kinds)]
+    flows = [Traffic(s, kind) for kind in s.kinds]
     stop_sending, stop_receiving = threading.Event(), threading.Event()
     slowest = 0
 
@@ -167,5 +165,4 @@ def kill_leaders(s: Session) -> None:
     sent = sum(len(messages) for flow in flows for messages in flow.sent.values())
     failed = sum(flow.failed_sends for flow in flows)
     print(f"      {s.name}: {sent} sent, {failed} sends failed", flush=True)
-    limit = RESUMES_WHEN_SHORT_MS if s.ctx.short else RESUMES_MS
-    check(slowest <= limit, f"delivery resumed after {slowest} ms instead of {limit}")
+    check(slowest <= RESUMES_MS, f"delivery resumed after {slowest} ms instead of {RESUMES_MS}")
