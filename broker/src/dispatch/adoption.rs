@@ -98,7 +98,7 @@ impl Dispatch {
             pending.hold(farewell);
         }
         let dispatch = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             let session = pending.session().filter(|_| row.hold != Hold::No).cloned();
             let revoked = (row.hold != Hold::No).then(|| dispatch.guard.revoked(&pending));
             let relayed = dispatch.ask_source(&mut pending, row, way);

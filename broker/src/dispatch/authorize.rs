@@ -80,7 +80,7 @@ impl Dispatch {
     pub(crate) fn security_status(&self) -> SecurityStatus {
         let mut status = SecurityStatus::default();
         self.guard.rules.report(&mut status);
-        self.tls.report(&mut status);
+        self.cx.config.tls.report(&mut status);
         if !self.guard.is_enforcing() {
             status.would_reject = self.guard.rejections.counts().map(|it| it.1).sum();
         }

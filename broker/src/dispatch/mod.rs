@@ -22,18 +22,15 @@ use std::sync::Arc;
 use futures::future::OptionFuture;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_raft::Group;
 use raftmq_remoting::EventLoop;
 
 use crate::base::access::Action;
-use crate::base::counters::Requests;
 use crate::base::principal::Sender;
 use crate::base::request::{PendingRequest, Redirect, unless_closed};
-use crate::base::runtime::Runtime;
-use crate::config::tls::TlsConfig;
 use crate::features::admin::Admin;
 use crate::features::admin::scaling::Scaling;
 use crate::features::clients::Clients;
+use crate::features::cluster::context::Context;
 use crate::features::messaging::adoption::Adoption;
 use crate::features::messaging::archive::Archive;
 use crate::features::messaging::links::Links;
@@ -54,10 +51,8 @@ use requests::{AnsweredBy, Handler, Hold, Row};
 
 /// All processors, and the way to the leader.
 pub(crate) struct Dispatch {
-    pub(crate) group: Group,
-    pub(crate) counters: Arc<Requests>,
+    pub(crate) cx: Arc<Context>,
     pub(crate) guard: Arc<Guard>,
-    pub(crate) tls: TlsConfig,
     pub(crate) forwarder: Forwarder,
     pub(crate) sends: Arc<SendProcessor>,
     pub(crate) pulls: Arc<PullProcessor>,
@@ -75,7 +70,6 @@ pub(crate) struct Dispatch {
     pub(crate) scaling: Arc<Scaling>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) transactions: Arc<Transactions>,
-    pub(crate) runtime: Runtime,
     /// The member's Raft thread, which also runs some connections of producers.
     pub(crate) event_loop: Option<EventLoop>,
 }
@@ -91,7 +85,7 @@ impl Dispatch {
         }
         // An election or a start should delay requests, not fail them.
         let dispatch = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             dispatch.guard.rules.await_fresh(pending.arrived()).await;
             dispatch.route(pending, row);
         });
@@ -135,7 +129,7 @@ impl Dispatch {
             Err(why) => return self.answer_without_leader(pending, row, why),
         };
         let dispatch = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             // A pop that outlived its client would hide the next messages from the others.
             let session = pending
                 .session()
@@ -163,7 +157,7 @@ impl Dispatch {
                 self.answer(pending, row, Role::Follower);
             }
             Unanswered::NoLeader(refusal) => match row.without_leader {
-                Some(answer) if !pending.is_forwarded() && !self.sends.lifecycle.is_shadow() => {
+                Some(answer) if !pending.is_forwarded() && !self.cx.lifecycle.is_shadow() => {
                     let outcome = answer(self, &pending.request, refusal);
                     pending.finish(outcome);
                 }
@@ -176,7 +170,7 @@ impl Dispatch {
     /// Responds on this member, or through the broker that it adopts.
     #[inline]
     fn answer(self: &Arc<Self>, pending: PendingRequest, row: Row, role: Role) {
-        match self.sends.lifecycle.adoption() {
+        match self.cx.lifecycle.adoption() {
             Some(stage) => self.answer_adopting(pending, row, role, stage),
             None => self.answer_here(pending, row, role),
         }
@@ -207,12 +201,12 @@ impl Dispatch {
         is_confirmed: bool,
     ) {
         let dispatch = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             let loaded = records::load(&dispatch, &pending.request).await;
             if let Err(refusal) = loaded.and_then(|()| dispatch.check_record(&pending, record)) {
                 return pending.refuse(refusal);
             }
-            if is_confirmed && dispatch.group.confirm_leadership().await.is_err() {
+            if is_confirmed && dispatch.cx.group.confirm_leadership().await.is_err() {
                 return dispatch.again(pending);
             }
             let outcome = match handler {
@@ -265,7 +259,7 @@ impl Dispatch {
     /// this member's response has the ID that was asked for, so the leader is the fallback.
     pub(crate) fn view_on_follower(self: &Arc<Self>, pending: PendingRequest, row: Row) {
         let dispatch = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             let loaded = records::load(&dispatch, &pending.request).await;
             let allowed = loaded.and_then(|()| dispatch.check_record(&pending, row.record));
             match allowed.and_then(|()| dispatch.admin.view_message(&pending)) {
@@ -283,13 +277,13 @@ impl Dispatch {
         pending: PendingRequest,
     ) -> Option<PendingRequest> {
         let hears_leader = self.forwarder.hears_leader();
-        let answers = !hears_leader || self.pulls.config.get().follower_reads;
-        let mut unanswered =
-            if answers && !pending.is_forwarded() && !self.sends.lifecycle.is_shadow() {
-                self.pulls.process(pending, Role::Follower, hears_leader)?
-            } else {
-                pending
-            };
+        let answers = !hears_leader || self.pulls.cx.config.pull.get().follower_reads;
+        let mut unanswered = if answers && !pending.is_forwarded() && !self.cx.lifecycle.is_shadow()
+        {
+            self.pulls.process(pending, Role::Follower, hears_leader)?
+        } else {
+            pending
+        };
         if let Err(refusal) = self.pulls.check_rejected(&unanswered) {
             unanswered.refuse(refusal);
             return None;

@@ -28,14 +28,14 @@ pub(super) async fn load(dispatch: &Dispatch, request: &RemotingCommand) -> Resu
         _ => None,
     };
     match position {
-        Some(position) => Box::pin(dispatch.pulls.history.load(position)).await,
+        Some(position) => Box::pin(dispatch.cx.history.load(position)).await,
         None => Ok(()),
     }
 }
 
 /// Only a position that a queue points to counts: bytes within a body can look like a record.
 fn at(dispatch: &Dispatch, position: Option<u64>, given: &str) -> Result<Bytes, Refusal> {
-    let record = position.and_then(|position| dispatch.pulls.history.message_at(position));
+    let record = position.and_then(|position| dispatch.cx.history.message_at(position));
     record.ok_or_else(|| Refusal::error(format!("can not find message by the offset, {given:.80}")))
 }
 
@@ -54,7 +54,7 @@ pub(super) fn by_id(dispatch: &Dispatch, request: &RemotingCommand) -> Result<By
 pub(super) fn half(dispatch: &Dispatch, request: &RemotingCommand) -> Result<Bytes, Refusal> {
     let header: EndTransactionRequestHeader = header(request)?;
     let position = u64::try_from(header.commit_log_offset).ok();
-    let state = &dispatch.group.store().state;
+    let state = dispatch.cx.state();
     let row = position.and_then(|half| match state.open_transaction(half) {
         Ok(None) => state.given_up_transaction(half).ok()?,
         open => open.ok()?,

@@ -41,7 +41,7 @@ const STORE_WITHIN: Duration = Duration::from_millis(2500);
 /// Handles requests 324 and 325, on any member.
 pub(crate) fn reply(dispatch: &Arc<Dispatch>, pending: PendingRequest) {
     let owned = Arc::clone(dispatch);
-    dispatch.runtime.spawn(async move {
+    dispatch.cx.runtime.spawn(async move {
         let sender = Sender {
             principal: &pending.principal,
             address: pending.client(),
@@ -122,7 +122,7 @@ async fn push(
         reconsume_times: header.reconsume_times,
         unit_mode: header.unit_mode.unwrap_or_default(),
         born_host: client.to_string(),
-        store_host: dispatch.sends.addresses.leader().to_string(),
+        store_host: dispatch.cx.addresses.leader().to_string(),
         store_timestamp: now_ms,
     };
     let message = RemotingCommand::request(PUSH_REPLY_MESSAGE_TO_CLIENT)
@@ -132,7 +132,8 @@ async fn push(
         Ok(()) => return Ok(()),
         Err(refusal) => refusal,
     };
-    if Peers(&dispatch.group).relay_reply(&message).await || dispatch.adoption.reply(request).await
+    if Peers(&dispatch.cx.group).relay_reply(&message).await
+        || dispatch.adoption.reply(request).await
     {
         return Ok(());
     }
@@ -179,7 +180,7 @@ async fn push_here(
 /// Handles request 326 from another member: a reply for a client that may be connected here.
 pub(crate) fn pass_on(dispatch: &Arc<Dispatch>, pending: PendingRequest) {
     let owned = Arc::clone(dispatch);
-    dispatch.runtime.spawn(async move {
+    dispatch.cx.runtime.spawn(async move {
         let outcome = pass_on_here(&owned, &pending.request).await;
         pending.finish(outcome);
     });
@@ -218,7 +219,7 @@ async fn store(
         SEND_REPLY_MESSAGE => SEND_MESSAGE,
         _ => SEND_MESSAGE_V2,
     };
-    let answer = if dispatch.group.serves() {
+    let answer = if dispatch.cx.group.serves() {
         let (tell, told) = oneshot::channel();
         let done = Box::new(move |answer| drop(tell.send(answer)));
         dispatch.handle(PendingRequest::from_peer(
@@ -230,7 +231,11 @@ async fn store(
         let told = tokio::time::timeout(STORE_WITHIN, told).await;
         told.ok().and_then(Result::ok)
     } else {
-        let forwarded = dispatch.group.forward(message, client, STORE_WITHIN).await;
+        let forwarded = dispatch
+            .cx
+            .group
+            .forward(message, client, STORE_WITHIN)
+            .await;
         forwarded.ok()
     };
     let stored = answer

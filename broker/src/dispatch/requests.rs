@@ -138,7 +138,7 @@ pub(crate) type Answering<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a
 pub(crate) fn row_of(request: &RemotingCommand) -> Option<Row> {
     // Members exchange their statistics under a code that tools use too.
     if peers::wants_counters(request) {
-        let tell = Now(|d, r| Ok(d.admin.stats.tell(&d.group, &r.request)));
+        let tell = Now(|d, r| Ok(d.cx.stats.tell(&d.cx.group, &r.request)));
         return Some(row(Internal, cluster, Here, tell));
     }
     if let Some(code) = checked_code(request) {
@@ -188,7 +188,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         RECALL_MESSAGE                      => row(Pub, topic, Leader(Idempotent),
             Later(|d, r| Box::pin(d.sends.recall(r)))),
         GET_ALL_DELAY_OFFSET                => row(List, cluster, LeaderElseHere,
-            Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.config)))),
+            Later(|d, _| Box::pin(d.admin.all_delay_offsets(&d.timers.cx.config.delays)))),
         GET_TIMER_METRICS                   => row(List, cluster, LeaderElseHere,
             Later(|d, _| Box::pin(d.admin.timer_metrics()))),
         RAFT_PENDING_MESSAGES               => row(Read, topic, Leader(Reads),
@@ -285,20 +285,20 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         QUERY_CONSUMER_OFFSET               => QUERY_OFFSET,
         UPDATE_CONSUMER_OFFSET              => SAVE_OFFSET,
         INVOKE_BROKER_TO_RESET_OFFSET       => row(Update, both, ConfirmedLeader(Never),
-            Later(|d, r| Box::pin(d.offsets.reset(r, &d.clients, &d.pulls.history)))),
+            Later(|d, r| Box::pin(d.offsets.reset(r, &d.clients, &d.cx.history)))),
         CLONE_GROUP_OFFSET                  => row(Update, both, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.offsets.clone_group(r)))),
         GET_MAX_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| d.offsets.note_lookup(r.client(), &r.request, bounds::max_offset(&d.group, r)))),
+            Now(|d, r| d.offsets.note_lookup(r.client(), &r.request, bounds::max_offset(&d.cx.group, r)))),
         GET_MIN_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| d.links.identify(&r.request, bounds::min_offset(&d.group, r)))),
+            Now(|d, r| d.links.identify(&r.request, bounds::min_offset(&d.cx.group, r)))),
         SEARCH_OFFSET_BY_TIMESTAMP          => row(Query, topic, ConfirmedLeader(Reads),
             For(|d, r, by| Box::pin(async move {
-                let found = bounds::search_offset(&d.pulls.history, r).await;
+                let found = bounds::search_offset(&d.cx.history, r).await;
                 d.offsets.note_lookup(by.address, r, found)
             }))),
         GET_EARLIEST_MSG_STORETIME          => row(Query, topic, ConfirmedLeader(Reads),
-            Now(|d, r| bounds::earliest_store_time(&d.group, r))),
+            Now(|d, r| bounds::earliest_store_time(&d.cx.group, r))),
         QUERY_CONSUME_QUEUE                 => row(Get, both, LeaderElseHere,
             Later(|d, r| Box::pin(async { d.admin.queue_units(r) }))),
         QUERY_CORRECTION_OFFSET             => row(Get, topic, ConfirmedLeader(Reads),
@@ -366,11 +366,11 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         GET_BROKER_CONFIG                   => row(List, cluster, Here,
             Now(|d, _| d.admin.settings.configuration())),
         UPDATE_BROKER_CONFIG                => row(Update, cluster, Here,
-            Take(|d, r, _| settings::update(&d.admin.settings, &d.runtime, r))),
+            Take(|d, r, _| settings::update(&d.admin.settings, &d.cx.runtime, r))),
         VIEW_BROKER_STATS_DATA              => row(Get, cluster, LeaderElseHere,
             Now(|d, r| d.admin.stats_item(r))),
         GET_BROKER_RUNTIME_INFO             => row(List, cluster, Here,
-            Take(|d, r, _| d.admin.runtime_info(&d.runtime, &d.timers.config, r))),
+            Take(|d, r, _| d.admin.runtime_info(&d.cx.runtime, &d.timers.cx.config.delays, r))),
         CLEAN_EXPIRED_CONSUMEQUEUE          => row(Update, cluster, Here,
             Later(|d, _| Box::pin(d.admin.clean_expired_queues()))),
         CLEAN_UNUSED_TOPIC                  => row(Update, cluster, Leader(Never),

@@ -26,15 +26,15 @@ pub(crate) struct FrontMember {
 
 impl Member for FrontMember {
     fn broker_name(&self) -> &str {
-        &self.dispatch.admin.names.broker
+        &self.dispatch.cx.names.broker
     }
 
     fn cluster_name(&self) -> &str {
-        &self.dispatch.admin.names.cluster
+        &self.dispatch.cx.names.cluster
     }
 
     fn handle(&self, request: RemotingCommand, session: &Session, reply: Reply) {
-        let counters = &self.dispatch.counters;
+        let counters = &self.dispatch.cx.stats.requests;
         let pending = PendingRequest::from_session(request, session.clone(), reply, counters);
         self.dispatch.handle(pending);
     }
@@ -47,7 +47,7 @@ impl Member for FrontMember {
         let Some(row) = requests::row_of(&request) else {
             return Some(Refusal::error("unknown request code").into_response());
         };
-        let (session, counters) = (session.clone(), &self.dispatch.counters);
+        let (session, counters) = (session.clone(), &self.dispatch.cx.stats.requests);
         let mut pending = PendingRequest::from_session(request, session, Box::new(drop), counters);
         self.dispatch.rejection(&mut pending, row.access)
     }
@@ -57,22 +57,22 @@ impl Member for FrontMember {
     }
 
     fn topic(&self, name: &str) -> Option<Arc<TopicConfig>> {
-        let topic = self.dispatch.group.store().state.topic(name);
-        topic.filter(|_| !self.dispatch.sends.lifecycle.is_hidden())
+        let topic = self.dispatch.cx.state().topic(name);
+        topic.filter(|_| !self.dispatch.cx.lifecycle.is_hidden())
     }
 
     fn retired_at(&self, broker: &str) -> Option<std::time::Instant> {
-        self.dispatch.sends.lifecycle.retired_at(broker)
+        self.dispatch.cx.lifecycle.retired_at(broker)
     }
 
     fn consumer_group(&self, name: &str) -> Option<Arc<SubscriptionGroupConfig>> {
-        let group = self.dispatch.group.store().state.group(name);
-        group.filter(|_| !self.dispatch.sends.lifecycle.is_hidden())
+        let group = self.dispatch.cx.state().group(name);
+        group.filter(|_| !self.dispatch.cx.lifecycle.is_hidden())
     }
 
     fn creates_topics(&self) -> bool {
         let template = self.topic(AUTO_CREATE_TOPIC);
-        let lifecycle = &self.dispatch.sends.lifecycle;
+        let lifecycle = &self.dispatch.cx.lifecycle;
         self.dispatch.sends.rules.topics.get().auto_create
             && lifecycle.stage().is_none()
             && !lifecycle.is_joining()
@@ -80,13 +80,13 @@ impl Member for FrontMember {
     }
 
     fn is_partitioned(&self) -> bool {
-        let state = self.dispatch.group.quorum_state();
+        let state = self.dispatch.cx.group.quorum_state();
         matches!(*state.borrow(), QuorumState::Lost(_))
     }
 
     fn nameservers(&self) -> Vec<String> {
         // Those that list this member are resolved, and known to respond.
-        let registered = self.dispatch.admin.registered.nameservers();
+        let registered = self.dispatch.cx.registered.nameservers();
         match registered.is_empty() {
             true => self.nameservers.clone(),
             false => registered,

@@ -40,7 +40,8 @@ impl Handler for Port {
         let dispatch = &self.dispatch;
         let connection = responder.connection().id();
         dispatch.stalled.witness.note(&request, connection);
-        let mut pending = PendingRequest::from_connection(request, responder, &dispatch.counters);
+        let mut pending =
+            PendingRequest::from_connection(request, responder, &dispatch.cx.stats.requests);
         pending.via_endpoint = self.is_endpoint;
         let is_held = || requests::find(pending.request.code).is_some_and(|it| it.hold != Hold::No);
         if self.fast && is_held() {

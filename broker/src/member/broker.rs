@@ -29,7 +29,7 @@ use crate::listeners::start_error::StartError;
 use crate::member::metrics::MemberFigures;
 use crate::member::observer::Observer;
 use crate::member::options::{group_options, prepare_store, restrict_store, store_options};
-use crate::member::processors::Processors;
+use crate::member::processors::assemble;
 
 /// A member that stops waits this long for a leader that does not answer.
 const LEADER_SILENT: Duration = Duration::from_secs(2);
@@ -113,13 +113,13 @@ impl Broker {
             let forward = Arc::clone(&from_peers) as Arc<dyn raftmq_raft::ForwardHandler>;
             let group = Group::start(options, store, forward).await?;
             let stats = Arc::clone(&observer.stats);
-            let parts = Processors::new(&group, &config, stats, Arc::clone(&addresses));
-            parts.follow_settings();
-            observer.connect(&parts.dispatch);
+            let (dispatch, creating) = assemble(&group, &config, stats, Arc::clone(&addresses));
+            dispatch.follow_settings();
+            observer.connect(&dispatch);
             // The dispatch exists before any request can come: from peers, then from clients.
-            drop(from_peers.dispatch.set(Arc::downgrade(&parts.dispatch)));
+            drop(from_peers.dispatch.set(Arc::downgrade(&dispatch)));
             let own = ServerOptions::new(SocketAddr::new(node.listen.bind, node.listen.port));
-            let ports = ClientPorts::new(node, own, "listenPort", &parts.dispatch);
+            let ports = ClientPorts::new(node, own, "listenPort", &dispatch);
             let servers = match ports.bind().and_then(|pair| ports.serve(pair)) {
                 Ok(servers) => Arc::new(servers),
                 Err(error) => {
@@ -129,7 +129,7 @@ impl Broker {
                 }
             };
             let card = BrokerInfo {
-                names: parts.names.clone(),
+                names: dispatch.cx.names.clone(),
                 address: node.advertised.get().address(),
                 ha_address: node.advertised.get().ha_address(),
                 endpoint: node.endpoint.as_ref().map(EndpointConfig::address),
@@ -144,7 +144,7 @@ impl Broker {
                     shared: true,
                     ..ServerOptions::new(SocketAddr::new(endpoint.bind, endpoint.port))
                 };
-                let ports = ClientPorts::new(node, options, ENDPOINT_KEY, &parts.dispatch);
+                let ports = ClientPorts::new(node, options, ENDPOINT_KEY, &dispatch);
                 Endpoint::start(
                     group.clone(),
                     Ports::Remoting(Box::new(ports)),
@@ -153,7 +153,7 @@ impl Broker {
                 )
             });
             front.attach(Arc::new(FrontMember {
-                dispatch: Arc::clone(&parts.dispatch),
+                dispatch: Arc::clone(&dispatch),
                 nameservers: node.nameservers.addresses.clone(),
             }));
             let grpc = Grpc {
@@ -167,7 +167,7 @@ impl Broker {
                 broker_name: group_config.broker_name.clone(),
                 front,
             };
-            let figures = MemberFigures::new(&parts.dispatch, &servers, endpoint.as_ref());
+            let figures = MemberFigures::new(&dispatch, &servers, endpoint.as_ref());
             let client = Arc::new(Client::new(node.client_options()));
             let registrar = Registrar::start(
                 card,
@@ -176,18 +176,15 @@ impl Broker {
                 client,
                 Changes {
                     topics: Arc::clone(&observer.topics_changed),
-                    lifecycle: Arc::clone(&parts.dispatch.sends.lifecycle),
+                    lifecycle: Arc::clone(&dispatch.cx.lifecycle),
                     access,
                     advertised: addresses.route(),
                 },
-                Arc::clone(&parts.registered),
+                Arc::clone(&dispatch.cx.registered),
             );
             let (made_tx, made) = watch::channel(false);
-            let mut tasks = parts.spawn_tasks(&group, node, made_tx);
+            let mut tasks = dispatch.spawn_tasks(made_tx);
             let address = servers[0].local_addr();
-            let Processors {
-                offsets, creating, ..
-            } = parts;
             tasks.extend([creating, spawn(addresses.follow_dns())]);
             Ok(Broker {
                 group,
@@ -197,7 +194,7 @@ impl Broker {
                 grpc,
                 figures,
                 registrar,
-                offsets,
+                offsets: Arc::clone(&dispatch.offsets),
                 tasks,
                 made,
             })

@@ -51,10 +51,10 @@ impl Observer {
             pulls,
             pops: Arc::clone(&dispatch.pops),
             lites: Arc::clone(&dispatch.lites),
-            lifecycle: Arc::clone(&dispatch.sends.lifecycle),
+            lifecycle: Arc::clone(&dispatch.cx.lifecycle),
             offsets: Arc::clone(&dispatch.sends.offsets),
         }));
-        dispatch.sends.lifecycle.refresh();
+        dispatch.cx.lifecycle.refresh();
     }
 }
 

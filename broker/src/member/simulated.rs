@@ -20,7 +20,7 @@ use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::cluster::withdrawal::pods::Pods;
 use crate::listeners::peers::FromPeers;
 use crate::member::observer::Observer;
-use crate::member::processors::Processors;
+use crate::member::processors::assemble;
 
 /// Its tasks end with their runtime.
 pub struct SimulatedBroker(Arc<Dispatch>);
@@ -38,16 +38,16 @@ impl SimulatedBroker {
             let no_endpoint = watch::Sender::new(Access::None).subscribe();
             let addresses = Arc::new(Addresses::resolve(&config.node, no_endpoint).await);
             let observer = Observer::attach(&group.store().state);
-            let parts = Processors::new(&group, &config, Arc::clone(&observer.stats), addresses);
-            observer.connect(&parts.dispatch);
+            let (dispatch, _) = assemble(&group, &config, Arc::clone(&observer.stats), addresses);
+            observer.connect(&dispatch);
             let withdrawal = Withdrawal::new(&group, &config.node, |_| pods);
             let mut others = Vec::from_iter(withdrawal.map(|it| it as _));
             if serves_pulls {
-                others.push(Arc::clone(&parts.dispatch.admin.expiry) as _);
-                parts.spawn_polling();
+                others.push(Arc::clone(&dispatch.admin.expiry) as _);
+                dispatch.spawn_polling();
             }
-            parts.spawn_delivery(&group, &config.node, others);
-            SimulatedBroker(parts.dispatch)
+            dispatch.spawn_delivery(others);
+            SimulatedBroker(dispatch)
         })
     }
 
@@ -58,7 +58,8 @@ impl SimulatedBroker {
 
     /// Handles a client's request.
     pub fn handle_from(&self, session: Session, request: RemotingCommand, reply: Reply) {
-        let pending = PendingRequest::from_session(request, session, reply, &self.0.counters);
+        let pending =
+            PendingRequest::from_session(request, session, reply, &self.0.cx.stats.requests);
         self.0.handle(pending);
     }
 
@@ -78,6 +79,6 @@ impl SimulatedBroker {
 
 impl Drop for SimulatedBroker {
     fn drop(&mut self) {
-        Observer::detach(&self.0.group.store().state);
+        Observer::detach(&self.0.cx.group.store().state);
     }
 }

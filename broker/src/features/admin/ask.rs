@@ -50,14 +50,14 @@ impl Admin {
             let text = format!("msgId = '{id}' is not an offset message ID: {error}");
             Refusal::error(text)
         })?;
-        let state = &self.group.store().state;
-        let record = self.pulls.history.view(offset).ok_or_else(|| {
+        let state = self.cx.state();
+        let record = self.pulls.cx.history.view(offset).ok_or_else(|| {
             Refusal::error(format!("can not find message by the offset, {offset}"))
         })?;
         let mut question = RemotingCommand::request(request.code);
         question.ext_fields = request.ext_fields.clone();
         let fields = &mut question.ext_fields;
-        fields.insert("brokerName", &self.names.broker);
+        fields.insert("brokerName", &self.cx.names.broker);
         if let Some(topic) = header.topic.and_then(|topic| state.topic(&topic)) {
             fields.insert_display("topicSysFlag", topic.topic_sys_flag);
         }
@@ -126,7 +126,7 @@ impl Admin {
             let mut clients = known.connection_set.iter();
             clients.any(|it| it.client_id == client_id)
         };
-        let lists = Peers(&self.group).consumers(group).await;
+        let lists = Peers(&self.cx.group).consumers(group).await;
         let members = lists.iter().filter(has_client).count();
         // Each member that has the consumer would make it consume the message.
         if members == 0 || members > 1 && request.code == request::CONSUME_MESSAGE_DIRECTLY {
@@ -136,7 +136,7 @@ impl Admin {
             let remark = response.remark.as_deref().unwrap_or_default();
             !remark.ends_with(NOT_ONLINE)
         };
-        let peers = Peers(&self.group);
+        let peers = Peers(&self.cx.group);
         let relayed = peers.relay_to_consumer(request, ASK_TIMEOUT, is_from_consumer);
         relayed.await
     }

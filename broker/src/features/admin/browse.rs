@@ -24,7 +24,7 @@ impl Admin {
             max_msg_nums,
             ..
         } = header(request)?;
-        let state = self.group.store().state.clone();
+        let state = self.cx.state().clone();
         let config = state
             .topic(&topic)
             .ok_or_else(|| Refusal::no_topic(&topic))?;
@@ -43,6 +43,7 @@ impl Admin {
         );
         let place = self
             .pulls
+            .cx
             .history
             .fetch(&topic, queue_id, from, false)
             .await;

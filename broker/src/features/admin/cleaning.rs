@@ -14,7 +14,7 @@ impl Admin {
     /// Answers `CLEAN_EXPIRED_CONSUMEQUEUE` (306): removes what consume queues still have below the
     /// beginning of the log. A sweep in the background does so soon anyway.
     pub(crate) async fn clean_expired_queues(&self) -> Outcome {
-        let store = self.group.store().clone();
+        let store = self.cx.group.store().clone();
         let cleaned = crate::base::runtime::spawn_blocking(move || -> raftmq_store::Result<()> {
             while !store.state.sweep(SWEEP_QUEUES)? {}
             Ok(())
@@ -25,14 +25,14 @@ impl Admin {
 
     /// Answers `CLEAN_UNUSED_TOPIC` (316): deletes the queues of topics that do not exist.
     pub(crate) async fn clean_unused_topics(&self) -> Outcome {
-        let unused = self.group.store().state.unused_topics();
+        let unused = self.cx.state().unused_topics();
         let delete = |topic: &std::sync::Arc<str>| {
             tracing::info!(topic = &**topic, "deleting the queues of a deleted topic");
             Change::UnusedTopic(topic.to_string())
         };
         let changes: Vec<Change> = unused.iter().map(delete).collect();
         if !changes.is_empty() {
-            self.metadata.apply(changes).await?;
+            self.cx.metadata.apply(changes).await?;
         }
         Ok(RemotingCommand::success())
     }

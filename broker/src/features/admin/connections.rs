@@ -36,7 +36,7 @@ impl Admin {
         }
         let admin = Arc::clone(self);
         spawn(async move {
-            let others = Peers(&admin.group).client_lists(&pending.request).await;
+            let others = Peers(&admin.cx.group).client_lists(&pending.request).await;
             let merged = merge(pending.request.code, own.as_ref().ok(), &others);
             let merged = merged.map(|body| RemotingCommand::success().with_body(body));
             pending.finish(merged.map_or(own, Ok));

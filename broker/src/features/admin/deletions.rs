@@ -66,8 +66,8 @@ impl Admin {
             if topic.trim().is_empty() {
                 return Err(Refusal::invalid("The specified topic is blank."));
             }
-            if self.topics.get().protect_system_topics
-                && system::is_system_topic(&self.names, topic)
+            if self.cx.config.topics.get().protect_system_topics
+                && system::is_system_topic(&self.cx.names, topic)
             {
                 return Err(system_topic(topic));
             }
@@ -75,10 +75,7 @@ impl Admin {
         let mut count = 0;
         for (done, topic) in topics.into_iter().enumerate() {
             count += backlog(&self.holders.queues(&topic), |_| None);
-            let deleted = self
-                .offsets
-                .delete_topic(self.metadata.clone(), topic)
-                .await;
+            let deleted = self.offsets.delete_topic(topic).await;
             deleted.map_err(|refusal| after(done, refusal))?;
         }
         Ok(RemotingCommand::success().with_field(PURGED_FIELD, count.to_string()))
@@ -105,7 +102,7 @@ impl Admin {
             check_length("groupName", group.len(), DELETED_NAME_MAX)?;
         }
         for (done, group) in groups.iter().enumerate() {
-            let state = &self.group.store().state;
+            let state = self.cx.state();
             // As in RocketMQ. Its subscriptions would otherwise keep lite topics active.
             let is_lite = state
                 .group(group)
@@ -116,13 +113,9 @@ impl Admin {
                 group: group.clone(),
                 clean_offset,
             })));
-            let metadata = self.metadata.clone();
+            let metadata = self.cx.metadata.clone();
             let deleted = match clean_offset {
-                true => {
-                    self.offsets
-                        .delete_group(metadata, group.clone(), changes)
-                        .await
-                }
+                true => self.offsets.delete_group(group.clone(), changes).await,
                 false => metadata.apply(changes).await,
             };
             deleted.map_err(|refusal| after(done, refusal))?;

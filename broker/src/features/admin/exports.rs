@@ -28,7 +28,7 @@ const TIMERS_MAX: usize = 200_000;
 impl Admin {
     /// Answers `GET_ALL_CONSUMER_OFFSET` (43).
     pub(crate) fn all_consumer_offsets(&self, _: &PendingRequest) -> Outcome {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let mut body = ConsumerOffsetSerializeWrapper {
             data_version: version(state),
             ..ConsumerOffsetSerializeWrapper::default()
@@ -48,15 +48,15 @@ impl Admin {
 
     /// Answers `GET_TIMER_METRICS` (61).
     pub(crate) async fn timer_metrics(&self) -> Outcome {
-        let state = self.group.store().state.clone();
+        let state = self.cx.state().clone();
         let body = spawn_blocking(move || timers_by_topic(&state)).await??;
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
 
     /// Answers `GET_ALL_DELAY_OFFSET` (45).
     pub(crate) async fn all_delay_offsets(&self, delays: &DelayConfig) -> Outcome {
-        let (state, delays) = (self.group.store().state.clone(), delays.clone());
-        let now_ms = self.group.clock().now_ms();
+        let (state, delays) = (self.cx.state().clone(), delays.clone());
+        let now_ms = self.cx.now_ms();
         let body = spawn_blocking(move || delay_offsets(&state, &delays, now_ms)).await??;
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }

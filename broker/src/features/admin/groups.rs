@@ -50,7 +50,7 @@ impl Admin {
         by: Sender<'_>,
         new: &SubscriptionGroupConfig,
     ) -> Result<(), Refusal> {
-        let old = self.group.store().state.group(&new.group_name);
+        let old = self.cx.state().group(&new.group_name);
         let is_new = |parent: &&str| old.as_deref().and_then(bound_topic) != Some(*parent);
         let Some(parent) = bound_topic(new).filter(is_new) else {
             return Ok(());
@@ -85,7 +85,7 @@ impl Admin {
                 )));
             }
         }
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let merge =
             |it: &SubscriptionGroupConfig| updated(state.group(&it.group_name).as_deref(), it);
         let configs = configs.iter().map(merge).collect::<Result<Vec<_>, _>>()?;
@@ -100,7 +100,7 @@ impl Admin {
         if !changed.is_empty() {
             let ops = changed.iter().copied().map(metadata_writer::put_group);
             let changes = ops.map(Change::Do).collect();
-            self.metadata.apply(changes).await?;
+            self.cx.metadata.apply(changes).await?;
         }
         for config in changed {
             log_limited!(
@@ -114,7 +114,7 @@ impl Admin {
 
     /// Answers `GET_ALL_SUBSCRIPTIONGROUP_CONFIG` (201).
     pub(crate) fn all_groups(&self) -> Outcome {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let groups = state.groups();
         let total = i32::try_from(groups.len()).unwrap_or(i32::MAX);
         let one = |group: &std::sync::Arc<SubscriptionGroupConfig>| {
@@ -139,7 +139,7 @@ impl Admin {
     /// Answers `GET_SUBSCRIPTIONGROUP_CONFIG` (352).
     pub(crate) fn one_group(&self, pending: &PendingRequest) -> Outcome {
         let header: GetSubscriptionGroupConfigRequestHeader = pending.header()?;
-        match self.group.store().state.group(&header.group) {
+        match self.cx.state().group(&header.group) {
             Some(group) => Ok(RemotingCommand::success().with_body(group.to_json())),
             None => {
                 let text = format!("No group in this broker. group: {}", header.group);
@@ -153,9 +153,8 @@ impl Admin {
         let header: QueryTopicConsumeByWhoRequestHeader = pending.header()?;
         let mut group_list = self.clients.registry().groups_of_topic(&header.topic);
         group_list.extend(
-            self.group
-                .store()
-                .state
+            self.cx
+                .state()
                 .groups_of_topic(&header.topic)
                 .iter()
                 .map(ToString::to_string),

@@ -30,7 +30,7 @@ impl Admin {
             let body = to_json(&unread::Report { unread });
             return Ok(RemotingCommand::success().with_body(body));
         }
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let mut stats = ConsumeStats::default();
         for topic in self.topics_to_show(&header) {
             let Some(config) = state.topic(&topic) else {
@@ -46,9 +46,9 @@ impl Admin {
     /// Answers `GET_BROKER_CONSUME_STATS` (317) on the leader, with all groups in all topics that they consume.
     pub(crate) async fn all_consume_stats(&self, request: &RemotingCommand) -> Outcome {
         let header: GetConsumeStatsInBrokerHeader = header(request)?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let mut body = ConsumeStatsList {
-            broker_addr: Some(self.addresses.leader().to_string()),
+            broker_addr: Some(self.cx.addresses.leader().to_string()),
             ..ConsumeStatsList::default()
         };
         for group in state.groups() {
@@ -77,11 +77,11 @@ impl Admin {
     fn lag_in_topic(&self, group: &str, topic: &TopicConfig) -> ConsumeStats {
         let name = &topic.topic_name;
         let lag = |queue_id| {
-            let queue = MessageQueue::new(name, &self.names.broker, queue_id);
+            let queue = MessageQueue::new(name, &self.cx.names.broker, queue_id);
             (queue, self.lag_of(group, name, queue_id))
         };
         ConsumeStats {
-            consume_tps: self.stats.group_get_tps(group, name),
+            consume_tps: self.cx.stats.group_get_tps(group, name),
             offset_table: (0..topic.read_queue_nums).map(lag).collect(),
         }
     }
@@ -90,7 +90,7 @@ impl Admin {
     pub(crate) fn consume_time_span(&self, pending: &PendingRequest) -> Outcome {
         let header: QueryConsumeTimeSpanRequestHeader = pending.header()?;
         let (group, topic) = (&header.group, &header.topic);
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let config = state.topic(topic).ok_or_else(|| {
             let text = format!("topic[{topic}] not exist");
             Refusal::new(response::TOPIC_NOT_EXIST, text)
@@ -109,11 +109,11 @@ impl Admin {
             let waits = (next < bounds.max).then(|| stored(Some(next.max(bounds.min))));
             let waits = waits.filter(|since| *since > 0);
             QueueTimeSpan {
-                message_queue: MessageQueue::new(topic, &self.names.broker, queue_id),
+                message_queue: MessageQueue::new(topic, &self.cx.names.broker, queue_id),
                 min_time_stamp: first,
                 max_time_stamp: stored(bounds.max.checked_sub(1)),
                 consume_time_stamp: next.checked_sub(1).map_or(first, |last| stored(Some(last))),
-                delay_time: waits.map_or(0, |since| self.group.clock().now_ms() - since),
+                delay_time: waits.map_or(0, |since| self.cx.now_ms() - since),
             }
         };
         let body = QueryConsumeTimeSpanBody {
@@ -127,7 +127,7 @@ impl Admin {
     pub(crate) fn correction_offsets(&self, pending: &PendingRequest) -> Outcome {
         let header: QueryCorrectionOffsetHeader = pending.header()?;
         let topic = &header.topic;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let left_out = header.filter_groups.unwrap_or_default();
         let left_out: BTreeSet<&str> = left_out.split(',').collect();
         let mut lowest = BTreeMap::<i32, i64>::new();
@@ -156,7 +156,7 @@ impl Admin {
 
     /// A group's offsets in the queues of a topic, with the saved ones that are not applied yet.
     fn offsets_in(&self, group: &str, topic: &str) -> Vec<(i32, i64)> {
-        let applied = self.group.store().state.offsets_of_group(group);
+        let applied = self.cx.state().offsets_of_group(group);
         let of_topic = applied.into_iter().filter(|(of, ..)| **of == *topic);
         let known = |(_, queue_id, applied)| {
             let known = self.offsets.known(group, topic, queue_id);
@@ -166,7 +166,7 @@ impl Admin {
     }
 
     fn lag_of(&self, group: &str, topic: &str, queue_id: i32) -> OffsetWrapper {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let consumer_offset = self.offsets.known(group, topic, queue_id).unwrap_or(0);
         let pulled = self.offsets.pulled(group, topic, queue_id).unwrap_or(0);
         let consumed_last = u64::try_from(consumer_offset - 1).ok();

@@ -11,7 +11,7 @@ const NEAR_LIMIT: u64 = 90;
 impl Admin {
     /// Empty unless this member leads and has a parent.
     pub(super) fn lite_warnings(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
-        let (parents, config) = (self.lites.statuses(), &self.lites.config);
+        let (parents, config) = (self.lites.statuses(), &self.lites.cx.config.lite);
         let mut total = Counts::default();
         parents.iter().for_each(|it| total += it.1.counts);
         let is_near = |used: u64, max: u64| !parents.is_empty() && used * 100 >= max * NEAR_LIMIT;

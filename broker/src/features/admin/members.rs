@@ -12,10 +12,10 @@ use crate::base::request::{Outcome, Refusal, header};
 impl Admin {
     /// Answers `RAFT_MEMBER_STATUS` (41001).
     pub(crate) async fn member_status(&self) -> Outcome {
-        let members = self.group.member_status().await;
+        let members = self.cx.group.member_status().await;
         let body = GroupMembers {
-            broker_name: self.names.broker.clone(),
-            told_by: self.group.self_id(),
+            broker_name: self.cx.names.broker.clone(),
+            told_by: self.cx.group.self_id(),
             members: members.into_iter().map(body_of).collect(),
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
@@ -26,12 +26,12 @@ impl Admin {
         let change = change_of(request)?;
         tracing::info!(?change, "membership change requested");
         if let MemberChange::Add { id, address } = &change {
-            check_reachable(&self.names.broker, &self.group.peers(), *id, address)?;
+            check_reachable(&self.cx.names.broker, &self.cx.group.peers(), *id, address)?;
         }
         if let MemberChange::Promote { .. } | MemberChange::Replace { .. } = change {
             self.settings.require_protected_configs().await?;
         }
-        match self.group.change_members(change).await {
+        match self.cx.group.change_members(change).await {
             Ok(()) => self.member_status().await,
             Err(error @ MemberError::NotLeader(_)) => Err(Refusal::not_leader(error.to_string())),
             Err(error) => Err(Refusal::error(error.to_string())),
@@ -42,7 +42,7 @@ impl Admin {
     pub(crate) async fn transfer_leader(&self, request: &RemotingCommand) -> Outcome {
         let header: RaftTransferLeaderRequestHeader = header(request)?;
         let to = header.member_id.map(member_id).transpose()?;
-        let from = self.group.self_id();
+        let from = self.cx.group.self_id();
         // Consumer offsets that are only in this member's memory are saved first: the next leader
         // does not know them.
         drop(
@@ -53,13 +53,14 @@ impl Admin {
             .await,
         );
         let to = self
+            .cx
             .group
             .transfer_leader(to)
             .await
             .map_err(|error| Refusal::error(error.to_string()))?;
         tracing::info!(to, "leadership transferred on request");
         let done = LeaderTransferred {
-            broker_name: self.names.broker.clone(),
+            broker_name: self.cx.names.broker.clone(),
             from,
             to,
         };

@@ -28,11 +28,11 @@ impl Admin {
         let header: QueryMessageRequestHeader = header(request)?;
         let unique = request.ext_fields.get(UNIQUE_KEY_QUERY) == Some("true");
         let max = match (unique, usize::try_from(header.max_num)) {
-            (true, _) => self.query.get().unique_max,
-            (false, Ok(max)) => max.min(self.query.get().max),
+            (true, _) => self.cx.config.query.get().unique_max,
+            (false, Ok(max)) => max.min(self.cx.config.query.get().max),
             (false, Err(_)) => 0,
         };
-        let store = self.group.store().clone();
+        let store = self.cx.group.store().clone();
         let wanted = header.clone();
         let find = move || find(&store.state, &wanted, max);
         let (records, found) = crate::base::runtime::spawn_blocking(find).await??;
@@ -64,7 +64,7 @@ impl Admin {
         max: usize,
         in_log: &[Bytes],
     ) -> Result<Matches, Refusal> {
-        let (state, bytes) = (&self.group.store().state, in_log.iter().map(Bytes::len));
+        let (state, bytes) = (self.cx.state(), in_log.iter().map(Bytes::len));
         let bytes_max = ANSWER_BYTES_MAX.saturating_sub(bytes.sum());
         // A unique key that the log has must not depend on the bucket.
         let is_done = in_log.len() >= max || bytes_max == 0 || (unique && !in_log.is_empty());
@@ -82,13 +82,13 @@ impl Admin {
             bytes_max,
             is_oldest_first: unique && header.begin_timestamp > 0,
         };
-        Box::pin(self.pulls.history.query(&query)).await
+        Box::pin(self.pulls.cx.history.query(&query)).await
     }
 
     /// A record whose store host is the address that nameservers give for the leader. Tools take a message with another store
     /// host for one that has not been consumed yet.
     pub(super) fn stored_here(&self, record: Bytes) -> Bytes {
-        with_store_host(record, self.addresses.leader())
+        with_store_host(record, self.cx.addresses.leader())
     }
 
     /// Answers `VIEW_MESSAGE_BY_ID` (33). An ID is an address and a position. The client has
@@ -99,8 +99,8 @@ impl Admin {
         })?;
         let record = match (pending.is_forwarded(), pending.via_endpoint) {
             (true, _) => record,
-            (false, true) => with_store_host(record, self.addresses.leader()),
-            (false, false) => with_store_host(record, self.addresses.own()),
+            (false, true) => with_store_host(record, self.cx.addresses.leader()),
+            (false, false) => with_store_host(record, self.cx.addresses.own()),
         };
         Ok(RemotingCommand::success().with_body(record))
     }
@@ -109,7 +109,7 @@ impl Admin {
     fn record(&self, pending: &PendingRequest) -> Result<Result<Bytes, i64>, Refusal> {
         let header: ViewMessageRequestHeader = pending.header()?;
         let offset = u64::try_from(header.offset).ok();
-        let record = offset.and_then(|offset| self.pulls.history.view(offset));
+        let record = offset.and_then(|offset| self.pulls.cx.history.view(offset));
         Ok(record.ok_or(header.offset))
     }
 }

@@ -26,17 +26,10 @@ mod units;
 
 use std::sync::Arc;
 
-use raftmq_raft::Group;
-
-use crate::base::names::Names;
 use crate::base::request::wire;
-use crate::config::{QueryConfig, TopicConfigs};
 use crate::features::clients::Clients;
-use crate::features::cluster::addresses::Addresses;
 use crate::features::cluster::broadcasts::Broadcasts;
-use crate::features::cluster::metadata_writer::MetadataWriter;
-use crate::features::cluster::register::KnownTopics;
-use crate::features::cluster::stats::Stats;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::messaging::dedup::Dedup;
 use crate::features::messaging::expiry::Expiry;
@@ -49,17 +42,10 @@ use settings::Settings;
 
 /// The parts of the broker that admin requests read and change.
 pub(crate) struct Admin {
-    pub(crate) group: Group,
-    pub(crate) names: Names,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) topics: TopicConfigs,
-    pub(crate) query: QueryConfig,
-    pub(crate) metadata: MetadataWriter,
-    pub(crate) registered: Arc<KnownTopics>,
+    pub(crate) cx: Arc<Context>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) pulls: Arc<PullProcessor>,
-    pub(crate) stats: Arc<Stats>,
     pub(crate) retention: Arc<Retention>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) expiry: Arc<Expiry>,

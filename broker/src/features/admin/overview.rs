@@ -43,7 +43,7 @@ impl Admin {
         let is_visible = self.visibility(by, RAFT_TOPIC_SUMMARIES);
         let this = Arc::clone(self);
         respond(move || {
-            let mut topics = this.group.store().state.topics();
+            let mut topics = this.cx.state().topics();
             topics.retain(|it| is_visible(Resource::Topic((&it.topic_name).into())));
             let topics = topics.iter().map(|it| this.topic_summary(it)).collect();
             Ok(TopicSummaries { topics }.to_json())
@@ -56,10 +56,10 @@ impl Admin {
         TopicSummary {
             name: name.clone(),
             message_type: topic.attributes.get("message.type").cloned(),
-            internal: is_system_topic(&self.names, name) || name::group_of(name).is_some(),
+            internal: is_system_topic(&self.cx.names, name) || name::group_of(name).is_some(),
             queues: topic.read_queue_nums,
-            messages: stored(&self.group.store().state, name),
-            put_tps: self.stats.topic_put_tps(name),
+            messages: stored(self.cx.state(), name),
+            put_tps: self.cx.stats.topic_put_tps(name),
         }
     }
 
@@ -83,7 +83,7 @@ impl Admin {
             return Ok(RemotingCommand::success().with_body(body.to_json()));
         }
         // A gRPC consumer connects to only one member.
-        for other in Peers(&self.group).consumer_ids().await {
+        for other in Peers(&self.cx.group).consumer_ids().await {
             for (group, ids) in other.consumers.into_iter().filter(|it| is_visible(&it.0)) {
                 body.consumers.entry(group).or_default().extend(ids);
             }
@@ -96,13 +96,13 @@ impl Admin {
                 let groups = status.groups.iter();
                 lite_lags.extend(groups.map(|it| ((&**parent, &*it.0), it.1.lag)));
             }
-            for group in this.group.store().state.groups() {
+            for group in this.cx.state().groups() {
                 if !name::is_system_group(&group.group_name) && is_visible(&group.group_name) {
                     let name = group.group_name.as_str();
                     let mut summary = this.group_summary(name, &mut bounds);
                     if let Some(parent) = lite::bound_topic(&group) {
                         summary.lag += lite_lags.get(&(parent, name)).unwrap_or(&0);
-                        summary.consume_tps += this.stats.group_get_tps(name, parent);
+                        summary.consume_tps += this.cx.stats.group_get_tps(name, parent);
                         summary.parent_topic = Some(parent.to_owned());
                     }
                     body.groups.push(summary);
@@ -119,15 +119,15 @@ impl Admin {
         group: &str,
         bounds: &mut HashMap<String, Vec<QueueBounds>>,
     ) -> GroupSummary {
-        let state = &self.group.store().state;
-        let now_ms = self.group.clock().now_ms();
+        let state = self.cx.state();
+        let now_ms = self.cx.now_ms();
         let mut summary = GroupSummary {
             name: group.to_owned(),
             dead_letters: stored(state, &name::dlq_topic(group)),
             ..GroupSummary::default()
         };
         for topic in self.consumed_topics(group) {
-            summary.consume_tps += self.stats.group_get_tps(group, &topic);
+            summary.consume_tps += self.cx.stats.group_get_tps(group, &topic);
             let queues = bounds.entry(topic.clone());
             let queues = queues.or_insert_with(|| queue_bounds(state, &topic));
             // Store times follow the log, so only the first waiting record has to be read.
@@ -168,7 +168,7 @@ impl Admin {
         let topic =
             topic.ok_or_else(|| Refusal::invalid("the request does not specify a topic"))?;
         let topic = (topic != name::SCHEDULE_TOPIC).then(|| topic.to_owned());
-        let state = self.group.store().state.clone();
+        let state = self.cx.state().clone();
         respond(move || Ok(pending(&state, table, topic.as_deref())?.to_json())).await
     }
 }

@@ -22,7 +22,7 @@ const ORDERED_WITHIN: Duration = Duration::from_millis(2500);
 impl Admin {
     /// Handles `RAFT_REGION_STATUS` (41018).
     pub(crate) async fn region_status(&self, request: &RemotingCommand) -> Outcome {
-        let status = self.group.region_status();
+        let status = self.cx.group.region_status();
         let wants_addresses = request.ext_fields.get(ADDRESSES_FIELD).is_some();
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let member = |member: RegionMember| async move {
@@ -35,14 +35,14 @@ impl Admin {
                 lag_bytes: member.lag_bytes,
                 wrong_clock_ms: member.wrong_clock_ms,
                 client_address: match wants_addresses && member.is_standby {
-                    true => Peers(&self.group).client_address(member.id).await,
+                    true => Peers(&self.cx.group).client_address(member.id).await,
                     false => None,
                 },
             }
         };
         let switchover = |(region, progress)| Switchover { region, progress };
         let body = GroupRegions {
-            broker_name: self.names.broker.clone(),
+            broker_name: self.cx.names.broker.clone(),
             generation: status.generation,
             members: join_all(status.members.into_iter().map(member)).await,
             switchover: status.switchover.map(switchover),
@@ -71,6 +71,7 @@ impl Admin {
         };
         self.settings.require_protected_configs().await?;
         let ordered = self
+            .cx
             .group
             .switch_region(region, Duration::from_secs(seconds));
         match timeout(ORDERED_WITHIN, ordered).await {

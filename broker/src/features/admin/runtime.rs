@@ -37,10 +37,7 @@ impl Admin {
         pending: PendingRequest,
     ) {
         let admin = Arc::clone(self);
-        let (state, now_ms) = (
-            self.group.store().state.clone(),
-            self.group.clock().now_ms(),
-        );
+        let (state, now_ms) = (self.cx.state().clone(), self.cx.now_ms());
         let delayed = delay_status::read(state, delays.clone(), now_ms);
         runtime.spawn(async move {
             let mut table = admin.runtime_table(pending.via_endpoint);
@@ -52,7 +49,7 @@ impl Admin {
 
     fn runtime_table(&self, via_endpoint: bool) -> BTreeMap<String, String> {
         let mut table = BTreeMap::new();
-        let as_follower = self.addresses.is_counted_already(via_endpoint);
+        let as_follower = self.cx.addresses.is_counted_already(via_endpoint);
         self.add_counters(&mut table, as_follower);
         self.add_latencies(&mut table);
         self.add_store(&mut table);
@@ -60,19 +57,19 @@ impl Admin {
         self.add_queues(&mut table);
         table.extend(self.dedup.warnings());
         table.extend(self.settings.retention_warning());
-        let percent = (self.group.event_loop_load() * 100.0).round();
+        let percent = (self.cx.group.event_loop_load() * 100.0).round();
         table.extend([("eventLoopBusyPercent", percent.to_string())]);
-        if percent >= LOOP_BUSY_PERCENT && self.group.serves() {
+        if percent >= LOOP_BUSY_PERCENT && self.cx.group.serves() {
             table.extend([("eventLoopSaturated", format!("{percent} %"))]);
         }
         let failure = self.withdrawal.as_ref().and_then(|it| it.status().failure);
         table.extend(failure.map(|cause| ("podWithdrawalFails", cause)));
-        table.extend(self.group.member_with_other_log().map(|id| {
+        table.extend(self.cx.group.member_with_other_log().map(|id| {
             let text = format!("member n{id} has another log; one site was installed again");
             ("otherLog", text)
         }));
-        if self.group.serves() {
-            let forks = forks::report(&self.group.store().state);
+        if self.cx.group.serves() {
+            let forks = forks::report(self.cx.state());
             table.extend(forks.map(|text| ("activeForks", text)));
             table.extend(self.expiry.warnings());
             table.extend(self.lite_warnings());
@@ -82,9 +79,9 @@ impl Admin {
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value))
             .collect();
-        let troubles = self.group.trouble_reports().into_iter();
+        let troubles = self.cx.group.trouble_reports().into_iter();
         table.extend(troubles.map(|(id, report)| (format!("raftTrouble.n{id}"), report)));
-        let log = self.group.store().log.options().dir.display();
+        let log = self.cx.group.store().log.options().dir.display();
         let ratio = table.get("commitLogDiskRatio").cloned();
         table.insert(
             format!("commitLogDiskRatio_{log}"),
@@ -98,16 +95,16 @@ impl Admin {
     /// once. `as_follower`: the request came to the second of this leader's two addresses.
     fn add_counters(&self, table: &mut BTreeMap<&'static str, String>, as_follower: bool) {
         let now = now_ms();
-        let is_active = self.group.role().borrow().serving;
+        let is_active = self.cx.role().serving;
         let serving = is_active && !as_follower;
-        let totals = self.stats.totals();
+        let totals = self.cx.stats.totals();
         let stored = move |totals: &Totals| if serving { totals.stored } else { 0 };
         let bytes = if serving { totals.stored_bytes } else { 0 };
         let average = bytes as f64 / stored(&totals).max(1) as f64;
         let tps = |of: &dyn Fn(&Totals) -> u64| {
             let [short, middle, long] = match as_follower {
                 true => [0.0; 3],
-                false => self.stats.averages(Instant::now(), of),
+                false => self.cx.stats.averages(Instant::now(), of),
             };
             format!("{short:.4} {middle:.4} {long:.4}")
         };
@@ -133,8 +130,8 @@ impl Admin {
         let hour = local_hour(now);
         let (put, got) = match serving {
             true => (
-                self.stats.days(&Key::Stored, now, hour),
-                self.stats.days(&Key::Got, now, hour),
+                self.cx.stats.days(&Key::Stored, now, hour),
+                self.cx.stats.days(&Key::Got, now, hour),
             ),
             false => Default::default(),
         };
@@ -157,9 +154,9 @@ impl Admin {
 
     /// How long sends and pulls take, from a request's arrival to its answer.
     fn add_latencies(&self, table: &mut BTreeMap<&'static str, String>) {
-        let requests = &self.stats.requests;
+        let requests = &self.cx.stats.requests;
         let longest = |timed| requests.durations(timed).longest / 1_000_000;
-        let recent = self.stats.recent_sends();
+        let recent = self.cx.stats.recent_sends();
         let quantile = |share| format!("{:.2}", recent.quantile_us(share) as f64 / 1000.0);
         table.extend([
             (
@@ -177,13 +174,13 @@ impl Admin {
     }
 
     fn add_store(&self, table: &mut BTreeMap<&'static str, String>) {
-        let marks = self.group.watermarks();
-        let state_end = self.group.store().state.applied_position();
-        let log = &self.group.store().log;
-        let send = Live::new(self.topics.owner(), |settings| &settings.send);
+        let marks = self.cx.group.watermarks();
+        let state_end = self.cx.state().applied_position();
+        let log = &self.cx.group.store().log;
+        let send = Live::new(self.cx.config.topics.owner(), |settings| &settings.send);
         let space = log.space().ok();
         let ratio = space.map_or(-1.0, |space| space.used_ratio());
-        let state = self.group.store().space().ok();
+        let state = self.cx.group.store().space().ok();
         let state_ratio = state.map_or(-1.0, |space| space.used_ratio());
         let capacity = space.map_or_else(String::new, |space| {
             format!(
@@ -225,17 +222,17 @@ impl Admin {
             ("raftCommittedIndex", index(marks.committed)),
             ("raftLastIndex", index(marks.last)),
             ("raftFlushedPosition", marks.flushed_position.to_string()),
-            ("raftMemberId", self.group.self_id().to_string()),
-            ("raftTerm", self.group.role().borrow().term.to_string()),
+            ("raftMemberId", self.cx.group.self_id().to_string()),
+            ("raftTerm", self.cx.role().term.to_string()),
         ]);
         table.extend(crate::config::routed_address().map(|it| ("raftHostAddress", it.to_string())));
     }
 
     /// Trims, free space, damage and its repair, and trouble with the disk.
     fn add_health(&self, table: &mut BTreeMap<&'static str, String>) {
-        let store = self.group.store();
-        let (log, scrub) = (store.log.stats(), self.group.scrub_stats());
-        let trouble = *self.group.disk_trouble().borrow();
+        let store = self.cx.group.store();
+        let (log, scrub) = (store.log.stats(), self.cx.group.scrub_stats());
+        let trouble = *self.cx.group.disk_trouble().borrow();
         let budget = store.log.budget();
         table.extend([
             ("pendingBytes", budget.pending_bytes.to_string()),
@@ -270,7 +267,7 @@ impl Admin {
                 "raftDiskTrouble",
                 trouble.map_or_else(String::new, |trouble| trouble.to_string()),
             ),
-            ("raftRecovering", self.group.recovering().to_string()),
+            ("raftRecovering", self.cx.group.recovering().to_string()),
         ]);
     }
 
@@ -310,10 +307,10 @@ impl Admin {
         ] {
             table.insert(key, zero());
         }
-        let timers_stored = self.stats.topic_put_tps(TIMER_TOPIC);
+        let timers_stored = self.cx.stats.topic_put_tps(TIMER_TOPIC);
         table.insert("timerEnqueueTps", format!("{timers_stored:.4}"));
         table.insert("timerDequeueTps", "0.0".to_owned());
-        let waiting = self.group.proposer_load().submissions;
+        let waiting = self.cx.group.proposer_load().submissions;
         table.insert("sendThreadPoolQueueSize", waiting.to_string());
         table.insert("pullsHeld", self.pulls.held().to_string());
         for setting in [

@@ -29,7 +29,7 @@ impl Admin {
         })?;
         let now_ms = now_ms();
         let item = |span: Span| {
-            let count = self.stats.sum(&key, span, now_ms);
+            let count = self.cx.stats.sum(&key, span, now_ms);
             let sum = value(&count);
             BrokerStatsItem {
                 sum: wire(sum),
@@ -47,7 +47,7 @@ impl Admin {
 
     /// Finds the counter and the figure for a statistic of RocketMQ. The error says what does not exist.
     fn find(&self, name: &str, key: &str) -> Result<(Key, Value), String> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let topic = |topic: &str| match state.topic(topic) {
             Some(_) => Ok(topic.to_owned()),
             None => Err(format!("there is no topic '{topic}'")),
@@ -61,9 +61,9 @@ impl Admin {
                 None => Err(format!("there is no consumer group '{group}'")),
             }
         };
-        let cluster = || match key == self.names.cluster {
+        let cluster = || match key == self.cx.names.cluster {
             true => Ok(()),
-            false => Err(format!("the cluster is '{}'", self.names.cluster)),
+            false => Err(format!("the cluster is '{}'", self.cx.names.cluster)),
         };
         Ok(match name {
             "TOPIC_PUT_NUMS" => (Key::Topic(topic(key)?), MESSAGES),

@@ -28,7 +28,7 @@ impl Admin {
         let topics = self.offsets.topics_of(&header.group);
         let body = TopicList {
             topic_list: topics.into_iter().collect(),
-            broker_addr: Some(self.addresses.leader().to_string()),
+            broker_addr: Some(self.cx.addresses.leader().to_string()),
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
@@ -52,13 +52,13 @@ impl Admin {
         let header: UpdateGroupForbiddenRequestHeader = header(request)?;
         let (group, topic) = (header.group, header.topic);
         if let Some(readable) = header.readable
-            && readable == is_forbidden(&self.group.store().state, &group, &topic)
+            && readable == is_forbidden(self.cx.state(), &group, &topic)
         {
             name::check_group(&group).map_err(|error| Refusal::invalid(error.to_string()))?;
             name::check_topic(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
             let ban = (!readable).then(Vec::new);
             let op = Op::set_kv(FORBIDDEN, &ban_key(&group, &topic), ban);
-            self.metadata.apply(vec![Change::Do(op)]).await?;
+            self.cx.metadata.apply(vec![Change::Do(op)]).await?;
             tracing::info!(
                 group,
                 topic,
@@ -66,7 +66,7 @@ impl Admin {
                 "read permission of a consumer group changed"
             );
         }
-        let readable = !is_forbidden(&self.group.store().state, &group, &topic);
+        let readable = !is_forbidden(self.cx.state(), &group, &topic);
         let body = GroupForbidden {
             group,
             topic,

@@ -109,11 +109,8 @@ impl Admin {
         by: Sender<'_>,
         new: &TopicConfig,
     ) -> Result<(), Refusal> {
-        let (old, guard) = (
-            self.group.store().state.topic(&new.topic_name),
-            &self.clients.guard,
-        );
-        let archive = raftmq_archive::rows::settings(&self.group.store().state);
+        let (old, guard) = (self.cx.state().topic(&new.topic_name), &self.clients.guard);
+        let archive = raftmq_archive::rows::settings(self.cx.state());
         let archive = archive.map_err(|error| Refusal::error(error.to_string()))?;
         let kept = |it: &TopicConfig| match &archive {
             Some(archive) => archive.retention(it),
@@ -134,7 +131,7 @@ impl Admin {
 
     /// The attributes that a topic has; none if it does not exist.
     fn attributes(&self, topic: &str) -> BTreeMap<String, String> {
-        let known = self.group.store().state.topic(topic);
+        let known = self.cx.state().topic(topic);
         known.map_or_else(BTreeMap::new, |known| known.attributes.clone())
     }
 
@@ -145,7 +142,7 @@ impl Admin {
             self.check_topic(config)?;
             self.check_layout(config)?;
             let hold = self.hold_added_queues(config, &broadcast);
-            let known = self.group.store().state.topic(&config.topic_name);
+            let known = self.cx.state().topic(&config.topic_name);
             // Storing an unchanged topic voids an opening of its queues that is in flight.
             if hold.is_some() || known.as_deref() != Some(config) {
                 changes.extend(hold);
@@ -158,14 +155,14 @@ impl Admin {
             for (topic, queue_ids) in &added {
                 self.offsets.prepare_queues(topic, queue_ids).await?;
             }
-            self.metadata.apply(changes).await?;
+            self.cx.metadata.apply(changes).await?;
             for (topic, _) in added {
                 log_limited!(info, topic, "topic created or updated");
             }
             // A client that gets this answer may ask a nameserver next, and expects to find the
             // change there.
-            let changed = self.group.store().state.topic_version().counter;
-            self.registered.wait_until_known(changed).await;
+            let changed = self.cx.state().topic_version().counter;
+            self.cx.registered.wait_until_known(changed).await;
         }
         Ok(RemotingCommand::success())
     }
@@ -193,13 +190,13 @@ impl Admin {
             .attributes
             .get("message.type")
             .is_some_and(|kind| kind == "MIXED");
-        if mixed && !self.topics.get().mixed_message_type {
+        if mixed && !self.cx.config.topics.get().mixed_message_type {
             return Err(Refusal::invalid(
                 "MIXED message type is not supported: enableMixedMessageType = false",
             ));
         }
         if lite::is_parent(config) {
-            let state = &self.group.store().state;
+            let state = self.cx.state();
             metadata_writer::require_level(state, table::FEATURE_LEVEL_LITE, "message.type=LITE")?;
         }
         self.check_retention(config)?;
@@ -208,7 +205,7 @@ impl Admin {
 
     /// Once a topic was resized, only another resize changes its writable queues.
     fn check_layout(&self, new: &TopicConfig) -> Result<(), Refusal> {
-        let (state, topic) = (&self.group.store().state, &new.topic_name);
+        let (state, topic) = (self.cx.state(), &new.topic_name);
         let shape =
             |it: &TopicConfig| (it.read_queue_nums, it.write_queue_nums, layout::number(it));
         if let Some(resize) = lifecycle::resize(state, topic)
@@ -221,7 +218,7 @@ impl Admin {
                 "topic {topic} is being resized: see scalingStatus"
             )));
         }
-        match Layout::of(new).map(|it| it.share(&self.names.broker)) {
+        match Layout::of(new).map(|it| it.share(&self.cx.names.broker)) {
             Some(share) if share != new.write_queue_nums => Err(Refusal::invalid(format!(
                 "writeQueueNums = {} would reorder the keys of topic {topic}, which has {share} \
                  here: use resizeTopic, or remove the attribute {} to allow it",
@@ -248,7 +245,7 @@ impl Admin {
     }
 
     fn check_dedup(&self, config: &TopicConfig) -> Result<(), Refusal> {
-        let (topic, level) = (&config.topic_name, self.group.store().state.feature_level());
+        let (topic, level) = (&config.topic_name, self.cx.state().feature_level());
         let why = match dedup::window(config) {
             Some(_) if name::group_of(topic).is_some() || name::is_system_topic(topic) => {
                 "retry, dead-letter and system topics store every message".to_owned()
@@ -266,7 +263,9 @@ impl Admin {
 
     fn check_topic_name(&self, topic: &str) -> Result<(), Refusal> {
         name::check_topic(topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-        if self.topics.get().protect_system_topics && system::is_system_topic(&self.names, topic) {
+        if self.cx.config.topics.get().protect_system_topics
+            && system::is_system_topic(&self.cx.names, topic)
+        {
             return Err(Refusal::invalid(format!(
                 "The topic[{topic}] is conflict with system topic."
             )));
@@ -276,7 +275,7 @@ impl Admin {
 
     /// Answers `GET_ALL_TOPIC_CONFIG` (21).
     pub(crate) fn all_topics(&self) -> Outcome {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let topics = state.topics();
         let total = i32::try_from(topics.len()).unwrap_or(i32::MAX);
         let table = topics
@@ -299,7 +298,7 @@ impl Admin {
     /// Answers `GET_TOPIC_CONFIG` (351).
     pub(crate) fn topic(&self, pending: &PendingRequest) -> Outcome {
         let header: GetTopicConfigRequestHeader = pending.header()?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         // gRPC routes keep an unregistered broker group for as long as it confirms the topic.
         let is_retired =
             lifecycle::retirement(state).is_some_and(|it| it.stage == retire::Stage::Retired);
@@ -323,7 +322,7 @@ impl Admin {
     /// Answers `GET_TOPIC_STATS_INFO` (202).
     pub(crate) fn topic_stats(&self, pending: &PendingRequest) -> Outcome {
         let header: GetTopicStatsInfoRequestHeader = pending.header()?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let Some(topic) = state.topic(&header.topic) else {
             let text = format!("topic[{}] not exist", header.topic);
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, text));
@@ -334,7 +333,7 @@ impl Admin {
             let last = bounds.max.checked_sub(1);
             let stored =
                 last.and_then(|last| queues::store_time_at(state, &header.topic, queue_id, last));
-            let queue = MessageQueue::new(&header.topic, &self.names.broker, queue_id);
+            let queue = MessageQueue::new(&header.topic, &self.cx.names.broker, queue_id);
             let offset = TopicOffset {
                 last_update_timestamp: stored.unwrap_or(0),
                 max_offset: wire(bounds.max),
@@ -344,14 +343,14 @@ impl Admin {
         };
         let body = TopicStatsTable {
             offset_table: (0..queues).map(row).collect(),
-            topic_put_tps: self.stats.topic_put_tps(&header.topic),
+            topic_put_tps: self.cx.stats.topic_put_tps(&header.topic),
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
 
     /// Answers `GET_SYSTEM_TOPIC_LIST_FROM_BROKER` (305).
     pub(crate) fn system_topics(&self) -> Outcome {
-        let topic_list = system::topic_names(&self.names);
+        let topic_list = system::topic_names(&self.cx.names);
         Ok(RemotingCommand::success().with_body(
             TopicList {
                 broker_addr: None,

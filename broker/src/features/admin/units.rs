@@ -17,7 +17,7 @@ impl Admin {
         let header: QueryConsumeQueueRequestHeader = header(request)?;
         let topic = header.topic.unwrap_or_default();
         let queue_id = header.queue_id.unwrap_or_default();
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let is_queue = |topic: &raftmq_proto::body::TopicConfig| {
             (0..topic.read_queue_nums.max(topic.write_queue_nums)).contains(&queue_id)
         };

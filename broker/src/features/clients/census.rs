@@ -42,7 +42,7 @@ impl Registration {
 impl Clients {
     /// The clients of this member, and of the others that respond in time.
     pub(crate) async fn census(&self) -> BTreeSet<Registration> {
-        let listed = Peers(&self.group).census::<Vec<Registration>>().await;
+        let listed = Peers(&self.cx.group).census::<Vec<Registration>>().await;
         let others = listed.into_iter().flatten();
         others.chain(self.own_registrations()).collect()
     }

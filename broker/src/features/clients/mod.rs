@@ -30,7 +30,6 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::name;
 use raftmq_proto::message::properties::{self, PropertiesBuilder};
-use raftmq_raft::Group;
 use raftmq_remoting::{Session, log_limited};
 
 use crate::base::access::{Action, Resource};
@@ -38,8 +37,8 @@ use crate::base::groups::auto_created;
 use crate::base::limits;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Refusal, header};
-use crate::base::runtime::Runtime;
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter, tombstones};
+use crate::features::cluster::context::Context;
+use crate::features::cluster::metadata_writer::{Change, tombstones};
 use crate::features::cluster::peers::Peers;
 use crate::features::security::guard::Guard;
 use ids::{Source, reply_address};
@@ -54,10 +53,9 @@ const ALL_HEARD: Duration = Duration::from_secs(40);
 
 /// The clients of this member.
 pub(crate) struct Clients {
+    pub(crate) cx: Arc<Context>,
     pub(crate) listening: Mutex<Listening>,
-    pub(crate) group: Group,
     pub(crate) guard: Arc<Guard>,
-    pub(crate) metadata: MetadataWriter,
     pub(crate) registry: Mutex<Registry<Session>>,
     /// Consumer groups without a heartbeat to this member yet, as other members report them. Emptied once every client must have
     /// sent its first heartbeat.
@@ -66,15 +64,6 @@ pub(crate) struct Clients {
     pub(crate) hidden: hidden::Hidden,
     /// By consumer group, the clients that are connected to a broker that is being adopted.
     pub(crate) at_source: Mutex<BTreeMap<String, Vec<String>>>,
-    /// `notifyConsumerIdsChangedEnable`.
-    pub(crate) notify_changes: bool,
-    /// `channelExpiredTimeout`.
-    pub(crate) expiry: Duration,
-    /// `autoCreateSubscriptionGroup`.
-    pub(crate) auto_create_group: bool,
-    /// `rejectPullConsumerEnable`.
-    pub(crate) reject_pull_consumers: bool,
-    pub(crate) runtime: Runtime,
 }
 
 /// What the heartbeats of a consumer group say about its message model and its subscription to one
@@ -167,12 +156,12 @@ impl Clients {
             answer = refusal.into_response();
         }
         let missing = self.missing_for(accepted.into_iter());
-        if missing.is_empty() || !self.group.serves() {
+        if missing.is_empty() || !self.cx.group.serves() {
             return pending.answer(answer);
         }
         let clients = Arc::clone(self);
-        self.runtime.spawn(async move {
-            if let Err(refusal) = clients.metadata.apply(missing).await {
+        self.cx.runtime.spawn(async move {
+            if let Err(refusal) = clients.cx.metadata.apply(missing).await {
                 if limits::is_reached(&refusal) {
                     return pending.refuse(refusal);
                 }
@@ -229,7 +218,9 @@ impl Clients {
     }
 
     fn accepts(&self, consumer: &ConsumerData) -> bool {
-        if self.reject_pull_consumers && consumer.consume_type == ConsumeType::ConsumeActively {
+        if self.cx.config.pull.get().reject_pull_consumers
+            && consumer.consume_type == ConsumeType::ConsumeActively
+        {
             return false;
         }
         self.check_exists(&consumer.group_name).is_ok()
@@ -237,10 +228,10 @@ impl Clients {
 
     /// Rejects a consumer group that does not exist and will not be created on demand.
     fn check_exists(&self, group: &str) -> Result<(), Refusal> {
-        if self.group.store().state.group(group).is_some() || self.may_create(group) {
+        if self.cx.state().group(group).is_some() || self.may_create(group) {
             return Ok(());
         }
-        tombstones::check_group(&self.group.store().state, group)?;
+        tombstones::check_group(self.cx.state(), group)?;
         let shown: String = group.escape_debug().take(2 * name::GROUP_MAX).collect();
         let why = match name::check_group(group) {
             Ok(()) => "autoCreateSubscriptionGroup=false; create it with mqadmin updateSubGroup"
@@ -256,7 +247,7 @@ impl Clients {
 
     /// The changes that create what consumers of these groups need and does not exist: the group and its retry topic.
     pub(crate) fn missing_for<'a>(&self, groups: impl Iterator<Item = &'a str>) -> Vec<Change> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let mut missing = Vec::new();
         for group in groups {
             let config = state.group(group);
@@ -279,7 +270,7 @@ impl Clients {
 
     /// Whether a group's consumers pop a FIFO topic.
     fn pops_fifo(&self, group: &str) -> bool {
-        let (registry, state) = (self.registry(), &self.group.store().state);
+        let (registry, state) = (self.registry(), self.cx.state());
         let known = registry.consumer_group(group);
         let known = known.filter(|it| it.consume_type == ConsumeType::ConsumePop);
         let mut topics = known.iter().flat_map(|it| it.subscriptions().keys());
@@ -288,9 +279,9 @@ impl Clients {
 
     /// Whether a request may create the consumer group.
     pub(crate) fn may_create(&self, group: &str) -> bool {
-        (self.auto_create_group || name::is_system_group(group))
+        (self.cx.config.topics.get().auto_create_group || name::is_system_group(group))
             && name::check_group(group).is_ok()
-            && tombstones::check_group(&self.group.store().state, group).is_ok()
+            && tombstones::check_group(self.cx.state(), group).is_ok()
     }
 
     /// Creates the missing groups and retry topics of all connected consumers. For a member that has just become the leader.
@@ -298,7 +289,7 @@ impl Clients {
         let groups = self.registry().consumer_groups();
         let missing = self.missing_for(groups.iter().map(String::as_str));
         if !missing.is_empty()
-            && let Err(refusal) = self.metadata.apply(missing).await
+            && let Err(refusal) = self.cx.metadata.apply(missing).await
         {
             tracing::info!(
                 remark = refusal.remark,
@@ -325,7 +316,7 @@ impl Clients {
 
     /// Whether there may be clients that other members know and this one does not.
     fn may_lack_some(&self) -> bool {
-        let role = *self.group.role().borrow();
+        let role = self.cx.role();
         let leads_in = role.serving.then_some(role.term);
         let mut listening = self.listening.lock();
         listening.may_lack_some(leads_in, Instant::now())
@@ -351,7 +342,7 @@ impl Clients {
         let mask = self.hidden.lock().get(group).cloned();
         let mut ids = self.registry().consumer_ids(group);
         if self.may_lack_some() {
-            let others = Peers(&self.group).consumers(group).await;
+            let others = Peers(&self.cx.group).consumers(group).await;
             let clients = others.into_iter().flat_map(|known| known.connection_set);
             ids.extend(clients.map(|client| client.client_id));
             ids.sort_unstable();
@@ -378,7 +369,7 @@ impl Clients {
 
     /// Asks the other members for a consumer group's subscriptions, and keeps the answer.
     pub(crate) async fn learn(&self, group: &str) {
-        if let Some(known) = Peers(&self.group).any_consumers(group).await {
+        if let Some(known) = Peers(&self.cx.group).any_consumers(group).await {
             self.subscriptions_from_peers.lock().insert(group, known);
         }
     }
@@ -430,7 +421,9 @@ impl Clients {
             if !self.may_lack_some() {
                 *self.subscriptions_from_peers.lock() = PeerSubscriptions::default();
             }
-            let (changes, closing) = self.registry().expire(Instant::now(), self.expiry);
+            let (changes, closing) = self
+                .registry()
+                .expire(Instant::now(), self.cx.config.clients.expiry);
             for connection in closing {
                 log_limited!(
                     info,
@@ -445,8 +438,9 @@ impl Clients {
 
     /// Whether the consumers of a group are told to rebalance.
     pub(crate) fn notifies(&self, group: &str) -> bool {
-        let config = self.group.store().state.group(group);
-        self.notify_changes && config.is_none_or(|config| config.notify_consumer_ids_changed_enable)
+        let config = self.cx.state().group(group);
+        self.cx.config.clients.notify_changes
+            && config.is_none_or(|config| config.notify_consumer_ids_changed_enable)
     }
 
     pub(crate) fn notify(&self, changes: Vec<registry::Change<Session>>) {

@@ -6,23 +6,21 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftmq_link::adoption::Row;
-use raftmq_raft::Group;
 use tokio::sync::watch;
 
 use crate::features::clients::Clients;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::lifecycle::{Lifecycle, set_adoption, set_joining};
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter};
+use crate::features::cluster::lifecycle::{set_adoption, set_joining};
+use crate::features::cluster::metadata_writer::Change;
 
 /// Pause before another attempt to create the missing topics.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// See the module's description.
 pub(crate) struct SystemTopics {
-    pub(crate) group: Group,
-    pub(crate) metadata: MetadataWriter,
+    pub(crate) cx: Arc<Context>,
     pub(crate) clients: Arc<Clients>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
     /// The topics and groups that always have to exist.
     pub(crate) wanted: Vec<Change>,
     /// Becomes true once the topics and groups in `wanted` exist.
@@ -34,18 +32,19 @@ impl LeaderService for SystemTopics {
         Box::pin(async move {
             // A group counts as new until it has topics, and a new group begins at the newest
             // feature level. So the level is raised first.
-            self.group.raise_feature_level().await;
+            self.cx.group.raise_feature_level().await;
             let wanted = || {
                 let mark = self
+                    .cx
                     .lifecycle
                     .is_about_to_join()
                     .then(|| Change::Do(set_joining(true)));
-                let adopts = self.lifecycle.is_about_to_adopt();
+                let adopts = self.cx.lifecycle.is_about_to_adopt();
                 let adoption = adopts.then(|| set_adoption(&Row::default()).map(Change::Do));
                 let marks = mark.into_iter().chain(adoption.into_iter().flatten());
                 marks.chain(self.wanted.clone()).collect()
             };
-            while let Err(refusal) = self.metadata.apply_exempt(wanted()).await {
+            while let Err(refusal) = self.cx.metadata.apply_exempt(wanted()).await {
                 tracing::info!(
                     remark = refusal.remark,
                     "cannot create the system topics; retrying"

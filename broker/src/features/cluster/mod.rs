@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod broadcasts;
+pub(crate) mod context;
 pub(crate) mod forks;
 pub(crate) mod group_retention;
 pub(crate) mod leader;

@@ -14,7 +14,6 @@ use raftmq_proto::body::TopicConfig;
 use raftmq_proto::command::{Expire, Op};
 use raftmq_proto::retention::{self, RESERVE_TIME};
 use raftmq_proto::table::FEATURE_LEVEL_EXPIRY;
-use raftmq_raft::Group;
 use raftmq_remoting::log_limited;
 use raftmq_store::Store;
 
@@ -22,12 +21,12 @@ use crate::base::names::listed;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::next_tick;
-use crate::config::running::Live;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter, require_level};
+use crate::features::cluster::metadata_writer::{Change, require_level};
 use crate::features::messaging::holders::Holders;
 use crate::features::messaging::pop::Pops;
-use crate::queues::{self, Cutoff, History};
+use crate::queues::{self, Cutoff};
 
 const TICK: Duration = Duration::from_secs(1);
 /// A topic is checked ten times within its retention time, and at least this often.
@@ -35,12 +34,8 @@ const TICKS_MAX: u64 = 60;
 const TOPICS_AT_ONCE: usize = 4;
 
 pub(crate) struct Expiry {
-    pub(crate) group: Group,
-    pub(crate) metadata: MetadataWriter,
+    pub(crate) cx: Arc<Context>,
     pub(crate) pops: Arc<Pops>,
-    pub(crate) history: History,
-    /// `fileReservedTime`.
-    pub(crate) reserved: Live<Duration>,
     pub(crate) holders: Arc<Holders>,
     /// Messages that this member has removed as the leader.
     pub(crate) expired: AtomicU64,
@@ -57,7 +52,7 @@ impl Expiry {
         };
         let (Some(time), reserved) = (
             retention::parse(text).map_err(rejected)?,
-            *self.reserved.get(),
+            self.cx.config.retention.get().options.reserved,
         ) else {
             return Ok(());
         };
@@ -68,26 +63,22 @@ impl Expiry {
                  archive (archiveUrl)"
             )));
         }
-        require_level(
-            &self.group.store().state,
-            FEATURE_LEVEL_EXPIRY,
-            RESERVE_TIME,
-        )
+        require_level(self.cx.state(), FEATURE_LEVEL_EXPIRY, RESERVE_TIME)
     }
 
     fn has_archive(&self) -> bool {
-        raftmq_archive::rows::settings(&self.group.store().state).is_ok_and(|it| it.is_some())
+        raftmq_archive::rows::settings(self.cx.state()).is_ok_and(|it| it.is_some())
     }
 
     /// Removes a topic's messages, or those stored before a time, and returns their number.
     pub(crate) async fn purge(&self, topic: &str, before_ms: Option<i64>) -> Result<u64, Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         require_level(state, FEATURE_LEVEL_EXPIRY, "purgeTopic")?;
         let config = state.topic(topic).ok_or_else(|| Refusal::no_topic(topic))?;
         let (term, mut archived) = (self.term(), BTreeMap::new());
         if let Some(cutoff) = before_ms.map(|it| self.cutoff(it)) {
             for id in 0..=state.last_queue_id(topic).unwrap_or(-1) {
-                archived.insert(id, self.history.first_young((topic, id), cutoff).await?);
+                archived.insert(id, self.cx.history.first_young((topic, id), cutoff).await?);
             }
         }
         let count = self.remove(term, config, before_ms, Some(archived)).await?;
@@ -96,12 +87,12 @@ impl Expiry {
     }
 
     fn cutoff(&self, time_ms: i64) -> Cutoff {
-        let now_ms = self.group.clock().now_ms();
+        let now_ms = self.cx.now_ms();
         Cutoff { time_ms, now_ms }
     }
 
     fn term(&self) -> u64 {
-        self.group.role().borrow().term
+        self.cx.role().term
     }
 
     /// A purge has the minimums that it searched in the archive too. Without one, a queue loses
@@ -113,8 +104,8 @@ impl Expiry {
         before_ms: Option<i64>,
         purge: Option<BTreeMap<i32, u64>>,
     ) -> Result<u64, Refusal> {
-        let state = &self.group.store().state;
-        let (own, topic) = (self.group.store().clone(), Arc::clone(&config));
+        let state = self.cx.state();
+        let (own, topic) = (self.cx.group.store().clone(), Arc::clone(&config));
         let cutoff = before_ms.map(|it| self.cutoff(it));
         let (holders, is_purge) = (Arc::clone(&self.holders), purge.is_some());
         let found = spawn_blocking(move || {
@@ -127,7 +118,7 @@ impl Expiry {
             return Ok(0);
         };
         let change = Change::IfUnchanged(Arc::clone(&config), Op::Expire(expire));
-        let removal = self.metadata.apply_in_term(term, vec![change]);
+        let removal = self.cx.metadata.apply_in_term(term, vec![change]);
         self.holders.counting(&config, is_purge, removal).await?;
         if queues::bounds(state, &config.topic_name, queue_id).min < min {
             return Err(Refusal::busy(
@@ -140,7 +131,7 @@ impl Expiry {
 
     async fn expire(&self, config: Arc<TopicConfig>, time: Duration) {
         let age_ms = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        let before_ms = self.group.clock().now_ms().saturating_sub(age_ms);
+        let before_ms = self.cx.now_ms().saturating_sub(age_ms);
         let removed = self.remove(self.term(), Arc::clone(&config), Some(before_ms), None);
         match removed.await {
             Ok(count) => drop(self.expired.fetch_add(count, Relaxed)),
@@ -158,7 +149,10 @@ impl Expiry {
 
     /// Retention times without effect, for the runtime information.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let (topics, reserved) = (self.group.store().state.topics(), *self.reserved.get());
+        let (topics, reserved) = (
+            self.cx.state().topics(),
+            self.cx.config.retention.get().options.reserved,
+        );
         let warning = |key, why, is_hit: &dyn Fn(&TopicConfig) -> bool| {
             let names = listed(
                 topics
@@ -220,7 +214,7 @@ impl LeaderService for Expiry {
     fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
         let holders = Arc::clone(&self.holders);
         let expiring = async move {
-            let (state, mut version, mut topics) = (&self.group.store().state, None, Vec::new());
+            let (state, mut version, mut topics) = (self.cx.state(), None, Vec::new());
             for tick in 0_u64.. {
                 next_tick(TICK).await;
                 if state.feature_level() < FEATURE_LEVEL_EXPIRY {

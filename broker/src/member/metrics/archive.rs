@@ -9,7 +9,7 @@ use raftmq_server::Page;
 use crate::features::messaging::archive::Archive;
 
 pub(super) fn write_archive(page: &mut Page, archive: &Archive, is_leader: bool) {
-    let storage = archive.reader.storage();
+    let storage = archive.cx.history.0.storage();
     if !storage.bucket.is_configured() && !storage.state.has_archive() {
         return;
     }

@@ -35,10 +35,7 @@ pub(super) struct Lag {
 impl Lag {
     /// For how many ms the oldest unconsumed message has waited, if that is known.
     pub(super) fn age(&self, dispatch: &Dispatch) -> Option<i64> {
-        let (state, now_ms) = (
-            &dispatch.group.store().state,
-            dispatch.group.clock().now_ms(),
-        );
+        let (state, now_ms) = (dispatch.cx.state(), dispatch.cx.now_ms());
         let stored = |it: &(i32, u64)| queues::store_time_at(state, &self.name.1, it.0, it.1);
         match self
             .behind
@@ -55,7 +52,7 @@ impl Lag {
 
 /// The lag of each consumer group in each topic, largest first. Only the leader knows POP's part.
 pub(super) fn largest_lags(dispatch: &Dispatch) -> Vec<Lag> {
-    let (mut lags, lite) = (lags(&dispatch.group.store().state), lite_lags(dispatch));
+    let (mut lags, lite) = (lags(dispatch.cx.state()), lite_lags(dispatch));
     let of_lite = std::collections::HashSet::<_>::from_iter(lite.iter().map(|it| &it.name));
     lags.retain(
         |Lag {
@@ -160,6 +157,7 @@ fn lite_lags(dispatch: &Dispatch) -> Vec<Lag> {
             }
         };
         dispatch
+            .cx
             .runtime
             .spawn(async { tokio::time::timeout(LITE_WITHIN, read).await });
         while let Ok((nth, oldest_ms)) = ages.recv_timeout(LITE_WITHIN) {

@@ -33,10 +33,13 @@ pub(super) fn write_lite(page: &mut Page, lites: &Lites) {
     page.gauge("raftmq_lite_failing_parents", help, &[], faulty);
     let (help, max) = (
         "Maximum number of lite topics across all parent topics.",
-        lites.config.topics_max,
+        lites.cx.config.lite.topics_max,
     );
     page.gauge("raftmq_lite_topics_limit", help, &[], max);
-    let (help, max) = ("maxLiteSubscriptionCount.", lites.config.subscriptions_max);
+    let (help, max) = (
+        "maxLiteSubscriptionCount.",
+        lites.cx.config.lite.subscriptions_max,
+    );
     page.gauge("raftmq_lite_subscriptions_limit", help, &[], max);
     metrics! { page, &[];
         counter "raftmq_lite_expired_total" = lites.shared.expired.load(Relaxed),

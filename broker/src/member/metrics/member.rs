@@ -74,8 +74,8 @@ impl MemberFigures {
     pub fn check(&self, check: Check) -> Result<(), String> {
         let dispatch = self.dispatch.upgrade();
         let dispatch = dispatch.ok_or("this member is starting or stopping")?;
-        checks::run(check, &dispatch.group)?;
-        match dispatch.sends.lifecycle.is_joining() {
+        checks::run(check, &dispatch.cx.group)?;
+        match dispatch.cx.lifecycle.is_joining() {
             true => Err(
                 "the broker group has not copied its metadata yet; see the leader's log".to_owned(),
             ),
@@ -88,39 +88,35 @@ impl MemberFigures {
         let Some(dispatch) = self.dispatch.upgrade() else {
             return false;
         };
-        write_role(page, &dispatch.group);
-        write_health(page, &dispatch.group);
-        write_log(page, &dispatch.group);
+        write_role(page, &dispatch.cx.group);
+        write_health(page, &dispatch.cx.group);
+        write_log(page, &dispatch.cx.group);
         write_durations(page, &dispatch);
-        write_disk(page, &dispatch.group);
+        write_disk(page, &dispatch.cx.group);
         self.write_clients(page, &dispatch);
         self.write_messages(page, &dispatch);
-        write_later(page, &dispatch.group);
-        write_dead_letters(page, &dispatch.group);
+        write_later(page, &dispatch.cx.group);
+        write_dead_letters(page, &dispatch.cx.group);
         write_pop(page, &dispatch.pops);
         write_lite(page, &dispatch.lites);
-        write_dedup(page, &dispatch.sends.dedup, &dispatch.group.store().state);
+        write_dedup(page, &dispatch.sends.dedup, dispatch.cx.state());
         write_links(page, &dispatch.links);
         write_adoption(page, &dispatch.adoption);
         write_quotas(page, &dispatch.sends.quotas);
         write_expiry(page, &dispatch.admin.expiry);
         write_traces(page, &dispatch.sends.traces);
-        write_scaling(
-            page,
-            &dispatch.sends.lifecycle,
-            &dispatch.group.store().state,
-        );
+        write_scaling(page, &dispatch.cx.lifecycle, dispatch.cx.state());
         metrics! { page, &[];
-            gauge "raftmq_event_loop_busy_ratio" = dispatch.group.event_loop_load(),
+            gauge "raftmq_event_loop_busy_ratio" = dispatch.cx.group.event_loop_load(),
                 "Share of about the last minute in which the member's event loop had work.";
         }
-        write_regions(page, &dispatch.group);
+        write_regions(page, &dispatch.cx.group);
         if let Some(withdrawal) = &dispatch.admin.withdrawal {
             write_withdrawal(page, &withdrawal.status());
         }
-        write_archive(page, &dispatch.archive, dispatch.group.serves());
+        write_archive(page, &dispatch.archive, dispatch.cx.group.serves());
         write_security(page, &dispatch);
-        if dispatch.group.serves() {
+        if dispatch.cx.group.serves() {
             write_lag(page, &dispatch);
         }
         true
@@ -149,7 +145,7 @@ impl MemberFigures {
         page.gauge("raftmq_consumers", help, &[], consumers);
         let help = "Long polls that are waiting for messages.";
         page.gauge("raftmq_pulls_held", help, &[], dispatch.pulls.held());
-        for (code, outcome, count) in dispatch.admin.stats.requests.counts() {
+        for (code, outcome, count) in dispatch.cx.stats.requests.counts() {
             let help =
                 "Client requests that this member responded to, by request code and response code.";
             let labels = [("code", code), ("outcome", outcome)];
@@ -158,7 +154,7 @@ impl MemberFigures {
     }
 
     fn write_messages(&self, page: &mut Page, dispatch: &Dispatch) {
-        let stats = &dispatch.admin.stats;
+        let stats = &dispatch.cx.stats;
         let totals = stats.totals();
         metrics! { page, &[];
             counter "raftmq_stored_messages_total" = totals.stored,
@@ -300,7 +296,7 @@ fn write_log(page: &mut Page, group: &Group) {
 }
 
 fn write_durations(page: &mut Page, dispatch: &Dispatch) {
-    let (group, requests) = (&dispatch.group, &dispatch.admin.stats.requests);
+    let (group, requests) = (&dispatch.cx.group, &dispatch.cx.stats.requests);
     metrics! { page, &[];
         histogram "raftmq_log_flush_duration_seconds" =
             &distribution(&group.store().log.flush_durations()),

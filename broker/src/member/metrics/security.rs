@@ -15,7 +15,7 @@ pub(super) fn write_security(page: &mut Page, dispatch: &Dispatch) {
         }
     }
     let mut status = SecurityStatus::default();
-    dispatch.tls.report(&mut status);
+    dispatch.cx.config.tls.report(&mut status);
     metrics! { page, &[];
         gauge "raftmq_plain_connections" = status.plain_connections,
             "Client connections without TLS.";

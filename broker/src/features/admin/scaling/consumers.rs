@@ -39,9 +39,12 @@ impl Scaling {
         let (mut version, mut known, mut retry) = (None, BTreeSet::new(), RETRY_MIN);
         loop {
             let began = Instant::now();
-            let current = Some((self.state().topic_version(), self.state().group_version()));
+            let current = Some((
+                self.cx.state().topic_version(),
+                self.cx.state().group_version(),
+            ));
             if version != current {
-                let topics = self.state().topics();
+                let topics = self.cx.state().topics();
                 let names = topics.iter().map(|it| it.topic_name.clone());
                 let is_shared =
                     |it: &String| !self.is_system_topic(it) && name::group_of(it).is_none();
@@ -112,7 +115,7 @@ impl Scaling {
         for (name, groups) in current.chain(status.former_consumers) {
             for group in &groups {
                 outcome = outcome.and(self.auto_create(directory, neighbor, group).await);
-                if self.state().group(group).is_none() {
+                if self.cx.state().group(group).is_none() {
                     incomplete.insert(name.clone());
                 }
                 self.admin.holders.remember(&name, group);
@@ -128,9 +131,9 @@ impl Scaling {
         neighbor: &str,
         group: &str,
     ) -> Result<(), Refusal> {
-        if self.state().group(group).is_some()
+        if self.cx.state().group(group).is_some()
             || !self.admin.clients.may_create(group)
-            || tombstones::check_group(self.state(), group).is_err()
+            || tombstones::check_group(self.cx.state(), group).is_err()
         {
             return Ok(());
         }
@@ -139,6 +142,6 @@ impl Scaling {
         let body = self.neighbors.call(directory, neighbor, &request).await?;
         let config = SubscriptionGroupConfig::from_json(&body).map_err(failed)?;
         let missing = Change::MissingGroup(config);
-        self.admin.metadata.apply(vec![missing]).await
+        self.cx.metadata.apply(vec![missing]).await
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn zero_offsets<'a>(
 impl Scaling {
     /// Returns once the broker group may register.
     pub(super) async fn join(self: &Arc<Self>) {
-        let lifecycle = &self.sends.lifecycle;
+        let lifecycle = &self.cx.lifecycle;
         while lifecycle.is_about_to_join() {
             sleep(RETRY_PAUSE / 20).await;
         }
@@ -79,9 +79,9 @@ impl Scaling {
 
     async fn try_join(self: &Arc<Self>) -> Result<(), Refusal> {
         let term = self.term()?;
-        if let Some(from) = &self.copy_from {
+        if let Some(from) = &self.cx.config.copy_from {
             let (copied, left): (Vec<_>, Vec<_>) = self
-                .copy(from, &self.copy_skip, false)
+                .copy(from, &self.cx.config.copy_skip, false)
                 .await?
                 .into_iter()
                 .partition(|it| it.state.is_copied());
@@ -102,9 +102,9 @@ impl Scaling {
                 is_dry,
             )
             .await?;
-        self.admin
+        self.cx
             .registered
-            .wait_until_known(self.state().topic_version().counter)
+            .wait_until_known(self.cx.state().topic_version().counter)
             .await;
         json(&differences)
     }
@@ -197,7 +197,7 @@ impl Scaling {
 
     async fn put(&self, key: &str, item: &Item) -> Result<(), Refusal> {
         let row = |table, key: Vec<u8>, value: &str, level| {
-            require_level(self.state(), level, "this copy")?;
+            require_level(self.cx.state(), level, "this copy")?;
             Ok::<_, Refusal>(Op::Step(Step {
                 records: 0,
                 writes: vec![Write::put(table, key, value)],
@@ -228,7 +228,7 @@ impl Scaling {
                 )));
             }
         };
-        self.admin.metadata.apply(vec![Change::Do(op)]).await
+        self.cx.metadata.apply(vec![Change::Do(op)]).await
     }
 
     async fn put_topic(
@@ -247,7 +247,7 @@ impl Scaling {
             ..it
         };
         self.admin.check_topic(config).map_err(named)?;
-        let changes = match self.state().topic(name) {
+        let changes = match self.cx.state().topic(name) {
             Some(own) => {
                 let op = put_topic(&synced(&own, config));
                 vec![Change::IfUnchanged(own, op)]
@@ -263,7 +263,7 @@ impl Scaling {
                 held.flatten().into_iter().chain(topic).collect()
             }
         };
-        self.admin.metadata.apply(changes).await.map_err(named)
+        self.cx.metadata.apply(changes).await.map_err(named)
     }
 }
 

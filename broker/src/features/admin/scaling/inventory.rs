@@ -21,14 +21,14 @@ use crate::features::messaging::send::checks::Lookup as _;
 
 impl Scaling {
     pub(super) fn is_system_topic(&self, topic: &str) -> bool {
-        system::is_system_topic(&self.admin.names, topic)
-            || self.admin.topics.get().trace_topic.as_deref() == Some(topic)
+        system::is_system_topic(&self.cx.names, topic)
+            || self.cx.config.topics.get().trace_topic.as_deref() == Some(topic)
     }
 
     pub(super) fn topic(&self, name: &str) -> Option<Topic> {
         // In this order, a resize that has just ended is not taken for a cancelled one.
-        let resize = lifecycle::resize(self.state(), name);
-        let config = self.state().topic(name)?;
+        let resize = lifecycle::resize(self.cx.state(), name);
+        let config = self.cx.state().topic(name)?;
         let holders = &self.admin.holders;
         let found = holders.consumers(name);
         let (consumers, inferred) = (found.clustering, &found.remembered | &found.lite);
@@ -39,6 +39,7 @@ impl Scaling {
         let wants_order = |group: &String| {
             self.sends.lookup.holds_locks(group)
                 || self
+                    .cx
                     .state()
                     .group(group)
                     .is_some_and(|it| is_ordered(&it, &config))
@@ -51,7 +52,8 @@ impl Scaling {
                 || consumers.iter().chain(&found.remembered).any(wants_order),
             resize: resize.map(|it| self.report(name, it, &all)),
             is_broadcast: !found.broadcasting.is_empty(),
-            opening: lifecycle::opening(self.state(), name).filter(|it| it.end(&config).is_some()),
+            opening: lifecycle::opening(self.cx.state(), name)
+                .filter(|it| it.end(&config).is_some()),
             has_messages: holders.queues(name).iter().any(|it| !it.is_empty()),
             uncommitted: uncommitted.cloned().collect(),
             config: Arc::unwrap_or_clone(config),
@@ -70,8 +72,7 @@ impl Scaling {
 
     fn read_inventory(&self) -> Result<Inventory, Refusal> {
         self.admin.holders.remember_resets()?;
-        let permission =
-            permission::effective(&self.admin.group, self.admin.settings.configured_permission);
+        let permission = permission::effective(&self.cx.group, self.cx.config.permission);
         let mut all = Inventory {
             is_writable: perm::is_writable(permission),
             ..Inventory::default()
@@ -79,7 +80,7 @@ impl Scaling {
         let mut add =
             |kind: &str, name: &str, item| all.items.insert(format!("{kind}:{name}"), item);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        for config in self.state().topics() {
+        for config in self.cx.state().topics() {
             let name = &config.topic_name;
             if !self.is_system_topic(name)
                 && name::group_of(name).is_none()
@@ -89,6 +90,7 @@ impl Scaling {
             }
         }
         for group in self
+            .cx
             .state()
             .groups()
             .iter()
@@ -100,7 +102,7 @@ impl Scaling {
                 Item::Group(Box::new((**group).clone())),
             );
         }
-        for (subject, rates) in rows_with_prefix(self.state(), table::QUOTAS, &[], |_| true)? {
+        for (subject, rates) in rows_with_prefix(self.cx.state(), table::QUOTAS, &[], |_| true)? {
             add("Quota", &text(&subject), Item::Row(text(&rates)));
         }
         for mode in self.pops.modes()? {
@@ -110,7 +112,7 @@ impl Scaling {
                 Item::Row(text(&mode.to_json())),
             );
         }
-        for (key, _) in self.state().kv_of(FORBIDDEN) {
+        for (key, _) in self.cx.state().kv_of(FORBIDDEN) {
             add("ReadBan", &key, Item::Row(String::new()));
         }
         Ok(all)

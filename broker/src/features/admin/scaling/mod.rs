@@ -21,13 +21,12 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_scaling::retire::{Remainder, Scope};
 use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status};
-use raftmq_store::State;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Admin;
 use crate::base::request::{Outcome, Refusal};
-use crate::config::NodeConfig;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{Change, put_topic};
@@ -39,12 +38,11 @@ use neighbors::Neighbors;
 const UNREAD_MAX: usize = 10;
 
 pub(crate) struct Scaling {
+    pub(crate) cx: Arc<Context>,
     admin: Arc<Admin>,
     sends: Arc<SendProcessor>,
     pops: Arc<Pops>,
     neighbors: Neighbors,
-    copy_from: Option<String>,
-    copy_skip: String,
     /// Held during a copy. It bounds the memory of inventories.
     copying: tokio::sync::Mutex<()>,
     /// Held from reading the retirement until its change is applied.
@@ -55,35 +53,26 @@ pub(crate) struct Scaling {
 
 impl Scaling {
     pub(crate) fn new(
+        cx: Arc<Context>,
         admin: Arc<Admin>,
         sends: Arc<SendProcessor>,
         pops: Arc<Pops>,
-        node: &NodeConfig,
     ) -> Scaling {
         Scaling {
-            neighbors: Neighbors::new(admin.names.clone(), node),
+            neighbors: Neighbors::new(cx.names.clone(), &cx.config),
             admin,
             sends,
             pops,
-            copy_from: node.copy_from.clone(),
-            copy_skip: node.copy_skip.clone(),
             copying: tokio::sync::Mutex::default(),
             retiring: tokio::sync::Mutex::default(),
             errors: Mutex::default(),
+            cx,
         }
-    }
-
-    fn state(&self) -> &State {
-        &self.admin.group.store().state
-    }
-
-    fn now_ms(&self) -> i64 {
-        self.admin.group.clock().now_ms()
     }
 
     /// Read it before the state: a serving leader has applied all entries of earlier terms.
     fn term(&self) -> Result<u64, Refusal> {
-        let role = *self.admin.group.role().borrow();
+        let role = self.cx.role();
         role.serving
             .then_some(role.term)
             .ok_or_else(|| Refusal::not_leader("no leader is ready"))
@@ -91,10 +80,10 @@ impl Scaling {
 
     /// Changes the broker group's lifecycle.
     async fn store(&self, term: u64, op: Op) -> Result<(), Refusal> {
-        let topic = self.state().topic(name::TRANS_HALF_TOPIC);
+        let topic = self.cx.state().topic(name::TRANS_HALF_TOPIC);
         let topic = topic.ok_or_else(|| Refusal::busy("the system topics do not exist yet"))?;
         let changes = [op, put_topic(&topic)].map(Change::Do).into();
-        self.admin.metadata.apply_in_term(term, changes).await
+        self.cx.metadata.apply_in_term(term, changes).await
     }
 
     async fn remaining(&self, scope: &Scope) -> Result<Vec<Remainder>, Refusal> {
@@ -109,7 +98,7 @@ impl Scaling {
             Some(scope) => self.remaining(scope).await?,
             None => Vec::new(),
         };
-        let now_ms = self.now_ms();
+        let now_ms = self.cx.now_ms();
         let mut unread = query.expired_within_ms.map_or_else(Vec::new, |within| {
             let since_ms = now_ms.saturating_sub(within);
             (self.admin.holders).unread(|it| it.expired > 0 && it.expired_ms >= since_ms)
@@ -118,14 +107,14 @@ impl Scaling {
         unread.truncate(UNREAD_MAX);
         let former_consumers = self.admin.holders.former(query.topics.clone()).await?;
         let mut topics = std::collections::BTreeSet::from_iter(query.topics);
-        topics.extend(lifecycle::resized_topics(self.state()));
+        topics.extend(lifecycle::resized_topics(self.cx.state()));
         let describe = |name: String| Some((name.clone(), self.topic(&name)?));
         json(&Status {
-            broker_name: self.admin.names.broker.clone(),
-            cluster: self.admin.names.cluster.clone(),
-            feature_level: self.state().feature_level(),
+            broker_name: self.cx.names.broker.clone(),
+            cluster: self.cx.names.cluster.clone(),
+            feature_level: self.cx.state().feature_level(),
             now_ms,
-            retirement: lifecycle::retirement(self.state()),
+            retirement: lifecycle::retirement(self.cx.state()),
             remaining,
             unread,
             topics: topics.into_iter().filter_map(describe).collect(),

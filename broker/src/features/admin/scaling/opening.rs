@@ -18,7 +18,7 @@ const TICK: Duration = Duration::from_millis(250);
 impl Admin {
     /// Holds back the write queues beyond `known`. The change belongs into the topic's entry.
     pub(super) fn hold_queues(&self, config: &mut TopicConfig, known: i32) -> Option<Change> {
-        if self.topics.get().new_queue_wait.is_zero() {
+        if self.cx.config.topics.get().new_queue_wait.is_zero() {
             return None;
         }
         let opening = Opening::begin(config, known)?;
@@ -31,8 +31,8 @@ impl Admin {
     /// Those of the topics that are new here, and have broadcasting consumers elsewhere.
     pub(crate) async fn broadcast_elsewhere(&self, configs: &[TopicConfig]) -> BTreeSet<String> {
         let may_wait = |it: &&TopicConfig| {
-            let is_new = self.group.store().state.topic(&it.topic_name).is_none();
-            is_new && !self.topics.get().new_queue_wait.is_zero()
+            let is_new = self.cx.state().topic(&it.topic_name).is_none();
+            is_new && !self.cx.config.topics.get().new_queue_wait.is_zero()
         };
         let topics = configs.iter().filter(may_wait).collect();
         self.broadcasts.among(topics).await
@@ -46,7 +46,7 @@ impl Admin {
         config: &mut TopicConfig,
         broadcast_elsewhere: &BTreeSet<String>,
     ) -> Option<Change> {
-        let (state, topic) = (&self.group.store().state, &config.topic_name);
+        let (state, topic) = (self.cx.state(), &config.topic_name);
         let opening = lifecycle::opening(state, topic);
         let cancel = opening.map(|_| Change::Do(lifecycle::set_opening(topic, None)));
         let known = match (state.topic(topic), opening) {
@@ -64,13 +64,13 @@ impl Scaling {
     pub(super) async fn open_queues(&self) {
         let mut seen = BTreeMap::<String, (Opening, Instant)>::new();
         loop {
-            let all = lifecycle::openings(self.state());
+            let all = lifecycle::openings(self.cx.state());
             seen.retain(|topic, it| all.get(topic) == Some(&it.0));
             for (topic, opening) in all {
                 let (_, since) = seen
                     .entry(topic.clone())
                     .or_insert_with(|| (opening, Instant::now()));
-                if since.elapsed() >= self.admin.topics.get().new_queue_wait
+                if since.elapsed() >= self.cx.config.topics.get().new_queue_wait
                     && let Err(it) = self.open(&topic, opening).await
                 {
                     log_limited!(
@@ -82,7 +82,7 @@ impl Scaling {
                 }
             }
             match seen.is_empty() {
-                true => self.sends.lifecycle.opening.notified().await,
+                true => self.cx.lifecycle.opening.notified().await,
                 false => sleep(TICK).await,
             }
         }
@@ -90,9 +90,9 @@ impl Scaling {
 
     /// The row is removed by the next call, once the topic no longer matches it.
     async fn open(&self, topic: &str, opening: Opening) -> Result<(), Refusal> {
-        let (term, old) = (self.term()?, self.state().topic(topic));
-        if lifecycle::opening(self.state(), topic) != Some(opening)
-            || lifecycle::resize(self.state(), topic).is_some()
+        let (term, old) = (self.term()?, self.cx.state().topic(topic));
+        if lifecycle::opening(self.cx.state(), topic) != Some(opening)
+            || lifecycle::resize(self.cx.state(), topic).is_some()
         {
             return Ok(());
         }
@@ -104,6 +104,6 @@ impl Scaling {
             }
             None => Change::Do(forget),
         };
-        self.admin.metadata.apply_in_term(term, vec![change]).await
+        self.cx.metadata.apply_in_term(term, vec![change]).await
     }
 }

@@ -45,8 +45,8 @@ type Polled = BTreeMap<String, Result<Status, Refusal>>;
 impl Scaling {
     fn read(&self, topic: &str) -> Option<(Arc<TopicConfig>, Resize)> {
         Some((
-            self.state().topic(topic)?,
-            lifecycle::resize(self.state(), topic)?,
+            self.cx.state().topic(topic)?,
+            lifecycle::resize(self.cx.state(), topic)?,
         ))
     }
 
@@ -64,7 +64,7 @@ impl Scaling {
             .collect();
         // A full topic table must not reject the layout's attributes: the fence would stay up.
         let is_switch = layout::number(old) != layout::number(new);
-        self.admin
+        self.cx
             .metadata
             .apply_without_deadline(term, changes, is_switch)
             .await
@@ -95,7 +95,7 @@ impl Scaling {
 
     /// A success does not say that anything has changed: the status does.
     pub(crate) async fn resize(&self, request: &RemotingCommand, by: Sender<'_>) -> Outcome {
-        require_level(self.state(), FEATURE_LEVEL_SCALING, "a resize")?;
+        require_level(self.cx.state(), FEATURE_LEVEL_SCALING, "a resize")?;
         let (term, topic) = (self.term()?, field(request, "topic"));
         match (field(request, ACTION_FIELD), self.read(topic)) {
             (BEGIN, _) => {
@@ -159,7 +159,7 @@ impl Scaling {
             ..
         }: &Order,
     ) -> Result<(), Refusal> {
-        let (shares, own) = (layout.shares(), &self.admin.names.broker);
+        let (shares, own) = (layout.shares(), &self.cx.names.broker);
         check_length("the list of queues", shares.len(), LAYOUT_BYTES_MAX)?;
         let largest = layout.queues.values().max().copied().unwrap_or(0);
         let is_readable =
@@ -177,9 +177,9 @@ impl Scaling {
             )
         } else if *pause_ms > PAUSE_MS_MAX {
             format!("a pause of {pause_ms} ms exceeds {PAUSE_MS_MAX}")
-        } else if layout.share(own) > 0 && self.sends.lifecycle.stage().is_some() {
+        } else if layout.share(own) > 0 && self.cx.lifecycle.stage().is_some() {
             format!("{own} is retiring")
-        } else if resized_topics(self.state()).len() >= RESIZES_MAX {
+        } else if resized_topics(self.cx.state()).len() >= RESIZES_MAX {
             format!("{RESIZES_MAX} topics are being resized, which is the limit")
         } else {
             return Ok(());
@@ -192,7 +192,7 @@ impl Scaling {
     /// Creates a consumer group of a resized topic, or has the existing one consume it in order
     /// too. It may have been auto-created here for another topic.
     fn adopt(&self, wanted: &SubscriptionGroupConfig, topic: &TopicConfig) -> Change {
-        match self.state().group(&wanted.group_name) {
+        match self.cx.state().group(&wanted.group_name) {
             Some(own) if is_ordered(wanted, topic) && !is_ordered(&own, topic) => {
                 Change::Do(put_group(&SubscriptionGroupConfig {
                     consume_message_orderly: true,
@@ -220,12 +220,13 @@ impl Scaling {
             missing.push(self.adopt(group, &empty));
         }
         missing.push(Change::MissingTopic(empty));
-        self.admin.metadata.apply_in_term(term, missing).await?;
+        self.cx.metadata.apply_in_term(term, missing).await?;
         let old = self
+            .cx
             .state()
             .topic(topic)
             .ok_or_else(|| Refusal::no_topic(topic))?;
-        match lifecycle::resize(self.state(), topic) {
+        match lifecycle::resize(self.cx.state(), topic) {
             Some(it) if it.layout == order.layout => return Ok(()),
             None if layout::number(&old) == order.layout.number => return Ok(()),
             None if layout::number(&old) < order.layout.number => {}
@@ -239,12 +240,12 @@ impl Scaling {
         // keeping the fence up, and consumers find the queues early.
         let read_queue_nums = old
             .read_queue_nums
-            .max(order.layout.share(&self.admin.names.broker));
+            .max(order.layout.share(&self.cx.names.broker));
         let groups = order.consumers.iter().map(|it| &it.group_name);
         let resize = Resize {
             layout: order.layout,
             pause_ms: order.pause_ms,
-            since_ms: self.now_ms(),
+            since_ms: self.cx.now_ms(),
             ..Resize::default()
         };
         let ops = vec![
@@ -269,14 +270,14 @@ impl Scaling {
         loop {
             let Ok(term) = self.term() else { return };
             let all = Vec::from_iter(
-                resized_topics(self.state())
+                resized_topics(self.cx.state())
                     .iter()
                     .filter_map(|it| self.read(it)),
             );
             if all.is_empty() {
                 directory.clear();
                 self.errors.lock().clear();
-                self.sends.lifecycle.resizing.notified().await;
+                self.cx.lifecycle.resizing.notified().await;
                 continue;
             }
             let polled = self.poll(&mut directory, &all).await;
@@ -298,7 +299,7 @@ impl Scaling {
 
     async fn poll(&self, directory: &mut Directory, all: &[(Arc<TopicConfig>, Resize)]) -> Polled {
         let mut names = BTreeSet::from_iter(all.iter().flat_map(|it| it.1.layout.queues.keys()));
-        names.remove(&self.admin.names.broker);
+        names.remove(&self.cx.names.broker);
         let has_failed = !self.errors.lock().is_empty();
         if has_failed || names.iter().any(|it| !directory.contains_key(*it)) {
             directory.extend(self.neighbors.directory().await.unwrap_or_default());
@@ -355,18 +356,18 @@ impl Scaling {
             ));
         }
         let is_quiet = !self.sends.has_sends_from_before(*fenced_at);
-        let Some(step) = resize.next(&all, is_quiet, self.now_ms()) else {
+        let Some(step) = resize.next(&all, is_quiet, self.cx.now_ms()) else {
             return Ok(resize.stage);
         };
         let mut new = TopicConfig::clone(old);
         match &step {
             Step::Enter(stage) => {
-                let end = |id| self.state().next_offset(topic, id);
+                let end = |id| self.cx.state().next_offset(topic, id);
                 resize.enter(
                     *stage,
-                    (&self.admin.names.broker, &mut new),
+                    (&self.cx.names.broker, &mut new),
                     end,
-                    self.now_ms(),
+                    self.cx.now_ms(),
                 );
             }
             Step::Release(groups) => resize.released.extend(groups.iter().cloned()),

@@ -16,17 +16,17 @@ const NAME_BYTES_MAX: usize = 1024;
 impl Scaling {
     /// A success does not say which stage was reached: the status does.
     pub(crate) async fn retire(&self, request: &RemotingCommand) -> Outcome {
-        require_level(self.state(), FEATURE_LEVEL_SCALING, "a retirement")?;
+        require_level(self.cx.state(), FEATURE_LEVEL_SCALING, "a retirement")?;
         let held = |_held| Refusal::busy("another step of the retirement is in progress");
         let _one_at_a_time = self.retiring.try_lock().map_err(held)?;
         let term = self.term()?;
-        match (field(request, ACTION_FIELD), retirement(self.state())) {
+        match (field(request, ACTION_FIELD), retirement(self.cx.state())) {
             (BEGIN, None) => {
                 self.enter(
                     term,
                     Some(Retirement {
                         stage: Stage::Draining,
-                        since_ms: self.now_ms(),
+                        since_ms: self.cx.now_ms(),
                     }),
                 )
                 .await?;
@@ -52,9 +52,9 @@ impl Scaling {
             (BEGIN | CANCEL | FINISH, _) => {}
             (other, _) => return Err(unknown_action(other)),
         }
-        self.admin
+        self.cx
             .registered
-            .wait_until_known(self.state().topic_version().counter)
+            .wait_until_known(self.cx.state().topic_version().counter)
             .await;
         Ok(RemotingCommand::success())
     }
@@ -72,7 +72,7 @@ impl Scaling {
     pub(crate) fn forget(&self, request: &RemotingCommand) -> Outcome {
         let name = field(request, "brokerName");
         check_length("brokerName", name.len(), NAME_BYTES_MAX)?;
-        self.sends.lifecycle.note_retired(name);
+        self.cx.lifecycle.note_retired(name);
         Ok(RemotingCommand::success())
     }
 }

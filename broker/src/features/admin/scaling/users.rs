@@ -62,7 +62,16 @@ pub(super) fn open(secret: &Secret, challenge: &[u8], body: &[u8]) -> Result<Inv
 
 impl Scaling {
     pub(super) fn secret(&self) -> Result<&Secret, Refusal> {
-        let inner = self.admin.clients.guard.rules.config.inner.as_ref();
+        let inner = self
+            .admin
+            .clients
+            .guard
+            .rules
+            .cx
+            .config
+            .access
+            .inner
+            .as_ref();
         let missing = || {
             Refusal::invalid(format!(
                 "copying users needs the same {KEY} in both broker groups"

@@ -30,13 +30,13 @@ impl Settings {
         request: &RemotingCommand,
     ) -> Result<(), Refusal> {
         let may_forward = request.ext_fields.get(FOR_LEADER_FIELD).is_none();
-        if !self.group.serves() && may_forward {
+        if !self.cx.group.serves() && may_forward {
             return self.set_permission_at_leader(value).await;
         }
         let bits = properties_file::integer(value);
         let bits = bits
             .ok_or_else(|| Refusal::invalid(format!("{KEY} = '{value}' is not allowed: 0 to 7")))?;
-        let replicated = permission::replicate(&self.group, bits, self.configured_permission);
+        let replicated = permission::replicate(&self.cx.group, bits, self.cx.config.permission);
         let outcome = timeout(REPLICATED_WITHIN, replicated)
             .await
             .map_err(|_elapsed| {
@@ -51,8 +51,8 @@ impl Settings {
             outcome => outcome?,
         }
         self.adopt_permission().await;
-        let version = self.group.store().state.topic_version();
-        self.registered.wait_until_known(version.counter).await;
+        let version = self.cx.state().topic_version();
+        self.cx.registered.wait_until_known(version.counter).await;
         Ok(())
     }
 
@@ -60,9 +60,10 @@ impl Settings {
         let change = RemotingCommand::request(request::UPDATE_BROKER_CONFIG)
             .with_field(FOR_LEADER_FIELD, "true")
             .with_body(properties_file::format(KEY, value).into_bytes());
-        let forwarded = self
-            .group
-            .forward(change, self.addresses.own(), REPLICATED_WITHIN * 2);
+        let forwarded =
+            self.cx
+                .group
+                .forward(change, self.cx.addresses.own(), REPLICATED_WITHIN * 2);
         let response = forwarded.await.map_err(|error| {
             Refusal::error(format!(
                 "outcome unknown: only the leader can change {KEY}: {error}"
@@ -86,13 +87,13 @@ impl Settings {
     async fn adopt_permission(&self) {
         // One at a time, or a value that was read earlier could be stored later.
         let _adopting = self.adopting_permission.lock().await;
-        let wanted = permission::effective(&self.group, self.configured_permission);
-        let settings = Arc::clone(self.topics.owner());
+        let wanted = permission::effective(&self.cx.group, self.cx.config.permission);
+        let settings = Arc::clone(self.cx.config.topics.owner());
         if Live::new(&settings, |all| &all.send).get().permission == wanted {
             return;
         }
         tracing::info!(
-            configured = self.configured_permission,
+            configured = self.cx.config.permission,
             "{KEY} is {wanted}, as set for the whole group by updateBrokerConfig or \
              retireBrokerGroup"
         );

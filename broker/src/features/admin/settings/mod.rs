@@ -17,22 +17,19 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::GetBrokerConfigResponseHeader;
 use raftmq_proto::message::name;
 use raftmq_proto::properties_file;
-use raftmq_raft::Group;
 
-use crate::base::names::{Names, follower_id};
+use crate::base::names::follower_id;
 use crate::base::request::{Outcome, PendingRequest, Refusal};
 use crate::base::runtime::{Runtime, spawn_blocking};
 use crate::base::time::now_ms;
-use crate::config::TopicConfigs;
 use crate::config::advertised::{HOST, PORT};
 use crate::config::agreement::{self, MemberSettings};
 use crate::config::running::ChangeError;
-use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::group_retention;
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter, put_topic};
+use crate::features::cluster::metadata_writer::{Change, put_topic};
 use crate::features::cluster::peers::Peers;
 use crate::features::cluster::permission;
-use crate::features::cluster::register::KnownTopics;
 use crate::features::cluster::system;
 
 /// How often a leader compares the members' settings.
@@ -49,18 +46,11 @@ const OF_TOPICS: [&str; 3] = [
 
 /// This member's settings, and what keeps them in line with the group's.
 pub(crate) struct Settings {
-    pub(crate) group: Group,
-    pub(crate) names: Names,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) topics: TopicConfigs,
-    pub(crate) metadata: MetadataWriter,
-    pub(crate) registered: Arc<KnownTopics>,
+    pub(crate) cx: Arc<Context>,
     /// Every configuration key with the value that it had at the start.
     pub(crate) at_start: BTreeMap<String, String>,
     /// Whether `raftJoin=true` was added to the config file since the start.
     pub(crate) join_saved: AtomicBool,
-    /// `brokerPermission` as the config file has it.
-    pub(crate) configured_permission: i32,
     pub(crate) adopting_permission: tokio::sync::Mutex<()>,
     pub(crate) retention: retention::RetentionChanges,
     pub(crate) started_ms: i64,
@@ -79,7 +69,7 @@ pub(crate) fn update(this: &Arc<Settings>, runtime: &Runtime, pending: PendingRe
 
 impl Settings {
     async fn change_settings(&self, request: &RemotingCommand, via_endpoint: bool) -> Outcome {
-        let running = Arc::clone(self.topics.owner());
+        let running = Arc::clone(self.cx.config.topics.owner());
         let mut body = request.body.to_bytes().to_vec();
         let mut settings = running.check(&body).map_err(rejection)?;
         let host = settings.get(HOST).cloned();
@@ -93,7 +83,7 @@ impl Settings {
                 );
                 return Err(Refusal::new(response::NO_PERMISSION, text));
             }
-            let prepared = self.addresses.prepare(host.as_deref()).await;
+            let prepared = self.cx.addresses.prepare(host.as_deref()).await;
             address_change = Some(prepared.map_err(Refusal::invalid)?);
         }
         if let Some(value) = settings.remove(permission::KEY) {
@@ -108,7 +98,7 @@ impl Settings {
         let change = move || running.change(&body, file.as_deref(), now_ms());
         let changed = spawn_blocking(change).await?;
         let changed = changed.map_err(rejection)?;
-        group_retention::adopt(&self.group, self.topics.owner())?;
+        group_retention::adopt(&self.cx.group, self.cx.config.topics.owner())?;
         if let Some(change) = address_change {
             change.commit();
         }
@@ -146,12 +136,12 @@ impl Settings {
     /// Creates the topics that the settings call for, if this member leads. Those that cannot be created now are created by the
     /// next leader.
     async fn make_topics(&self) {
-        if !self.group.role().borrow().serving {
+        if !self.cx.role().serving {
             return;
         }
-        let mut changes = system::wanted(&self.names, &self.topics.get());
-        let default = self.group.store().state.topic(name::AUTO_CREATE_TOPIC);
-        let queues = i32::try_from(self.topics.get().default_queues).unwrap_or(i32::MAX);
+        let mut changes = system::wanted(&self.cx.names, &self.cx.config.topics.get());
+        let default = self.cx.state().topic(name::AUTO_CREATE_TOPIC);
+        let queues = i32::try_from(self.cx.config.topics.get().default_queues).unwrap_or(i32::MAX);
         let default = default.filter(|topic| topic.write_queue_nums != queues);
         if let Some(default) = default {
             changes.push(Change::Do(put_topic(&TopicConfig {
@@ -160,7 +150,7 @@ impl Settings {
                 ..TopicConfig::clone(&default)
             })));
         }
-        if let Err(refusal) = self.metadata.apply(changes).await {
+        if let Err(refusal) = self.cx.metadata.apply(changes).await {
             tracing::warn!(
                 remark = refusal.remark,
                 "cannot create or update the topics that the changed settings require"
@@ -175,10 +165,10 @@ impl Settings {
             .iter()
             .map(|(key, value)| properties_file::format(key, value))
             .collect();
-        for (key, values) in &*self.topics.owner().differences() {
+        for (key, values) in &*self.cx.config.topics.owner().differences() {
             text.push_str(&properties_file::format(&format!("{DIFFERS}{key}"), values));
         }
-        let (changes, changed_ms) = self.topics.owner().changes();
+        let (changes, changed_ms) = self.cx.config.topics.owner().changes();
         let version = DataVersion {
             counter: changes,
             state_version: 0,
@@ -194,11 +184,11 @@ impl Settings {
     /// Every key with its value now.
     fn all_settings(&self) -> MemberSettings {
         let mut settings = self.at_start.clone();
-        let changed = self.topics.owner().texts().into_iter();
+        let changed = self.cx.config.topics.owner().texts().into_iter();
         settings.extend(changed.map(|(key, value)| (key.to_owned(), value)));
-        let (id, role) = match self.group.serves() {
+        let (id, role) = match self.cx.group.serves() {
             true => (0, "SYNC_MASTER"),
-            false => (follower_id(self.group.self_id()), "SLAVE"),
+            false => (follower_id(self.cx.group.self_id()), "SLAVE"),
         };
         settings.insert("brokerId".to_owned(), id.to_string());
         settings.insert("brokerRole".to_owned(), role.to_owned());
@@ -217,8 +207,8 @@ impl Settings {
             let Some(this) = this.upgrade() else {
                 return;
             };
-            let leads = this.group.role().borrow().serving;
-            if leads && !led && this.topics.owner().changes().0 > 0 {
+            let leads = this.cx.role().serving;
+            if leads && !led && this.cx.config.topics.owner().changes().0 > 0 {
                 this.make_topics().await;
             }
             led = leads;
@@ -226,7 +216,7 @@ impl Settings {
                 true => agreement::differences(&this.settings_of_members().await),
                 false => BTreeMap::new(),
             };
-            let mut known = this.topics.owner().differences();
+            let mut known = this.cx.config.topics.owner().differences();
             for (key, values) in &found {
                 if known.get(key) != Some(values) {
                     tracing::warn!(
@@ -241,7 +231,7 @@ impl Settings {
 
     /// The settings of this member, and of the others that respond.
     async fn settings_of_members(&self) -> Vec<MemberSettings> {
-        let told = Peers(&self.group).settings().await;
+        let told = Peers(&self.cx.group).settings().await;
         std::iter::once(self.all_settings()).chain(told).collect()
     }
 }

@@ -52,7 +52,10 @@ impl Settings {
         if self.join_saved.load(Relaxed) || !could_form_group(&self.at_start, &self.member_ids()) {
             return Ok(());
         }
-        let (settings, file) = (Arc::clone(self.topics.owner()), self.config_file());
+        let (settings, file) = (
+            Arc::clone(self.cx.config.topics.owner()),
+            self.config_file(),
+        );
         let saved = spawn_blocking(move || settings.persist(JOIN, "true", file.as_deref())).await;
         saved.map_err(|error| error.to_string())??;
         self.join_saved.store(true, Relaxed);
@@ -89,7 +92,7 @@ impl Settings {
 
     /// Includes learners, so that the protection is in place before they are promoted.
     fn member_ids(&self) -> Vec<u64> {
-        self.group.peers().iter().map(|peer| peer.id).collect()
+        self.cx.group.peers().iter().map(|peer| peer.id).collect()
     }
 }
 

@@ -62,7 +62,7 @@ impl Settings {
         settings: &BTreeMap<&'static str, String>,
     ) -> Result<bool, Refusal> {
         let own = of_group(settings);
-        if own.is_empty() || !is_replicated(&self.group) {
+        if own.is_empty() || !is_replicated(&self.cx.group) {
             return Ok(false);
         }
         let is_all = own.len() == settings.len();
@@ -72,8 +72,8 @@ impl Settings {
 
     /// Tells the group that this member's config file has these settings now.
     pub(super) async fn report_saved(&self, settings: &BTreeMap<&'static str, String>) {
-        let (member, values) = (self.group.self_id(), of_group(settings));
-        if !values.is_empty() && is_replicated(&self.group) {
+        let (member, values) = (self.cx.group.self_id(), of_group(settings));
+        if !values.is_empty() && is_replicated(&self.cx.group) {
             // A leader of 0.10.0 rejects it. `doctor` then reports a file that loses a key.
             drop(self.request(Change::Saved { member, values }).await);
         }
@@ -81,13 +81,13 @@ impl Settings {
 
     /// Has the leader make a change, and waits briefly until this member has applied it.
     async fn request(&self, change: Change) -> Result<(), Refusal> {
-        if self.group.serves() {
+        if self.cx.group.serves() {
             return self.change_row(change).await;
         }
         let body = serde_json::to_vec(&change).map_err(|it| Refusal::error(it.to_string()))?;
         let request = RemotingCommand::request(request::RAFT_CHANGE_RETENTION).with_body(body);
-        let own = self.addresses.own();
-        let response = self.group.forward(request, own, REPLICATED_WITHIN * 2);
+        let own = self.cx.addresses.own();
+        let response = self.cx.group.forward(request, own, REPLICATED_WITHIN * 2);
         let response = response.await.map_err(|error| {
             Refusal::error(format!(
                 "outcome unknown: only the leader can change the broker group's retention: {error}"
@@ -98,7 +98,7 @@ impl Settings {
             return Err(Refusal::new(response.code, remark));
         }
         // A member with a full disk may not apply it for long, and the change holds all the same.
-        let (stored, state) = (response.body.into_bytes(), &self.group.store().state);
+        let (stored, state) = (response.body.into_bytes(), self.cx.state());
         let applied = async {
             while (state.row(table::GROUP, table::RETENTION))
                 .is_ok_and(|row| row.as_deref() != Some(&*stored))
@@ -115,7 +115,7 @@ impl Settings {
         let change = serde_json::from_slice(&request.body.to_bytes());
         let change = change.map_err(|it| Refusal::invalid(it.to_string()))?;
         self.change_row(change).await?;
-        let row = self.group.store().state.row(table::GROUP, table::RETENTION);
+        let row = self.cx.state().row(table::GROUP, table::RETENTION);
         let row = row.map_err(|it| Refusal::error(it.to_string()))?;
         Ok(RemotingCommand::success().with_body(row.unwrap_or_default()))
     }
@@ -125,17 +125,17 @@ impl Settings {
         changed.map_err(|_elapsed| {
             Refusal::error("outcome unknown: no quorum has acknowledged the new retention")
         })??;
-        adopt(&self.group, self.topics.owner())
+        adopt(&self.cx.group, self.cx.config.topics.owner())
     }
 
     async fn decide_and_apply(&self, change: Change) -> Result<(), Refusal> {
         let mut commands = Arc::clone(&self.retention.commands).lock_owned().await;
-        let role = *self.group.role().borrow();
-        if !role.serving || !is_replicated(&self.group) {
+        let role = self.cx.role();
+        if !role.serving || !is_replicated(&self.cx.group) {
             let text = "no leader is ready; nothing was done, try again";
             return Err(Refusal::busy(text));
         }
-        let before = row(&self.group)?;
+        let before = row(&self.cx.group)?;
         let mut after = before.clone();
         match change {
             Change::Command(values) => {
@@ -149,8 +149,8 @@ impl Settings {
                 let uptime = Duration::from_millis(report.uptime_ms);
                 let is_outdated =
                     |key: &str| commands.get(key).is_some_and(|it| it.elapsed() < uptime);
-                let window = self.topics.owner().texts().remove(BACKUP_WINDOW);
-                let context = context(&self.group, &window.unwrap_or_default())?;
+                let window = self.cx.config.topics.owner().texts().remove(BACKUP_WINDOW);
+                let context = context(&self.cx.group, &window.unwrap_or_default())?;
                 after.report(&report, &context, is_outdated);
             }
         }
@@ -169,7 +169,7 @@ impl Settings {
             drop(commands);
             drop(tell.send(outcome));
         };
-        self.group.submit(step, Box::new(done));
+        self.cx.group.submit(step, Box::new(done));
         let outcome = outcome.await.map_err(|_closed| Refusal::ending())?;
         outcome.map(drop).map_err(|error| refusal_of(&error))
     }
@@ -178,14 +178,14 @@ impl Settings {
     pub(crate) async fn follow_retention(this: Weak<Settings>) {
         let mut is_reported = false;
         while let Some(this) = this.upgrade() {
-            let settings = this.topics.owner();
-            if !is_reported && is_replicated(&this.group) {
+            let settings = this.cx.config.topics.owner();
+            if !is_reported && is_replicated(&this.cx.group) {
                 let uptime = this.retention.started.elapsed();
                 let stated = settings.stated_retention();
                 let mut replaced = this.at_start.clone();
                 replaced.retain(|key, value| stated.get(key).is_some_and(|now| now != value));
                 let report = Report {
-                    member: this.group.self_id(),
+                    member: this.cx.group.self_id(),
                     stated,
                     replaced,
                     uptime_ms: u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX),
@@ -196,7 +196,7 @@ impl Settings {
                 }
             }
             // Retention reports an unreadable row, and deletes nothing meanwhile.
-            drop(adopt(&this.group, settings));
+            drop(adopt(&this.cx.group, settings));
             drop(this);
             next_tick(FOLLOW_PERIOD).await;
         }
@@ -205,7 +205,7 @@ impl Settings {
     /// Names the keys in which this member's config file has no effect, for `doctor`. An absent key
     /// counts with its default.
     pub(crate) fn retention_warning(&self) -> Option<(&'static str, String)> {
-        let settings = self.topics.owner();
+        let settings = self.cx.config.topics.owner();
         let (in_force, stated) = (settings.texts(), settings.stated_retention());
         let overruled = names().filter_map(|key| {
             let (value, given) = (in_force.get(key)?, stated.get(key));
@@ -226,7 +226,7 @@ impl Settings {
 /// This service must be the first one, so that the others begin with the log's retention.
 impl LeaderService for Settings {
     fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
-        drop(adopt(&self.group, self.topics.owner()));
+        drop(adopt(&self.cx.group, self.cx.config.topics.owner()));
         Box::pin(async {})
     }
 }

@@ -295,7 +295,7 @@ impl Copier {
                 if progress.cursor.diverged {
                     self.diverged.insert(topic.clone());
                 } else if row.stage.is_before_cut() {
-                    let min = queues::bounds(term.adoption.state(), topic, *id).min;
+                    let min = queues::bounds(term.adoption.cx.state(), topic, *id).min;
                     expired = expired.saturating_add(min.saturating_sub(source.min));
                 }
                 skipped = skipped.saturating_add(progress.cursor.skipped);
@@ -449,7 +449,7 @@ impl Round<'_> {
         source: Bounds,
     ) -> Result<bool, String> {
         let (topic, adoption) = (&*config.topic_name, &self.term.adoption);
-        if self.is_exact && adoption.state().next_offset(topic, id) != stored.cursor.next {
+        if self.is_exact && adoption.cx.state().next_offset(topic, id) != stored.cursor.next {
             stored.cursor.diverged = true;
             return Err("it has messages here that are not from the source".to_owned());
         }
@@ -468,6 +468,7 @@ impl Round<'_> {
         }
         let (mut copying, mut outcome) = (Copying::new(stored.clone()), Ok(false));
         let readable = adoption
+            .cx
             .state()
             .topic(topic)
             .map_or(config.read_queue_nums, |it| it.read_queue_nums);
@@ -491,7 +492,7 @@ impl Round<'_> {
                         } else {
                             Purpose::Drain
                         },
-                        store_host: adoption.sends.addresses.leader(),
+                        store_host: adoption.cx.addresses.leader(),
                         body_max: adoption.sends.rules.send.get().body_max,
                         filter: &|_| true,
                     };
@@ -531,10 +532,10 @@ impl Round<'_> {
         } = copying;
         let (topic, adoption) = (&*config.topic_name, &self.term.adoption);
         // The source creates the topics of retries and dead letters on demand, also after the cut.
-        if count > 0 && adoption.state().topic(topic).is_none() {
+        if count > 0 && adoption.cx.state().topic(topic).is_none() {
             let missing = vec![Change::MissingTopic(config.clone())];
             adoption
-                .sends
+                .cx
                 .metadata
                 .apply(missing)
                 .await

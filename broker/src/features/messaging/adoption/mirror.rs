@@ -42,7 +42,7 @@ impl Metadata {
             master.get::<TopicConfigSerializeWrapper>(request::GET_ALL_TOPIC_CONFIG),
             master.get::<ConsumerOffsetSerializeWrapper>(request::GET_ALL_CONSUMER_OFFSET),
         )?;
-        let (names, mut issues) = (&term.adoption.names, Vec::new());
+        let (names, mut issues) = (&term.adoption.cx.names, Vec::new());
         let has_modes = all.topic_queue_mapping_detail_map.is_some();
         let statics = all.topic_queue_mapping_detail_map.unwrap_or_default();
         let mut topics = all.topic_config_table;
@@ -93,7 +93,7 @@ impl Metadata {
             true => master.get(request::GET_ALL_MESSAGE_REQUEST_MODE).await?,
             false => MessageRequestModeSerializeWrapper::default(),
         };
-        let (state, mut ops) = (term.adoption.state(), Vec::new());
+        let (state, mut ops) = (term.adoption.cx.state(), Vec::new());
         for group in groups.subscription_group_table.values() {
             if !group.group_name.is_empty()
                 && state.group(&group.group_name).as_deref() != Some(group)
@@ -134,7 +134,7 @@ impl Metadata {
 
     /// Stores the offsets that differ. None is beyond the copies, where it could skip messages.
     pub(super) async fn store_offsets(mut self, term: &Term) -> Result<(), String> {
-        let state = term.adoption.state();
+        let state = term.adoption.cx.state();
         self.offsets.retain_mut(|it| {
             it.offset = it
                 .offset

@@ -26,12 +26,11 @@ use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_raft::Step;
-use raftmq_remoting::{Client, ClientOptions, log_limited};
-use raftmq_store::State;
+use raftmq_remoting::{Client, log_limited};
 use tokio::time::sleep;
 
-use crate::base::names::Names;
 use crate::base::request::{Outcome, Refusal};
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::broker_name::{history, log_id};
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{Change, put_topic, refusal_of};
@@ -48,10 +47,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// See the module's description.
 pub(crate) struct Adoption {
-    names: Names,
+    pub(crate) cx: Arc<Context>,
     sends: Arc<SendProcessor>,
     transactions: Arc<Transactions>,
-    options: ClientOptions,
     /// For relayed requests with small responses.
     requests: Client,
     term: Mutex<Weak<Term>>,
@@ -78,35 +76,29 @@ struct Term {
 
 impl Adoption {
     pub(crate) fn new(
-        names: Names,
+        cx: Arc<Context>,
         sends: Arc<SendProcessor>,
         transactions: Arc<Transactions>,
-        options: ClientOptions,
     ) -> Adoption {
         Adoption {
-            names,
             sends,
             transactions,
-            requests: Client::new(options.clone()),
-            options,
+            requests: Client::new(cx.config.client_options()),
             term: Mutex::default(),
+            cx,
         }
     }
 
-    fn state(&self) -> &State {
-        &self.sends.group.store().state
-    }
-
     fn row(&self) -> Row {
-        lifecycle::adoption_row(self.state()).unwrap_or_default()
+        lifecycle::adoption_row(self.cx.state()).unwrap_or_default()
     }
 
     fn history(&self, leadership: &Leadership) -> String {
-        history(&self.sends.group, leadership).unwrap_or_default()
+        history(&self.cx.group, leadership).unwrap_or_default()
     }
 
     fn term(&self) -> Result<Arc<Term>, Refusal> {
-        if !self.sends.lifecycle.is_new() && lifecycle::adoption_stage(self.state()).is_none() {
+        if !self.cx.lifecycle.is_new() && lifecycle::adoption_stage(self.cx.state()).is_none() {
             return Err(Refusal::invalid(
                 "this broker group cannot adopt: start it with empty stores and adoptBroker=true",
             ));
@@ -147,7 +139,7 @@ impl Adoption {
             .apply(Step::default())
             .await
             .map_err(|it| refusal_of(&it))?;
-        let copier = Copier::load(&self.sends.group).await?;
+        let copier = Copier::load(&self.cx.group).await?;
         let Row {
             master, history, ..
         } = self.row();
@@ -159,11 +151,11 @@ impl Adoption {
             copier: copier.into(),
             attempts: Attempts::default(),
             gate: Gate::default(),
-            copies: Client::new(self.options.clone()),
-            polls: Client::new(self.options.clone()),
+            copies: Client::new(self.cx.config.client_options()),
+            polls: Client::new(self.cx.config.client_options()),
             master: tokio::sync::watch::Sender::new(master),
             unsettled: Mutex::default(),
-            seal: Mutex::new(match overlaps::are_measured(self.state()) {
+            seal: Mutex::new(match overlaps::are_measured(self.cx.state()) {
                 true => Seal::Measured,
                 false => Seal::Open,
             }),
@@ -178,7 +170,9 @@ fn respond(status: &Status) -> Outcome {
 impl Term {
     fn status(&self) -> Status {
         let mut status = self.last.lock().clone();
-        status.broker_name.clone_from(&self.adoption.names.broker);
+        status
+            .broker_name
+            .clone_from(&self.adoption.cx.names.broker);
         status.row = self.adoption.row();
         if status.row.stage == Stage::Draining {
             status
@@ -194,7 +188,7 @@ impl Term {
     async fn apply(&self, ops: impl IntoIterator<Item = Op>) -> Result<(), Refusal> {
         let changes = ops.into_iter().map(Change::Do).collect();
         self.adoption
-            .sends
+            .cx
             .metadata
             .apply_in_term(self.leadership.term(), changes)
             .await
@@ -204,6 +198,7 @@ impl Term {
     async fn store(&self, row: &Row) -> Result<(), Refusal> {
         let topic = self
             .adoption
+            .cx
             .state()
             .topic(name::TRANS_HALF_TOPIC)
             .map(|it| put_topic(&it));
@@ -212,7 +207,7 @@ impl Term {
     }
 
     async fn copy(&self) {
-        while self.adoption.sends.lifecycle.adoption().is_some() {
+        while self.adoption.cx.lifecycle.adoption().is_some() {
             let mut copier = self.copier.lock().await;
             self.shift_seal(Seal::Closed, Seal::Measuring);
             let pause = match self.adoption.row().stage.copies() {
@@ -244,11 +239,11 @@ impl LeaderService for Adoption {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let lacks_id =
-                || self.sends.lifecycle.adoption().is_some() && log_id(&self.sends.group).is_none();
-            while self.sends.lifecycle.is_about_to_adopt() || lacks_id() {
+                || self.cx.lifecycle.adoption().is_some() && log_id(&self.cx.group).is_none();
+            while self.cx.lifecycle.is_about_to_adopt() || lacks_id() {
                 sleep(PAUSE).await;
             }
-            while lifecycle::adoption_stage(self.state()).is_some() {
+            while lifecycle::adoption_stage(self.cx.state()).is_some() {
                 match self.resume(&leadership).await {
                     Ok(term) => {
                         let running = Running(Arc::new(term));

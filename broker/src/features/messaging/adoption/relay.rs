@@ -82,12 +82,7 @@ impl Adoption {
     /// Waits at the gate. `None` after the cut.
     pub(crate) async fn enter(&self) -> Result<Option<Pass>, Refusal> {
         let entering = async {
-            while let Some(stage) = self
-                .sends
-                .lifecycle
-                .adoption()
-                .filter(|it| it.is_before_cut())
-            {
+            while let Some(stage) = self.cx.lifecycle.adoption().filter(|it| it.is_before_cut()) {
                 if !stage.is_routed() && !self.row().was_routed {
                     let text = "this broker group is a shadow, and serves no clients yet";
                     return Err(Refusal::new(response::NO_PERMISSION, text));
@@ -138,7 +133,7 @@ impl Adoption {
     /// Whether the source has delivered a reply to a requester that has not moved yet.
     pub(crate) async fn reply(&self, request: &RemotingCommand) -> bool {
         let relays = matches!(
-            self.sends.lifecycle.adoption(),
+            self.cx.lifecycle.adoption(),
             Some(Stage::Relaying | Stage::Returning)
         );
         let Some(address) = &relays.then(|| self.row().master).flatten() else {
@@ -222,10 +217,10 @@ impl Pass {
     /// Invariant: a response of the source is passed on only if no other leader can have cut before
     /// it. After a cut, the source's offsets belong to other messages here.
     async fn still_leads(&self) -> bool {
-        let group = &self.term.adoption.sends.group;
+        let group = &self.term.adoption.cx.group;
         group.confirm_leadership().await.is_ok()
             && group.role().borrow().term == self.term.leadership.term()
-            && self.term.adoption.sends.lifecycle.is_shadow()
+            && self.term.adoption.cx.lifecycle.is_shadow()
     }
 
     /// Relays a long poll. It ends empty when the gate closes, and its client polls again.

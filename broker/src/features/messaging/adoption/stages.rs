@@ -29,7 +29,7 @@ impl Term {
     /// Returns what the requested stage waits for.
     pub(super) async fn change(&self, change: &Change) -> Result<Vec<Issue>, Refusal> {
         require_level(
-            self.adoption.state(),
+            self.adoption.cx.state(),
             FEATURE_LEVEL_SAFEGUARDS,
             "an adoption",
         )?;
@@ -95,7 +95,7 @@ impl Term {
     async fn reopen_after_next_entry(&self) {
         while self.gate.is_closed() {
             match self.leadership.apply(raftmq_raft::Step::default()).await {
-                Ok(_) if self.adoption.sends.lifecycle.is_shadow() => self.gate.reopen(),
+                Ok(_) if self.adoption.cx.lifecycle.is_shadow() => self.gate.reopen(),
                 Ok(_) => self.end_relay(),
                 Err(_) => tokio::time::sleep(super::PAUSE).await,
             }
@@ -201,9 +201,9 @@ impl Term {
     ) -> Result<Vec<Issue>, Refusal> {
         let (sends, position) = (
             &self.adoption.sends,
-            self.adoption.state().applied_position(),
+            self.adoption.cx.state().applied_position(),
         );
-        let fork = forks::at_cut(position, sends.group.clock().now_ms());
+        let fork = forks::at_cut(position, sends.cx.now_ms());
         let narrow = (!may_be_ahead).then(|| overlaps::narrow(position, &row.abandoned_topics));
         self.apply([fork].into_iter().chain(narrow.into_iter().flatten()))
             .await?;
@@ -272,8 +272,8 @@ impl Term {
     /// later than its messages, so a failover can lose only the topic.
     async fn unlisted(&self, copier: &Copier) -> Result<Vec<Issue>, String> {
         let (state, names, row) = (
-            self.adoption.state(),
-            &self.adoption.names,
+            self.adoption.cx.state(),
+            &self.adoption.cx.names,
             self.adoption.row(),
         );
         let master = Broker {

@@ -56,8 +56,8 @@ impl Handler for Checks {
 impl Term {
     pub(super) async fn watch(&self) {
         let checks = Arc::new(Checks(Arc::downgrade(&self.adoption.transactions)));
-        let client = Client::new(self.adoption.options.clone()).with_handler(checks);
-        while self.adoption.sends.lifecycle.adoption().is_some() {
+        let client = Client::new(self.adoption.cx.config.client_options()).with_handler(checks);
+        while self.adoption.cx.lifecycle.adoption().is_some() {
             let row = self.adoption.row();
             if row.stage.copies() || row.was_routed {
                 self.visit_all().await;
@@ -141,7 +141,7 @@ impl Term {
                 );
             }
         };
-        let leads = match is_master(&settings, &self.adoption.names.broker) {
+        let leads = match is_master(&settings, &self.adoption.cx.names.broker) {
             Ok(leads) => leads,
             Err(why) => return (Some(false), Some(why)),
         };

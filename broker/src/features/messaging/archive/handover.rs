@@ -22,7 +22,7 @@ impl Archive {
     pub(super) async fn probe(&self) -> Outcome {
         match self.check_bucket(PROBE_WITHIN).await {
             Some(Ok(())) => {
-                let id = self.group.self_id().to_string();
+                let id = self.cx.group.self_id().to_string();
                 Ok(RemotingCommand::success().with_field(MEMBER_FIELD, id))
             }
             Some(Err(error)) => Err(Refusal::error(error)),
@@ -32,7 +32,7 @@ impl Archive {
 
     /// Runs until the leadership ends.
     pub(super) async fn hand_over_if_cut_off(&self) {
-        let (group, mut worked) = (&self.group, Instant::now());
+        let (group, mut worked) = (&self.cx.group, Instant::now());
         loop {
             sleep(PERIOD).await;
             let checked = match self.obstacle() {

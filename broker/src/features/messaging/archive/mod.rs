@@ -11,21 +11,19 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftmq_archive::backup::{Backup, Progress};
 use raftmq_archive::marker::Marker;
-use raftmq_archive::{Archiver, Detach, Error, Failures, Options, Reader, check_bucket, rows};
+use raftmq_archive::{Archiver, Detach, Error, Failures, check_bucket, rows};
 use raftmq_proto::archive::{ArchiveStatus, BackupStatus};
 use raftmq_proto::body::to_json;
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_raft::Group;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-use crate::base::names::Names;
 use crate::base::request::{Outcome, Refusal};
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::next_tick;
-use crate::config::running::Live;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::peers::PROBE_FIELD;
 use host::Leader;
@@ -42,10 +40,7 @@ const DETACH_CHECK_WITHIN: Duration = Duration::from_secs(2);
 const STATUS_CHECK_WITHIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Archive {
-    group: Group,
-    names: Names,
-    options: Live<Options>,
-    pub(crate) reader: Arc<Reader>,
+    pub(crate) cx: Arc<Context>,
     failures: Arc<Failures>,
     backup: Arc<Progress>,
     /// Why this member's last check of its bucket failed.
@@ -57,17 +52,9 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    pub(crate) fn new(
-        group: Group,
-        names: Names,
-        options: Live<Options>,
-        reader: Arc<Reader>,
-    ) -> Archive {
+    pub(crate) fn new(cx: Arc<Context>) -> Archive {
         Archive {
-            group,
-            names,
-            options,
-            reader,
+            cx,
             failures: Arc::default(),
             backup: Arc::default(),
             bucket_error: Mutex::default(),
@@ -78,10 +65,10 @@ impl Archive {
 
     /// What this member knows. It reads the disk.
     pub(crate) fn status(&self, with_topics: bool) -> Result<ArchiveStatus, Error> {
-        let now_ms = self.group.clock().now_ms();
-        let mut status = raftmq_archive::status(&self.reader, now_ms, with_topics)?;
+        let now_ms = self.cx.now_ms();
+        let mut status = raftmq_archive::status(&self.cx.history.0, now_ms, with_topics)?;
         status.bucket_error.clone_from(&self.bucket_error.lock());
-        if self.group.serves() {
+        if self.cx.group.serves() {
             status.upload_error = self.failures.first().map(|it| it.to_string());
             status.bad_objects.extend(self.failures.lost());
             status.bad_objects.sort_unstable();
@@ -95,7 +82,7 @@ impl Archive {
 
     /// Why the log waits for the bucket, as far as this member knows.
     pub(crate) fn obstacle(&self) -> Option<String> {
-        let failure = self.failures.first().filter(|_| self.group.serves());
+        let failure = self.failures.first().filter(|_| self.cx.group.serves());
         let failure = failure.map(|it| it.to_string());
         let mut backup = BackupStatus::default();
         self.backup.report(&mut backup);
@@ -122,7 +109,7 @@ impl Archive {
 
     /// `None` while the group has no archive whose marker could be looked for.
     async fn check_bucket(&self, within: Duration) -> Option<Result<(), String>> {
-        let storage = self.reader.storage();
+        let storage = self.cx.history.0.storage();
         let settings = rows::settings(&storage.state).ok()??;
         if settings.marker.is_empty() && storage.bucket.is_configured() {
             return None;
@@ -141,7 +128,7 @@ impl Archive {
         loop {
             let checked = self.check_bucket(CHECK_WITHIN).await;
             let pause = match checked {
-                Some(Ok(())) => CHECK_PERIOD.min(self.options.get().delete_delay),
+                Some(Ok(())) => CHECK_PERIOD.min(self.cx.config.archive.options.get().delete_delay),
                 _ => RECHECK_PERIOD,
             };
             let (is_checked, error) = (checked.is_some(), checked.and_then(Result::err));
@@ -158,7 +145,7 @@ impl Archive {
 
     /// Handles `RAFT_DETACH_ARCHIVE` (41034).
     pub(crate) async fn detach(&self) -> Outcome {
-        let storage = self.reader.storage();
+        let storage = self.cx.history.0.storage();
         let settings = rows::settings(&storage.state);
         let Some(settings) = settings.map_err(|error| Refusal::error(error.to_string()))? else {
             return Ok(RemotingCommand::success());
@@ -188,19 +175,19 @@ impl LeaderService for Archive {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             // Neither changes during a leadership: only a leader with a bucket creates an archive.
-            let storage = self.reader.storage();
+            let storage = self.cx.history.0.storage();
             if !storage.bucket.is_configured() && !storage.state.has_archive() {
                 return;
             }
             let host = Arc::new(Leader {
-                group: self.group.clone(),
+                group: self.cx.group.clone(),
                 leadership,
-                options: self.options.clone(),
+                options: self.cx.config.archive.options.clone(),
                 disagreed: Mutex::default(),
             });
             let marker = Marker {
-                cluster: self.names.cluster.clone(),
-                broker_name: self.names.broker.clone(),
+                cluster: self.cx.names.cluster.clone(),
+                broker_name: self.cx.names.broker.clone(),
                 ..Marker::default()
             };
             let (requests, detaches) = mpsc::channel(1);

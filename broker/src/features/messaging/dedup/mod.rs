@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftmq_dedup::{Check, Claim, Claims, Duplicates, Next, Verdict};
-use raftmq_raft::{Group, Messages, Step};
+use raftmq_raft::{Messages, Step};
 use raftmq_remoting::log_limited;
 use raftmq_store::Error;
 use raftmq_store::state::DEDUP_KEY_BYTES;
@@ -21,8 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::request::Refusal;
-use crate::config::SendSettings;
-use crate::config::running::Live;
+use crate::features::cluster::context::Context;
 use crate::queues;
 use status::Counts;
 
@@ -31,8 +30,7 @@ const WAIT_MAX: Duration = Duration::from_millis(2500);
 
 /// See the module's description.
 pub(crate) struct Dedup {
-    group: Group,
-    settings: Live<SendSettings>,
+    pub(crate) cx: Arc<Context>,
     /// A waiter is woken by dropping it.
     claims: Mutex<Claims<oneshot::Sender<()>>>,
     pub(crate) counts: Counts,
@@ -95,10 +93,9 @@ pub(crate) enum Needs {
 }
 
 impl Dedup {
-    pub(crate) fn new(group: Group, settings: Live<SendSettings>) -> Dedup {
+    pub(crate) fn new(cx: Arc<Context>) -> Dedup {
         Dedup {
-            group,
-            settings,
+            cx,
             claims: Mutex::default(),
             counts: Counts::default(),
         }
@@ -114,7 +111,7 @@ impl Dedup {
         source: Source,
     ) -> Result<Progress, Refusal> {
         // Read before the index, which is complete from the moment that this member serves.
-        let role = *self.group.role().borrow();
+        let role = self.cx.role();
         if !role.serving {
             return Err(Refusal::not_leader("this member is no longer the leader"));
         }
@@ -161,7 +158,7 @@ impl Dedup {
 
     fn advance(self: &Arc<Self>, undecided: Undecided) -> Result<Progress, Refusal> {
         let Undecided { check, target } = undecided;
-        let (state, topic) = (&self.group.store().state, check.topic());
+        let (state, topic) = (self.cx.state(), check.topic());
         let positions = |topic: &str, fingerprint| state.dedup_positions(topic, fingerprint);
         let mut claims = self.claims.lock();
         let (check, needs) = match claims.next(check, self.room(&topic, target.source), positions) {
@@ -198,9 +195,9 @@ impl Dedup {
     }
 
     async fn compare(&self, it: &mut Undecided, reads: Vec<(usize, u64)>) -> Result<(), Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let window_ms = i64::try_from(it.target.window.as_millis()).unwrap_or(i64::MAX);
-        let expired_ms = self.group.clock().now_ms().saturating_sub(window_ms);
+        let expired_ms = self.cx.now_ms().saturating_sub(window_ms);
         for (item, position) in reads {
             let stored = match queues::record_at(state, position) {
                 Ok(stored) => Some(stored),
@@ -232,7 +229,7 @@ impl Dedup {
     /// One topic must not use up the memory of all others. So beyond the limit there is a reserve
     /// of half its size, of which each topic may use an equal share.
     fn room(&self, topic: &str, source: Source) -> u64 {
-        let (state, limit) = (&self.group.store().state, self.memory_max());
+        let (state, limit) = (self.cx.state(), self.memory_max());
         let (used, reserve) = (state.dedup_bytes(), limit / 2);
         let bytes = match source {
             Source::Commit => (2 * limit).saturating_sub(used),

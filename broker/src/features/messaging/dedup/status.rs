@@ -24,14 +24,14 @@ pub(crate) struct Counts {
 impl Dedup {
     /// `dedupMemoryMax`.
     pub(crate) fn memory_max(&self) -> u64 {
-        self.settings.get().dedup_bytes_max as u64
+        self.cx.config.send.get().dedup_bytes_max as u64
     }
 
     /// Entries of the runtime information that describe a problem. A follower reports none: while
     /// the log stands still, its index keeps expired keys.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let usage = match self.group.serves() {
-            true => self.group.store().state.dedup_usage(),
+        let usage = match self.cx.group.serves() {
+            true => self.cx.state().dedup_usage(),
             false => Default::default(),
         };
         let (limit, mut names) = (self.memory_max(), usage.trimmed);

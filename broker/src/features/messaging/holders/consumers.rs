@@ -37,7 +37,7 @@ pub(crate) struct Consumers {
 
 impl Holders {
     pub(crate) fn consumers(&self, topic: &str) -> Consumers {
-        let state = self.state();
+        let state = self.cx.state();
         let mut found = Consumers::default();
         if state.topic(topic).is_some_and(|it| lite::is_parent(&it)) {
             found.lite = self.lite_groups().get(topic).cloned().unwrap_or_default();
@@ -69,7 +69,7 @@ impl Holders {
     pub(super) fn lite_groups(&self) -> GroupsByParent {
         let mut bindings = self.bindings.lock();
         // Read before the groups, so that a change in between causes another pass.
-        let version = Some(self.state().group_version());
+        let version = Some(self.cx.state().group_version());
         if bindings.version != version {
             let by_parent = Arc::new(self.lites.groups_by_parent());
             *bindings = Bindings { version, by_parent };
@@ -99,9 +99,9 @@ impl Holders {
     /// Remembers the consumer groups of deleted topics. A deletion replaces their offsets with
     /// resets, which end at the next pull, or after three days. Reads the disk.
     pub(crate) fn remember_resets(&self) -> Result<(), Refusal> {
-        for (key, _) in rows_with_prefix(self.state(), table::RESETS, &[], |_| true)? {
+        for (key, _) in rows_with_prefix(self.cx.state(), table::RESETS, &[], |_| true)? {
             if let Some((group, topic, id)) = raftmq_pop::rows::parse(&key)
-                && self.state().consumer_offset(group, topic, id).is_none()
+                && self.cx.state().consumer_offset(group, topic, id).is_none()
             {
                 self.remember(topic, group);
             }
@@ -111,8 +111,8 @@ impl Holders {
 
     /// The stored offsets of each queue, including those that the topic no longer lists.
     pub(crate) fn queues(&self, topic: &str) -> Vec<Range<u64>> {
-        let ids = 0..=self.state().last_queue_id(topic).unwrap_or(-1);
-        ids.map(|id| queues::bounds(self.state(), topic, id))
+        let ids = 0..=self.cx.state().last_queue_id(topic).unwrap_or(-1);
+        ids.map(|id| queues::bounds(self.cx.state(), topic, id))
             .map(|it| it.min..it.max)
             .collect()
     }
@@ -120,12 +120,12 @@ impl Holders {
     /// Both committed and replicated. With POP, it is that of the first unacknowledged message.
     pub(crate) fn offset(&self, group: &str, topic: &str, queue_id: i32) -> Option<u64> {
         let known = self.offsets.known(group, topic, queue_id);
-        u64::try_from(known.min(self.state().consumer_offset(group, topic, queue_id))?).ok()
+        u64::try_from(known.min(self.cx.state().consumer_offset(group, topic, queue_id))?).ok()
     }
 
     /// Whether a consumer group has a replicated offset in any queue of a topic.
     pub(super) fn has_offset(&self, group: &str, topic: &str) -> bool {
-        let state = self.state();
+        let state = self.cx.state();
         (self.queue_ids(topic)).any(|id| state.consumer_offset(group, topic, id).is_some())
     }
 
@@ -136,7 +136,7 @@ impl Holders {
 
     /// Those that are readable, or have had a message.
     fn queue_ids(&self, topic: &str) -> Range<i32> {
-        let state = self.state();
+        let state = self.cx.state();
         let used = state
             .last_queue_id(topic)
             .map_or(0, |it| it.saturating_add(1));

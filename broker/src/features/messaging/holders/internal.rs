@@ -23,7 +23,7 @@ pub(crate) struct Barriers {
 impl Holders {
     /// They follow from the replicated state, so they also hold on a follower. Reads the disk.
     pub(crate) fn barriers(&self) -> raftmq_store::Result<Barriers> {
-        let state = self.state();
+        let state = self.cx.state();
         let mut unindexed = Vec::new();
         for config in state.topics() {
             let (topic, Some(indexed)) = (&config.topic_name, self.indexed(&config)?) else {
@@ -50,7 +50,7 @@ impl Holders {
         &self,
         topic: &TopicConfig,
     ) -> raftmq_store::Result<Option<BTreeMap<i32, u64>>> {
-        let state = self.state();
+        let state = self.cx.state();
         if !lite::is_parent(topic) || state.feature_level() < table::FEATURE_LEVEL_LITE {
             return Ok(None);
         }

@@ -18,12 +18,11 @@ mod unread;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftmq_raft::Group;
-use raftmq_store::State;
 
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
 use crate::features::clients::Clients;
+use crate::features::cluster::context::Context;
 use crate::features::messaging::lite::Lites;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pop::Pops;
@@ -32,7 +31,7 @@ pub(crate) use internal::IndexWait;
 
 /// See the module's description.
 pub(crate) struct Holders {
-    group: Group,
+    pub(crate) cx: Arc<Context>,
     clients: Arc<Clients>,
     offsets: Arc<Offsets>,
     pops: Arc<Pops>,
@@ -43,14 +42,14 @@ pub(crate) struct Holders {
 
 impl Holders {
     pub(crate) fn new(
-        group: Group,
+        cx: Arc<Context>,
         clients: Arc<Clients>,
         offsets: Arc<Offsets>,
         pops: Arc<Pops>,
         lites: Arc<Lites>,
     ) -> Holders {
         Holders {
-            group,
+            cx,
             clients,
             offsets,
             pops,
@@ -58,10 +57,6 @@ impl Holders {
             bindings: Mutex::default(),
             ledger: unread::Ledger::default(),
         }
-    }
-
-    fn state(&self) -> &State {
-        &self.group.store().state
     }
 
     /// Runs work that may wait for the disk.

@@ -28,7 +28,7 @@ impl Holders {
     ) -> Result<Vec<Remainder>, Refusal> {
         let read = self.blocking(|this| {
             this.remember_resets()?;
-            rows(this.state()).map_err(failed)
+            rows(this.cx.state()).map_err(failed)
         });
         let mut items = read.await?;
         items.retain(|it| scope.waits_for(it));
@@ -39,7 +39,7 @@ impl Holders {
         known.extend(links.iter().map(|(_, group)| group.clone()));
         let mut stored = 0;
         for are_dead_letters in [false, true] {
-            for config in self.state().topics() {
+            for config in self.cx.state().topics() {
                 let topic = &config.topic_name;
                 if name::is_dlq_topic(topic) != are_dead_letters {
                     continue;
@@ -66,7 +66,7 @@ impl Holders {
             }
         }
         // Any other one may need any message: an offline broadcasting group leaves only its name.
-        let groups = self.state().groups();
+        let groups = self.cx.state().groups();
         let unknown = groups.iter().map(|it| &it.group_name);
         let unknown = unknown.filter(|it| !name::is_system_group(it) && !known.contains(*it));
         let unverified = unknown.map(|group| Remainder {

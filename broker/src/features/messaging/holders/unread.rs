@@ -98,7 +98,7 @@ impl Rows {
 
 impl Holders {
     fn leadership(&self) -> Option<u64> {
-        let role = *self.group.role().borrow();
+        let role = self.cx.role();
         role.serving.then_some(role.term)
     }
 
@@ -107,7 +107,7 @@ impl Holders {
         let mut rows = self.ledger.rows.lock();
         let term = self.leadership();
         if rows.term != term {
-            let stored = term.iter().flat_map(|_| self.state().kv_of(NAMESPACE));
+            let stored = term.iter().flat_map(|_| self.cx.state().kv_of(NAMESPACE));
             let stored = stored.filter_map(|(_, it)| serde_json::from_slice::<Unread>(&it).ok());
             let keyed = |it: Unread| ((it.topic.clone(), it.group.clone()), it);
             *rows = Rows {
@@ -136,7 +136,7 @@ impl Holders {
 
     /// Keeps a consumer group a consumer of a topic until it has an offset there.
     pub(crate) fn remember(&self, topic: &str, group: &str) {
-        let (state, key) = (self.state(), (topic.to_owned(), group.to_owned()));
+        let (state, key) = (self.cx.state(), (topic.to_owned(), group.to_owned()));
         let is_known = self.rows().all.contains_key(&key) || self.has_offset(group, topic);
         if !is_known && !name::is_system_group(group) && state.group(group).is_some() {
             let mut rows = self.rows();
@@ -151,7 +151,7 @@ impl Holders {
         let rows = self.rows();
         let from = rows.all.range((RULE_MARK.to_owned(), String::new())..);
         let rules = from.map_while(|(key, _)| Some((key.0.strip_prefix(RULE_MARK)?, &key.1)));
-        let current = rules.filter(|(_, group)| self.state().group(group).is_some());
+        let current = rules.filter(|(_, group)| self.cx.state().group(group).is_some());
         Vec::from_iter(current.map(|(rule, group)| (rule.to_owned(), group.clone())))
     }
 
@@ -194,7 +194,7 @@ impl Holders {
 
     /// Drops the rows of deleted consumer groups, and the empty ones that offsets have replaced.
     fn drop_obsolete_rows(&self) {
-        let (state, mut rows) = (self.state(), self.rows());
+        let (state, mut rows) = (self.cx.state(), self.rows());
         let is_crowded = rows.all.len() > ROWS_MAX / 2;
         let Rows { all, unsaved, .. } = &mut *rows;
         all.retain(|key, it| {
@@ -271,7 +271,7 @@ impl Holders {
                 && let Some(row) = rows.edit(topic, &key.1)
             {
                 row.gap = gap;
-                row.add(loss.count, is_purge, self.group.clock().now_ms());
+                row.add(loss.count, is_purge, self.cx.now_ms());
             }
         }
         let entry = (sample, purges.unwrap_or(is_purge));
@@ -287,15 +287,15 @@ impl Holders {
             if let Some(row) = self.rows().edit(&topic, &group) {
                 let counted = row.gap.min(count);
                 row.gap -= counted;
-                row.add(count - counted, false, self.group.clock().now_ms());
+                row.add(count - counted, false, self.cx.now_ms());
             }
         }
         self.drop_obsolete_rows();
         let mut samples = self.ledger.samples.lock();
-        (samples.topics).retain(|topic, _| self.state().topic(topic).is_some());
+        (samples.topics).retain(|topic, _| self.cx.state().topic(topic).is_some());
         drop(samples);
         // One unreadable topic must not hide the losses of the others.
-        let topics = self.state().topics();
+        let topics = self.cx.state().topics();
         let outcomes = Vec::from_iter(topics.iter().map(|it| self.count(it, None)));
         outcomes.into_iter().collect()
     }
@@ -303,7 +303,7 @@ impl Holders {
     /// Replicates the changed rows. An earlier feature level keeps them in the leader's memory.
     async fn save(&self) -> Result<(), Refusal> {
         let _one_at_a_time = self.ledger.saving.lock().await;
-        while self.state().feature_level() >= FEATURE_LEVEL_SAFEGUARDS {
+        while self.cx.state().feature_level() >= FEATURE_LEVEL_SAFEGUARDS {
             let (term, keys, ops) = {
                 let mut rows = self.rows();
                 let Some(term) = rows.term.filter(|_| !rows.unsaved.is_empty()) else {
@@ -314,7 +314,7 @@ impl Holders {
                 let ops: Result<Vec<_>, _> = keys.iter().map(|it| rows.operation(it)).collect();
                 (term, keys, ops?)
             };
-            if let Err(error) = propose_in_term(&self.group, term, ops).await {
+            if let Err(error) = propose_in_term(&self.cx.group, term, ops).await {
                 self.rows().unsaved.extend(keys);
                 return Err(refusal_of(&error));
             }
@@ -370,7 +370,7 @@ impl Holders {
         self.save().await?;
         for (group, count) in counts {
             if let Some(row) = self.rows().edit(topic, group) {
-                row.add(*count, false, self.group.clock().now_ms());
+                row.add(*count, false, self.cx.now_ms());
             }
         }
         self.save().await
@@ -380,7 +380,7 @@ impl Holders {
         let mut counted_at = None;
         loop {
             // Minimums and offsets change only through the log.
-            let (began, applied) = (Instant::now(), Some(self.state().applied_position()));
+            let (began, applied) = (Instant::now(), Some(self.cx.state().applied_position()));
             if counted_at != applied || self.offsets.has_passed() {
                 let counted = self.blocking(Holders::count_all).await;
                 counted_at = applied.filter(|_| counted.is_ok());

@@ -102,17 +102,19 @@ impl Links {
         name: &str,
         change: Change,
     ) -> Result<(Vec<Write>, Vec<u8>), Refusal> {
-        let links = rows::links(&self.group).await?;
+        let links = rows::links(&self.cx.group).await?;
         let count = links.len();
         let stored = links.into_iter().find(|it| it.config.name == name);
         match (change, stored) {
             (Change::Update(..), None) if count >= LINKS_MAX => Err(Refusal::invalid(format!(
                 "broker group {} has {count} links, which is the limit",
-                self.names.broker
+                self.cx.names.broker
             ))),
             (Change::Update(change, secret), stored) => {
-                let (cursors, broker) =
-                    (rows::cursors(&self.group, name).await?, &self.names.broker);
+                let (cursors, broker) = (
+                    rows::cursors(&self.cx.group, name).await?,
+                    &self.cx.names.broker,
+                );
                 let share = stored
                     .as_ref()
                     .map_or_else(|| broker.clone(), |it| it.share(&cursors, broker));
@@ -122,7 +124,7 @@ impl Links {
             }
             (_, None) => Err(self.unknown(name)),
             (Change::Delete, Some(_)) => {
-                let cursors = rows::cursors(&self.group, name).await?.into_iter();
+                let cursors = rows::cursors(&self.cx.group, name).await?.into_iter();
                 let cursors =
                     cursors.map(|(it, _)| Write::delete(table::LINK_CURSORS, it.key(name)));
                 let writes = cursors.chain([Write::delete(table::LINKS, name)]);
@@ -171,7 +173,7 @@ impl Links {
         change: LinkChange,
         secret: Option<String>,
     ) -> Result<StoredLink, Refusal> {
-        let level = self.group.store().state.feature_level();
+        let level = self.cx.state().feature_level();
         // An earlier leader would pass the copies without counting them.
         let needed = match change.copies {
             Some(true) => table::FEATURE_LEVEL_SAFEGUARDS,
@@ -183,8 +185,8 @@ impl Links {
         let old = stored.unwrap_or_else(|| StoredLink {
             config: LinkConfig {
                 name: name.to_owned(),
-                tls: self.tls.is_some(),
-                created_ms: self.group.clock().now_ms(),
+                tls: self.cx.config.tls.connector.is_some(),
+                created_ms: self.cx.now_ms(),
                 ..LinkConfig::default()
             },
             ..StoredLink::default()
@@ -198,12 +200,12 @@ impl Links {
             Some(secret) => secret,
         };
         let rules = Rules::parse(&config.topics).map_err(Refusal::invalid)?;
-        let own = self.registered.nameservers();
+        let own = self.cx.registered.nameservers();
         let why = if config.access_key.is_empty() != secret_key.is_empty() {
             "a link needs both a user and a password, or neither".to_owned()
         } else if secret_key.len() > SECRET_MAX {
             format!("the password has more than {SECRET_MAX} bytes")
-        } else if config.tls && self.tls.is_none() && !config.paused {
+        } else if config.tls && self.cx.config.tls.connector.is_none() && !config.paused {
             super::source::NO_TLS.to_owned()
         } else if rules.keeps_a_name() && config.source.iter().any(|it| own.contains(it)) {
             super::own_cluster::NEEDS_NEW_NAME.to_owned()
@@ -220,7 +222,7 @@ impl Links {
     }
 
     pub(super) fn unknown(&self, name: &str) -> Refusal {
-        let text = format!("broker group {} has no link {name:?}", self.names.broker);
+        let text = format!("broker group {} has no link {name:?}", self.cx.names.broker);
         Refusal::new(response::QUERY_NOT_FOUND, text)
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Safeguards {
 impl Link {
     /// For how long a topic's messages are kept here; `None` if the log's retention decides.
     fn kept(&self, topic: &TopicConfig) -> Result<Option<Duration>, String> {
-        let archive = raftmq_archive::rows::settings(&self.links.group.store().state);
+        let archive = raftmq_archive::rows::settings(self.links.cx.state());
         Ok(match archive.map_err(|error| error.to_string())? {
             Some(archive) => Some(archive.retention(topic)),
             None => retention::of(topic),
@@ -44,7 +44,7 @@ impl Link {
         queue: &SourceQueue,
         to: &Destination,
     ) -> Result<(), String> {
-        if self.links.group.store().state.topic(&to.topic).is_some() {
+        if self.links.cx.state().topic(&to.topic).is_some() {
             return Ok(());
         }
         let mut config = TopicConfig::new(&*to.topic, to.queues, perm::READ | perm::WRITE);
@@ -64,6 +64,7 @@ impl Link {
         }
         let created = self
             .links
+            .cx
             .metadata
             .apply(vec![Change::MissingTopic(config)])
             .await;
@@ -88,7 +89,7 @@ impl Link {
     pub(super) fn lost_safeguard(&self) -> Option<String> {
         self.safeguards.lock().iter().find_map(|(topic, source)| {
             let target = self.rules.target(topic)?.ok()?;
-            let own = self.links.group.store().state.topic(&target)?;
+            let own = self.links.cx.state().topic(&target)?;
             let lost = match source.retention {
                 Some(time) if self.kept(&own).unwrap_or_default() < Some(time) => {
                     format!("{}={}s", retention::RESERVE_TIME, time.as_secs())
@@ -107,7 +108,7 @@ impl Link {
     /// Links in both directions meet their own copies, and those that another link brings anyway.
     /// That is the case only if a link reads the destination topic too.
     pub(super) fn marked(&self, to: &Destination) -> Marked {
-        let readers = || self.links.group.store().state.groups_of_topic(&to.topic);
+        let readers = || self.links.cx.state().groups_of_topic(&to.topic);
         match self.config.copies {
             Some(true) => Marked::Copied,
             None if !readers().iter().any(|it| is_consumer_group(it)) => Marked::Skipped,

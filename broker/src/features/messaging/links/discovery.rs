@@ -192,7 +192,7 @@ impl Link {
                 }
                 let cursor = Cursor {
                     seek_ms: Some(self.config.start_ms),
-                    complete_ms: self.links.group.clock().now_ms(),
+                    complete_ms: self.links.cx.now_ms(),
                     ..Cursor::default()
                 };
                 queues.insert(

@@ -39,7 +39,7 @@ impl Links {
             return Ok(());
         }
         let history = loop {
-            match history(&self.group, &term.leadership) {
+            match history(&self.cx.group, &term.leadership) {
                 Some(history) => break history,
                 None => sleep(LOOK_PERIOD).await,
             }

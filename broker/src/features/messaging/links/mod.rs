@@ -25,20 +25,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raftmq_raft::Group;
 use raftmq_remoting::log_limited;
-use raftmq_tls::Connector;
 use tokio::sync::{RwLock, Semaphore};
 
-use crate::base::names::Names;
 use crate::base::request::Refusal;
-use crate::config::SendSettings;
-use crate::config::running::Live;
-use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::metadata_writer::MetadataWriter;
-use crate::features::cluster::register::KnownTopics;
-use crate::features::cluster::stats::Stats;
 use crate::features::messaging::lite::Lites;
 use link::Running;
 
@@ -50,16 +42,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// See the module's description.
 pub(crate) struct Links {
-    pub(crate) group: Group,
-    pub(crate) names: Names,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) metadata: MetadataWriter,
-    pub(crate) registered: Arc<KnownTopics>,
-    pub(crate) stats: Arc<Stats>,
+    pub(crate) cx: Arc<Context>,
     pub(crate) lites: Arc<Lites>,
-    pub(crate) send: Live<SendSettings>,
-    /// From `tls.client.*`, if `tls.enable` is set.
-    pub(crate) tls: Option<Connector>,
     pub(crate) term: Mutex<Weak<Term>>,
 }
 
@@ -82,11 +66,11 @@ impl Links {
 
     /// Starts the stored links that are not running. The caller holds the gate for writing.
     async fn start_missing(self: &Arc<Self>, term: &Term) -> Result<(), Refusal> {
-        for mut stored in rows::links(&self.group).await? {
+        for mut stored in rows::links(&self.cx.group).await? {
             let name = stored.config.name.clone();
             if !term.running.lock().contains_key(&name) {
                 self.claim(term, &mut stored).await?;
-                let cursors = rows::cursors(&self.group, &name).await?;
+                let cursors = rows::cursors(&self.cx.group, &name).await?;
                 let running = Running::start(self, term, stored, cursors)?;
                 term.running.lock().insert(name, running);
             }

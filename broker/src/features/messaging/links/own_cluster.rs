@@ -36,7 +36,7 @@ impl Links {
 
     /// Whether a request about a topic of the source arrives at this leader.
     pub(super) async fn is_reached_by(&self, source: &Source, topic: &str) -> bool {
-        let response = source.identify(&self.names.broker, topic).await;
+        let response = source.identify(&self.cx.names.broker, topic).await;
         let both = response.ok().zip(self.term().ok());
         both.is_some_and(|(it, term)| it.ext_fields.get(LEADER_FIELD) == Some(&term.token))
     }
@@ -46,7 +46,7 @@ impl Links {
         let Some(topic) = rules.kept_name().filter(|_| !link.config.paused) else {
             return Ok(());
         };
-        let source = Source::new(link, self.tls.as_ref());
+        let source = Source::new(link, self.cx.config.tls.connector.as_ref());
         let is_own = async {
             source.find_leaders().await.is_ok() && self.is_reached_by(&source, topic).await
         };

@@ -179,10 +179,7 @@ impl QueueTask {
         let Ok(_excess) = link.memory.try_acquire_many(excess) else {
             return Ok(());
         };
-        match self
-            .reader
-            .read(pulled, link.links.group.clock().now_ms())?
-        {
+        match self.reader.read(pulled, link.links.cx.now_ms())? {
             Reading::Nothing => Ok(()),
             Reading::Moved(cursor) => self.store(cursor, None).await,
             Reading::Records(records) => {
@@ -198,8 +195,7 @@ impl QueueTask {
     async fn watch(&mut self) -> Result<(), String> {
         let max = self.link.source.max_offset(&self.queue).await?;
         self.contact = Some(Instant::now());
-        self.reader
-            .observed(max, self.link.links.group.clock().now_ms());
+        self.reader.observed(max, self.link.links.cx.now_ms());
         self.reader.failed();
         let left = self.reader.backlog();
         self.report(|progress| {
@@ -236,15 +232,15 @@ impl QueueTask {
         }
         self.reader.marked = link.marked(&to);
         while !records.is_empty() {
-            let config = links.group.store().state.topic(&topic);
+            let config = links.cx.state().topic(&topic);
             let queues = config.as_ref().map_or(to.queues, |it| it.write_queue_nums);
-            let (mut rest, settings) = (records.clone(), links.send.get());
+            let (mut rest, settings) = (records.clone(), links.cx.config.send.get());
             let batch = {
                 let target = Target {
                     topic: &topic,
                     queues: queues.max(1),
                     purpose: Purpose::Link(source_cluster),
-                    store_host: links.addresses.leader(),
+                    store_host: links.cx.addresses.leader(),
                     body_max: settings.body_max,
                     filter: &|properties| link.filter.matches(properties),
                 };
@@ -269,7 +265,7 @@ impl QueueTask {
             };
             let copies = |id| queues::batch(Arc::clone(&topic), id, batch.records, batch.count);
             self.store(batch.cursor, queue_id.map(copies)).await?;
-            links.stats.put(&topic, batch.count);
+            links.cx.stats.put(&topic, batch.count);
             records = rest;
         }
         Ok(())

@@ -41,9 +41,9 @@ impl Progress {
 
 impl Link {
     fn status(&self, with_queues: bool) -> LinkStatus {
-        let now_ms = self.links.group.clock().now_ms();
+        let now_ms = self.links.cx.now_ms();
         let mut status = LinkStatus {
-            broker_name: self.links.names.broker.clone(),
+            broker_name: self.links.cx.names.broker.clone(),
             config: self.config.clone(),
             error: self.error.lock().clone(),
             ..LinkStatus::default()

@@ -38,14 +38,14 @@ impl Owner {
             return Ok(());
         };
         let lites = &self.lites;
-        let host = lites.addresses.leader();
+        let host = lites.cx.addresses.leader();
         let letters = DeadLetters::open(&lites.subscriptions, &group, &self.topic, host).await;
         let (step, taken) = desk.dead_letter_step(&letters)?;
         if taken.is_empty() {
             return Ok(());
         }
         let total = &lites.shared.dead_letters;
-        let stored = letters.store(&self.leadership, step, &lites.stats, total);
+        let stored = letters.store(&self.leadership, step, &lites.cx.stats, total);
         let outcome = stored.await?;
         let settled = Vec::from_iter(taken.into_iter().map(|it| it.settle(outcome.clone())));
         if outcome.is_ok() {

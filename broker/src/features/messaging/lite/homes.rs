@@ -76,7 +76,7 @@ impl Lites {
         if age > age_max && !std::mem::replace(&mut homes.is_looking, true) {
             let (mailbox, topic, cluster) =
                 (Arc::clone(&mailbox), Arc::clone(topic), Arc::clone(cluster));
-            self.subscriptions.clients.runtime.spawn(async move {
+            self.cx.runtime.spawn(async move {
                 let found = cluster.writable_queues(&topic).await.map(Arc::new);
                 let mut homes = mailbox.homes.lock();
                 let last = homes.layout.take().filter(|it| !it.queues.is_empty());

@@ -68,7 +68,7 @@ impl Lites {
     ) -> Result<T, Refusal> {
         self.parent(topic)?;
         let (reply, indexed) = oneshot::channel();
-        self.send(topic, Job::Index(self.state().applied_position(), reply))?;
+        self.send(topic, Job::Index(self.cx.state().applied_position(), reply))?;
         replied(indexed, Duration::ZERO).await?;
         let turn = READERS.acquire().await;
         let (this, topic) = (Arc::clone(self), topic.to_owned());
@@ -83,7 +83,7 @@ impl Lites {
     /// The consumer groups of each parent that has any.
     pub(crate) fn groups_by_parent(&self) -> BTreeMap<String, BTreeSet<String>> {
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
-        for group in self.state().groups() {
+        for group in self.cx.state().groups() {
             if let Some(parent) = lite::bound_topic(&group) {
                 let groups = all.entry(parent.to_owned()).or_default();
                 groups.insert(group.group_name.clone());
@@ -94,7 +94,7 @@ impl Lites {
 
     /// The parent and the settings of a lite group.
     fn binding(&self, group: &str) -> Result<(String, Settings), Refusal> {
-        let Some(config) = self.state().group(group) else {
+        let Some(config) = self.cx.state().group(group) else {
             let text = format!("Group [{group}] not exist.");
             return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text));
         };
@@ -106,7 +106,7 @@ impl Lites {
 
     /// Handles `GET_BROKER_LITE_INFO` (200074).
     pub(crate) async fn broker_info(self: &Arc<Self>) -> Outcome {
-        let (topics, mut topic_meta) = (self.state().topics(), BTreeMap::new());
+        let (topics, mut topic_meta) = (self.cx.state().topics(), BTreeMap::new());
         for topic in topics.iter().filter(|it| lite::is_parent(it)) {
             self.view(&topic.topic_name, |_| Ok(())).await?;
             topic_meta.insert(topic.topic_name.clone(), lite::expiration_minutes(topic));
@@ -119,7 +119,7 @@ impl Lites {
             event_map_size: wire(total.clients),
             group_meta: self.groups_by_parent(),
             lite_subscription_count: wire(total.subscriptions),
-            max_lmq_num: wire(self.config.topics_max),
+            max_lmq_num: wire(self.cx.config.lite.topics_max),
             offset_table_size: wire(total.active),
             order_info_count: wire(total.in_flight),
             store_type: "default".to_owned(),

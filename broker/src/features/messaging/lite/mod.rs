@@ -36,25 +36,20 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::lite::{self, CONSUMER_FIELD, NAME_FIELD};
 use raftmq_proto::table::FEATURE_LEVEL_LITE;
 use raftmq_raft::Step;
-use raftmq_store::{Arrival, State};
+use raftmq_store::Arrival;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn_blocking;
-use crate::config::lite::LiteConfig;
-use crate::config::retention::RetentionSettings;
-use crate::config::running::Live;
-use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::require_level;
-use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::receive::deposed;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::traces::Traces;
-use crate::queues::History;
 use job::Job;
 use owner::Owner;
 pub(crate) use sends::{Admitted, Reservation};
@@ -72,14 +67,10 @@ const TRIM_PAUSE: Duration = Duration::from_secs(5);
 
 /// See the module's description.
 pub(crate) struct Lites {
-    pub(crate) config: LiteConfig,
-    pub(crate) retention: Live<RetentionSettings>,
+    pub(crate) cx: Arc<Context>,
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) offsets: Arc<Offsets>,
-    pub(crate) stats: Arc<Stats>,
-    pub(crate) addresses: Arc<Addresses>,
     pub(crate) traces: Arc<Traces>,
-    pub(crate) history: History,
     pub(crate) shared: Shared,
 }
 
@@ -164,13 +155,9 @@ pub(crate) fn is_lite(request: &RemotingCommand) -> bool {
 }
 
 impl Lites {
-    fn state(&self) -> &State {
-        &self.subscriptions.group.store().state
-    }
-
     /// The settings of a topic that is a parent.
     fn parent(&self, topic: &str) -> Result<Arc<TopicConfig>, Refusal> {
-        let config = self.state().topic(topic);
+        let config = self.cx.state().topic(topic);
         let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
         if !lite::is_parent(&config) {
             return Err(Refusal::invalid(format!(
@@ -178,13 +165,13 @@ impl Lites {
                  attribute message.type=LITE"
             )));
         }
-        require_level(self.state(), FEATURE_LEVEL_LITE, "a lite topic")?;
+        require_level(self.cx.state(), FEATURE_LEVEL_LITE, "a lite topic")?;
         Ok(config)
     }
 
     /// The settings of a consumer group that is bound to a parent.
     fn bound(&self, group: &str, topic: &str) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
-        let Some(config) = self.state().group(group) else {
+        let Some(config) = self.cx.state().group(group) else {
             let text = format!("subscription group [{group}] not exist");
             return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text));
         };
@@ -253,7 +240,7 @@ impl Lites {
             mailbox: mailbox.clone(),
             inbox,
         };
-        let runtime = &self.subscriptions.clients.runtime;
+        let runtime = &self.cx.runtime;
         runtime.spawn_in(&mut owners.tasks, Box::pin(owner.run()));
         Ok(mailbox)
     }
@@ -309,8 +296,9 @@ impl Lites {
     /// Starts an owner for each parent, so that its messages are indexed and expire.
     async fn watch_topics(self: &Arc<Self>) {
         loop {
-            if self.state().feature_level() >= FEATURE_LEVEL_LITE {
+            if self.cx.state().feature_level() >= FEATURE_LEVEL_LITE {
                 for topic in self
+                    .cx
                     .state()
                     .topics()
                     .iter()

@@ -55,7 +55,7 @@ impl Owner {
             }
             if reserved.is_empty() {
                 reserved = self.mailbox.unindexed.take(desk.now().wall_ms);
-                reserved_until = lites.state().applied_position();
+                reserved_until = lites.cx.state().applied_position();
             }
             let may_be_deleted = deletions.borrow_and_update().has_changed();
             // Rows and records may have to be read from the disk.

@@ -55,7 +55,7 @@ impl Lites {
     /// and its front may have taken it for an ordinary one. It would get everyone's lite topics.
     pub(crate) fn check_ordinary(&self, pop: &RemotingCommand) -> Result<(), Refusal> {
         let (state, group, topic) = (
-            self.state(),
+            self.cx.state(),
             field(pop, "consumerGroup"),
             field(pop, "topic"),
         );
@@ -173,12 +173,12 @@ impl Lites {
         let records = popped.messages.iter().map(|it| delivered(it, &topic));
         let records = records.collect::<Result<Vec<_>, _>>()?;
         let (code, pop_time) = if records.is_empty() {
-            self.stats.missed();
-            let now_ms = self.subscriptions.group.clock().now_ms();
+            self.cx.stats.missed();
+            let now_ms = self.cx.now_ms();
             (response::POLLING_TIMEOUT, now_ms)
         } else {
             let group = Arc::from(&*request.consumer_group);
-            self.stats.popped(&group, &topic, &records);
+            self.cx.stats.popped(&group, &topic, &records);
             (response::SUCCESS, popped.pop_time)
         };
         let header = PopMessageResponseHeader {

@@ -132,7 +132,7 @@ impl Desk {
     pub(super) fn new(lites: Arc<Lites>, topic: Arc<str>) -> Desk {
         let born = Instant::now();
         Desk {
-            sweep_at: born + lites.config.sweep_interval,
+            sweep_at: born + lites.cx.config.lite.sweep_interval,
             lites,
             topic,
             parent: None,
@@ -153,7 +153,7 @@ impl Desk {
 
     pub(super) fn now(&self) -> Now {
         Now {
-            wall_ms: self.lites.subscriptions.group.clock().now_ms(),
+            wall_ms: self.lites.cx.now_ms(),
             steady_ms: ms(self.born.elapsed()),
         }
     }
@@ -226,7 +226,11 @@ impl Desk {
 
     /// The parent, with the current limits and settings.
     fn restore(&mut self, txn: &mut Txn<'_>, may_be_deleted: bool) -> raftmq_lite::Result<Parent> {
-        let (config, shared, state) = (&self.lites.config, &self.lites.shared, self.lites.state());
+        let (config, shared, state) = (
+            &self.lites.cx.config.lite,
+            &self.lites.shared,
+            self.lites.cx.state(),
+        );
         let version = Some(state.group_version());
         let has_changed = std::mem::replace(&mut self.configured, version) != version;
         if has_changed {
@@ -354,7 +358,7 @@ impl Desk {
     }
 
     fn expire_clients(&mut self, parent: &Parent) {
-        let (timeout, now) = (self.lites.config.client_timeout, Instant::now());
+        let (timeout, now) = (self.lites.cx.config.lite.client_timeout, Instant::now());
         if now < self.check_at {
             return;
         }
@@ -401,7 +405,7 @@ impl Desk {
                     self.syncs.push_front(job);
                     break;
                 };
-                outcome = synced.map_err(|it| subscribe::rejection(it, &self.lites.config));
+                outcome = synced.map_err(|it| subscribe::rejection(it, &self.lites.cx.config.lite));
             }
             if let Some((reply, _memory)) = job.reply {
                 let (client, now) = (job.sync.client(), self.now());
@@ -421,13 +425,13 @@ impl Desk {
         txn: &mut Txn<'_>,
         store: &Applied<'_>,
     ) -> raftmq_lite::Result<()> {
-        let (config, now) = (&self.lites.config, Instant::now());
+        let (config, now) = (&self.lites.cx.config.lite, Instant::now());
         if now < self.sweep_at {
             return Ok(());
         }
-        let topic = self.lites.state().topic(&self.topic);
+        let topic = self.lites.cx.state().topic(&self.topic);
         let minutes = topic.map_or(-1, |it| lite::expiration_minutes(&it));
-        let age_min = self.lites.retention.get().lite_expiration_min;
+        let age_min = self.lites.cx.config.retention.get().lite_expiration_min;
         let age_ms = (i64::from(minutes) * 60_000).max(ms(age_min));
         let expired_ms = (minutes > 0).then(|| self.now().wall_ms.saturating_sub(age_ms));
         if self.sweep.is_none() {

@@ -117,8 +117,8 @@ impl Lites {
             _ => None,
         };
         // Far from the limit, all names count as new, which saves the lookup.
-        let half_full = self.config.topics_max.midpoint(self.lite_topics());
-        let half_full = match self.lite_topics() > self.config.topics_max / 2 {
+        let half_full = self.cx.config.lite.topics_max.midpoint(self.lite_topics());
+        let half_full = match self.lite_topics() > self.cx.config.lite.topics_max / 2 {
             true => half_full.min(self.limit_for(topic)),
             false => half_full,
         };
@@ -157,7 +157,7 @@ impl Lites {
     /// The number of lite topics up to which a parent may create more. Each other parent keeps room
     /// for 1% of the limit, and all of them for at most a quarter, so that none is locked out.
     fn limit_for(&self, topic: &str) -> u64 {
-        let (max, owners) = (self.config.topics_max, self.shared.owners.read());
+        let (max, owners) = (self.cx.config.lite.topics_max, self.shared.owners.read());
         let Some(parents) = owners.as_ref().map(|it| &it.mailboxes) else {
             return max;
         };
@@ -210,7 +210,7 @@ impl Lites {
                 return Ok(None);
             };
             if counted + names.len() as u64 > max {
-                let kept = match self.config.topics_max - max {
+                let kept = match self.cx.config.lite.topics_max - max {
                     0 => String::new(),
                     kept => format!(", of which {kept} are kept for other parents"),
                 };
@@ -218,7 +218,7 @@ impl Lites {
                     "lite topic {name} cannot be created: the broker group has reached its limit \
                      of {} (maxLmqConsumeQueueNum{kept}); set {} on topic {topic}, or add a \
                      broker group",
-                    self.config.topics_max,
+                    self.cx.config.lite.topics_max,
                     lite::EXPIRATION
                 );
                 return Err(Refusal::new(response::LMQ_QUOTA_EXCEEDED, text));

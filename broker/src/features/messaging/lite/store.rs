@@ -24,8 +24,8 @@ pub(super) struct Applied<'a> {
 impl Lites {
     pub(super) fn store<'a>(&'a self, topic: &'a str) -> Applied<'a> {
         Applied {
-            state: self.state(),
-            history: &self.history,
+            state: self.cx.state(),
+            history: &self.cx.history,
             topic,
             awaits_archive: AtomicBool::new(false),
         }

@@ -139,7 +139,7 @@ impl Lites {
             reply: Some((reply, self.reserve(bytes, response::SYSTEM_BUSY)?)),
             group: Arc::from(it.group),
             sync: Sync::new(Arc::from(it.client_id), action, it.lite_topic_set),
-            position: self.state().applied_position(),
+            position: self.cx.state().applied_position(),
         };
         self.send(&it.topic, Job::Sync(Box::new(job)))?;
         changed(outcome).await

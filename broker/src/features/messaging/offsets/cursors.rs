@@ -66,7 +66,7 @@ impl Offsets {
                 is_hit(group, topic, rows::source(group, topic, id))
             })
         };
-        let rows = rows_with_prefix(&self.group.store().state, table, prefix, is_wanted)?;
+        let rows = rows_with_prefix(self.cx.state(), table, prefix, is_wanted)?;
         let delete = |(key, _): Row| Write::delete(table, key);
         let writes: Vec<_> = rows.into_iter().map(delete).collect();
         Ok((!writes.is_empty()).then_some(Op::Step(Step { records: 0, writes })))

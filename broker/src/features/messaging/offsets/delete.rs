@@ -13,7 +13,7 @@ use super::reset::DELETES_PER_ENTRY;
 use super::{Offsets, rows_with_prefix};
 use crate::base::request::Refusal;
 use crate::features::cluster::lifecycle::set_resize;
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter, refusal_of};
+use crate::features::cluster::metadata_writer::{Change, refusal_of};
 
 impl Offsets {
     /// Deletes a topic and resets its consumer groups to offset 0, so that they skip nothing if
@@ -21,14 +21,10 @@ impl Offsets {
     ///
     /// This must be one entry: the deletion drops the offsets, and after that no other leader
     /// could tell which groups consumed the topic.
-    pub(crate) async fn delete_topic(
-        self: &Arc<Self>,
-        metadata: MetadataWriter,
-        topic: String,
-    ) -> Result<(), Refusal> {
+    pub(crate) async fn delete_topic(self: &Arc<Self>, topic: String) -> Result<(), Refusal> {
         self.exclusively(move |this, term| async move {
             let consumers = this.consumers_of(&topic);
-            if consumers.is_empty() && this.group.store().state.topic(&topic).is_none() {
+            if consumers.is_empty() && this.cx.state().topic(&topic).is_none() {
                 return Ok(());
             }
             let to_start = |key: &OffsetKey| (key.clone(), 0);
@@ -45,7 +41,7 @@ impl Offsets {
             ops.extend(this.delete_lite_ids(|parent, _| parent == topic)?);
             ops.push(set_resize(&topic, None));
             let changes = ops.into_iter().map(Change::Do).collect();
-            metadata.apply_in_term(term, changes).await?;
+            this.cx.metadata.apply_in_term(term, changes).await?;
             tracing::info!(topic, resets = resets.len(), "topic deleted");
             this.announce(resets.into_iter().map(|(key, to)| (key, to, None)));
             // A group may have pulled for the first time while the entry was in flight.
@@ -63,7 +59,7 @@ impl Offsets {
     /// The groups and queues with a committed offset, a pending one, or a pull in a topic. Tools
     /// are left out, because they name their offsets on purpose.
     fn consumers_of(&self, topic: &str) -> BTreeSet<OffsetKey> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let mut keys: BTreeSet<_> = self.pulled.lock().of_topic(topic).collect();
         let of_topic = |key: &&OffsetKey| *key.topic == *topic;
         keys.extend(self.pending_offsets.lock().keys().filter(of_topic).cloned());
@@ -84,7 +80,6 @@ impl Offsets {
     /// the replicated table, so a repeated request finishes the job on any leader.
     pub(crate) async fn delete_group(
         self: &Arc<Self>,
-        metadata: MetadataWriter,
         group: String,
         mut changes: Vec<Change>,
     ) -> Result<(), Refusal> {
@@ -92,7 +87,7 @@ impl Offsets {
             let is_own = |_: &str, of: &str| !of.is_empty() && of == group;
             changes.extend(this.delete_lite_ids(is_own)?.map(Change::Do));
             changes.extend(this.delete_next_rows(&group)?.map(Change::Do));
-            metadata.apply_in_term(term, changes).await?;
+            this.cx.metadata.apply_in_term(term, changes).await?;
             this.forget(|key| *key.group == *group);
             this.pulled.lock().remove_group(&group);
             this.resets.remove_group(&group);
@@ -108,7 +103,7 @@ impl Offsets {
     /// Voids the rows of lite topics for which `is_hit` holds, given their parent and group.
     fn delete_lite_ids(&self, is_hit: impl Fn(&str, &str) -> bool) -> Result<Option<Op>, Refusal> {
         let is_wanted = |key: &[u8]| parse_id_key(key).is_some_and(|(a, b)| is_hit(a, b));
-        let rows = rows_with_prefix(&self.group.store().state, table::LITE_IDS, &[], is_wanted)?;
+        let rows = rows_with_prefix(self.cx.state(), table::LITE_IDS, &[], is_wanted)?;
         let delete = |(key, _)| Write::delete(table::LITE_IDS, key);
         let writes: Vec<_> = rows.into_iter().map(delete).collect();
         Ok((!writes.is_empty()).then_some(Op::Step(Step { records: 0, writes })))
@@ -116,7 +111,7 @@ impl Offsets {
 
     fn delete_next_rows(&self, group: &str) -> Result<Option<Op>, Refusal> {
         let prefix = [group.as_bytes(), &[0]].concat();
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let mut writes = Vec::new();
         for table in [table::POP_CURSORS, table::RESETS, table::POP_MODES] {
             let rows = state.rows(table, &prefix, DELETES_PER_ENTRY - writes.len())?;

@@ -27,7 +27,7 @@ impl Offsets {
     ) -> Outcome {
         let found = || {
             let topic = request.ext_fields.get("topic")?;
-            self.group.store().state.topic(topic)?;
+            self.cx.state().topic(topic)?;
             let queue_id = request.ext_fields.get("queueId")?.parse().ok()?;
             let offset = outcome.as_ref().ok()?.ext_fields.get("offset")?;
             Some(((address, topic.to_owned(), queue_id), offset.parse().ok()?))

@@ -31,7 +31,6 @@ use raftmq_proto::header::{
     IS_PROGRESS_FIELD, QueryConsumerOffsetRequestHeader, QueryConsumerOffsetResponseHeader,
     UpdateConsumerOffsetRequestHeader,
 };
-use raftmq_raft::Group;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -39,6 +38,7 @@ use crate::base::limits::Usage;
 use crate::base::request::{Outcome, Refusal, V5_0_0, header};
 use crate::base::runtime::spawn;
 use crate::base::time::next_tick;
+use crate::features::cluster::context::Context;
 use crate::queues;
 pub(crate) use cursors::rows_with_prefix;
 pub(crate) use marks::{add_client_id, client_id, mark_progress, mark_rewind};
@@ -71,7 +71,7 @@ pub(crate) type Commits = Arc<[(OffsetKey, i64)]>;
 
 /// The offsets of all groups, as the leader knows them.
 pub(crate) struct Offsets {
-    group: Group,
+    pub(crate) cx: Arc<Context>,
     pending_offsets: Mutex<PendingOffsets>,
     /// Locked after `pending_offsets`.
     quota: Mutex<OffsetQuota>,
@@ -91,23 +91,14 @@ pub(crate) struct Offsets {
     lookups: Mutex<lookups::Lookups>,
     resets: Resets,
     strangers: Strangers,
-    recent_bytes: u64,
-    broker_name: String,
-    /// Whether clients are told to pull from followers too.
-    follower_reads: bool,
 }
 
 impl Offsets {
     /// `recent_bytes`: how far behind the end of the log a message counts as recent. `broker_name`: the name in the queues that tools
     /// are sent.
-    pub(crate) fn new(
-        group: Group,
-        recent_bytes: u64,
-        broker_name: String,
-        follower_reads: bool,
-    ) -> Offsets {
+    pub(crate) fn new(cx: Arc<Context>) -> Offsets {
         Offsets {
-            group,
+            cx,
             pending_offsets: Mutex::new(PendingOffsets::new(WAITING_MAX)),
             quota: Mutex::default(),
             committing: tokio::sync::Mutex::default(),
@@ -121,9 +112,6 @@ impl Offsets {
             lookups: Mutex::default(),
             resets: Resets::default(),
             strangers: Strangers::default(),
-            recent_bytes,
-            broker_name,
-            follower_reads,
         }
     }
 
@@ -151,7 +139,7 @@ impl Offsets {
             .map(|topic| topic.to_string())
             .collect();
         drop(waiting);
-        let applied = self.group.store().state.offsets_of_group(group);
+        let applied = self.cx.state().offsets_of_group(group);
         topics.extend(applied.iter().map(|(topic, ..)| topic.to_string()));
         topics
     }
@@ -194,7 +182,7 @@ impl Offsets {
         offset: i64,
         rewinds: bool,
     ) -> Result<(), Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let max = state.queue_bounds(topic, queue_id).max;
         check_range(offset, max)?;
         let key = OffsetKey::new(group, topic, queue_id);
@@ -234,16 +222,16 @@ impl Offsets {
         let scan = || {
             let new = pending.keys().filter(|key| self.stored(key).is_none());
             let new: Usage = new.map(OffsetKey::usage).sum();
-            let (count, bytes) = self.group.store().state.offset_usage();
+            let (count, bytes) = self.cx.state().offset_usage();
             new + Usage::new(count, bytes)
         };
-        let term = self.group.role().borrow().term;
+        let term = self.cx.role().term;
         self.quota.lock().admit(more, term, Instant::now(), scan)
     }
 
     /// The offset in the applied state.
     fn stored(&self, key: &OffsetKey) -> Option<i64> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         state.consumer_offset(&key.group, &key.topic, key.queue_id)
     }
 
@@ -326,7 +314,7 @@ impl Offsets {
         let mut settled = self.settled.subscribe();
         self.hurry.notify_one();
         let key = OffsetKey::new(group, topic, queue_id);
-        let term = self.group.role().borrow().term;
+        let term = self.cx.role().term;
         let applied = async {
             let mut rewound = false;
             loop {
@@ -334,7 +322,7 @@ impl Offsets {
                     let pending = self.pending_offsets.lock();
                     (pending.rewinds(&key), self.stored(&key))
                 };
-                let role = *self.group.role().borrow();
+                let role = self.cx.role();
                 // A pending rewind disappears when it is applied, or when leadership ends.
                 let is_settled = match rewound {
                     true => stored == Some(offset) || (role.serving && role.term == term),
@@ -356,8 +344,8 @@ impl Offsets {
                     SAVED_WITHIN.as_millis()
                 )))
             }),
-            loss = self.group.lost() => {
-                let name = self.group.name();
+            loss = self.cx.group.lost() => {
+                let name = self.cx.group.name();
                 Err(Refusal::error(format!("outcome unknown: group {name} has {loss}")))
             }
         }
@@ -382,7 +370,7 @@ impl Offsets {
 
     /// Whether the group, the queue and the offset in it exist.
     fn check(&self, header: &UpdateConsumerOffsetRequestHeader) -> Result<(), Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         if state.group(&header.consumer_group).is_none() {
             let text = format!("Group {} not exist!", header.consumer_group);
             return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text));
@@ -458,7 +446,7 @@ impl Offsets {
             return Err(refusal);
         }
         let header: QueryConsumerOffsetRequestHeader = header(request)?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let offset = state.consumer_offset(&header.consumer_group, &header.topic, header.queue_id);
         let offset = offset.ok_or(refusal)?;
         Ok(RemotingCommand::success().with_header(&QueryConsumerOffsetResponseHeader { offset }))
@@ -466,14 +454,14 @@ impl Offsets {
 
     /// Whether the queue has never had a message, or its first message is still there and recent.
     pub(crate) fn is_young(&self, topic: &str, queue_id: i32) -> bool {
-        let store = self.group.store();
+        let store = self.cx.group.store();
         let bounds = store.state.queue_bounds(topic, queue_id);
         if bounds.min > 0 || bounds.max == 0 {
             return bounds.max == 0;
         }
         let first = queues::units(&store.state, topic, queue_id, 0, 1);
         let recent =
-            |offset: u64| store.log.end_position().saturating_sub(offset) <= self.recent_bytes;
+            |offset: u64| store.log.end_position().saturating_sub(offset) <= self.cx.recent_bytes;
         first.is_ok_and(|units| {
             units
                 .first()
@@ -498,7 +486,7 @@ impl Offsets {
                 () = next_tick(SAVE_PERIOD) => {}
                 () = self.hurry.notified() => {}
             }
-            if !self.group.role().borrow().serving {
+            if !self.cx.role().serving {
                 self.leave_to_next_leader();
                 *self.pulled.lock() = Pulled::default();
                 self.lookups.lock().clear();
@@ -534,7 +522,7 @@ impl Offsets {
             }
             let op = Op::SaveOffsets(SaveOffsets { rows });
             // Later saves wait for the outcome of this batch: an older offset must not be applied after a newer one.
-            match self.group.propose(vec![op], Duration::MAX).await {
+            match self.cx.group.propose(vec![op], Duration::MAX).await {
                 Ok(_) => {
                     self.pending_offsets.lock().applied(&batch);
                     // This fails unless POP is running.

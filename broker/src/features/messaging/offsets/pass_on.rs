@@ -64,13 +64,13 @@ impl Offsets {
         let request = RemotingCommand::request(request::UPDATE_CONSUMER_OFFSET)
             .with_header(&header)
             .with_field(IS_PROGRESS_FIELD, "true");
-        let own = self.group.local_addr();
+        let own = self.cx.group.local_addr();
         while Instant::now() < deadline {
-            if self.group.role().borrow().serving {
+            if self.cx.role().serving {
                 let (group, topic) = (&key.group, &key.topic);
                 return self.save(group, topic, key.queue_id, offset).is_ok();
             }
-            let answer = self.group.forward(request.clone(), own, ANSWERED_WITHIN);
+            let answer = self.cx.group.forward(request.clone(), own, ANSWERED_WITHIN);
             match answer.await {
                 Ok(answer) if answer.ext_fields.get(NOT_LEADER_FIELD).is_some() => {}
                 Ok(answer) => return answer.code == raftmq_proto::code::response::SUCCESS,

@@ -78,7 +78,7 @@ impl Offsets {
     /// Whether a reset is open, so that this member, a follower, must leave a pull to the leader.
     pub(crate) fn is_reset_by_leader(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let key = row_key(&OffsetKey::new(group, topic, queue_id));
-        let row = self.group.store().state.row(table::RESETS, &key);
+        let row = self.cx.state().row(table::RESETS, &key);
         row.is_ok_and(|row| row.is_some())
     }
 
@@ -128,7 +128,7 @@ impl Offsets {
         history: &History,
     ) -> Outcome {
         let header: ResetOffsetRequestHeader = header(request)?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let Some(topic) = state.topic(&header.topic) else {
             let text = format!("Topic {} does not exist", header.topic);
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, text));
@@ -172,7 +172,7 @@ impl Offsets {
             offset_table: offsets
                 .iter()
                 .map(|(key, offset)| {
-                    let queue = MessageQueue::new(&*key.topic, &self.broker_name, key.queue_id);
+                    let queue = MessageQueue::new(&*key.topic, &self.cx.names.broker, key.queue_id);
                     (queue, *offset)
                 })
                 .collect::<BTreeMap<_, _>>(),
@@ -191,7 +191,7 @@ impl Offsets {
         queue_id: i32,
         history: &History,
     ) -> Result<i64, Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let bounds = queues::bounds(state, &header.topic, queue_id);
         let wire = |offset: u64| i64::try_from(offset).unwrap_or(i64::MAX);
         let (min, max) = (wire(bounds.min), wire(bounds.max));
@@ -225,7 +225,7 @@ impl Offsets {
     /// Answers `CLONE_GROUP_OFFSET` (314).
     pub(crate) async fn clone_group(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let header: CloneGroupOffsetRequestHeader = header(request)?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         for group in [&header.src_group, &header.dest_group] {
             if state.group(group).is_none() {
                 let text = format!("Group {group} does not exist");
@@ -279,7 +279,7 @@ impl Offsets {
             let _one_at_a_time = writing;
             let _committing = this.committing.lock().await;
             let _no_pop = this.cursors.write().await;
-            let role = *this.group.role().borrow();
+            let role = this.cx.role();
             let outcome = match role.serving {
                 true => Ok(change(Arc::clone(&this), role.term).await),
                 false => Err(ProposeError::NotLeader { leader: None }),
@@ -287,7 +287,7 @@ impl Offsets {
             this.cursor_deletions.send_replace(());
             drop(tell.send(outcome));
         });
-        let outcome = self.group.outcome(outcome, DONE_WITHIN).await;
+        let outcome = self.cx.group.outcome(outcome, DONE_WITHIN).await;
         outcome.map_err(|error| refusal_of(&error))?
     }
 
@@ -355,7 +355,7 @@ impl Offsets {
         let new = offsets.iter().filter(|(key, _)| !rows.contains_key(key));
         limits::RESETS.grow(rows.used(), new.map(|(key, _)| key.usage()).sum())?;
         drop(rows);
-        let now = self.group.clock().now_ms();
+        let now = self.cx.now_ms();
         Ok(self.write_rows(offsets.iter().map(|(key, offset)| {
             let value = [offset.to_be_bytes(), now.to_be_bytes()].concat();
             Write::put(table::RESETS, row_key(key), value)
@@ -373,12 +373,12 @@ impl Offsets {
     /// `None` at feature level 1, which has no rows: only this leader knows the resets then.
     fn write_rows(&self, writes: impl Iterator<Item = Write>) -> Option<Op> {
         let writes: Vec<_> = writes.collect();
-        let has_rows = self.group.store().state.feature_level() >= table::FEATURE_LEVEL_STEPS;
+        let has_rows = self.cx.state().feature_level() >= table::FEATURE_LEVEL_STEPS;
         (has_rows && !writes.is_empty()).then_some(Op::Step(Step { records: 0, writes }))
     }
 
     pub(super) async fn propose(&self, term: u64, ops: Vec<Op>) -> Result<(), ProposeError> {
-        propose_in_term(&self.group, term, ops).await
+        propose_in_term(&self.cx.group, term, ops).await
     }
 
     /// Ends a reset: a consumer has pulled at the new offset, or ignores it. From now on consumers'
@@ -386,7 +386,7 @@ impl Offsets {
     /// or deletion waiting for as many entries.
     async fn end_reset(self: Arc<Self>, key: OffsetKey) {
         let one_at_a_time = self.resets.writing.lock().await;
-        let term = self.group.role().borrow().term;
+        let term = self.cx.role().term;
         // A newer reset may have taken the place of the one that was to end.
         let ending = self.resets.ending(&key);
         if ending.is_empty() {
@@ -427,7 +427,7 @@ impl Offsets {
             }
         });
         drop(one_at_a_time);
-        if self.follower_reads && !rewound.is_empty() {
+        if self.cx.config.pull.get().follower_reads && !rewound.is_empty() {
             // A strong reference would keep the store from being opened again after this member
             // has stopped.
             let this = Arc::downgrade(&self);
@@ -451,7 +451,7 @@ impl Offsets {
     /// Takes over the open resets of earlier leaders, and ends those that are too old.
     async fn take_resets(&self) {
         let _one_at_a_time = self.resets.writing.lock().await;
-        let term = self.group.role().borrow().term;
+        let term = self.cx.role().term;
         let old = self.read_resets();
         // Resets that have ended have no row, and neither have those of feature level 1.
         let now = Instant::now();
@@ -477,7 +477,7 @@ impl Offsets {
     /// Takes over the resets that are young enough, and returns the keys of all other rows.
     fn read_resets(&self) -> Vec<Vec<u8>> {
         let mut old = Vec::new();
-        for row in self.group.store().state.scan(table::RESETS, &[]) {
+        for row in self.cx.state().scan(table::RESETS, &[]) {
             let (row, value) = match row {
                 Ok(row) => row,
                 Err(error) => {
@@ -490,10 +490,7 @@ impl Offsets {
                     self.resets.put(key, offset, None);
                 }
                 Some((key, _, since)) => {
-                    let (age_ms, now) = (
-                        self.group.clock().now_ms().saturating_sub(since),
-                        Instant::now(),
-                    );
+                    let (age_ms, now) = (self.cx.now_ms().saturating_sub(since), Instant::now());
                     let reset = self.resets.rows.lock().get(&key).copied();
                     if reset.is_some_and(|reset| reset.is_expired(age_ms, now)) {
                         old.push(row);

@@ -27,7 +27,7 @@ impl Offsets {
         topic: &str,
         queue_ids: &Range<i32>,
     ) -> Result<(), Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         if queue_ids.is_empty() || skips(Safeguard::KnownStarts) {
             return Ok(());
         }
@@ -53,7 +53,7 @@ impl Offsets {
 
     /// Has a consumer group start at the minimum of each of these queues in which it has no offset.
     fn start_at_min(&self, group: &str, topic: &str, queue_ids: Range<i32>) -> Result<(), Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let mut missing = queue_ids.filter(|id| self.known(group, topic, *id).is_none());
         missing.try_for_each(|id| {
             let min = crate::queues::bounds(state, topic, id).min;
@@ -63,7 +63,7 @@ impl Offsets {
 
     /// Does the same for all queues of a topic, if the consumer group is known to consume it.
     pub(crate) fn start_if_known(&self, group: &str, topic: &str) -> Result<(), Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let row = state.kv(KNOWN_CONSUMERS, &format!("{topic}@{group}"));
         match row.and_then(|_| state.topic(topic)) {
             Some(config) => self.start_at_min(group, topic, 0..config.read_queue_nums),

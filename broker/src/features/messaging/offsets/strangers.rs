@@ -133,12 +133,12 @@ impl Offsets {
 
     /// The first fork at or after a position that concerns a consumer at this offset of a queue.
     fn fork_after(&self, position: u64, queue: (&str, i32), offset: i64) -> Option<u64> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         self.first_fork(|at| at >= position && overlaps::concerns(state, at, queue, offset))
     }
 
     fn first_fork(&self, counts: impl Fn(u64) -> bool) -> Option<u64> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let term = state.applied()?.term;
         if self.strangers.unforked_in.load(Relaxed) == term {
             return None;
@@ -155,7 +155,7 @@ impl Offsets {
 
     fn visit(&self, key: &str) -> Visit {
         let saved = || {
-            let value = self.group.store().state.kv(NAMESPACE, key)?;
+            let value = self.cx.state().kv(NAMESPACE, key)?;
             let (since, stale) = value.split_first_chunk()?;
             Some(Visit {
                 since: u64::from_be_bytes(*since),
@@ -208,7 +208,7 @@ impl Offsets {
             Some(fork) => self.judge_stranger(consumer, offset, is_broadcasting, fork)?,
             None => Admission::Served,
         };
-        if !self.group.serves() {
+        if !self.cx.group.serves() {
             return Ok(admission);
         }
         let mut visit = before;
@@ -216,7 +216,7 @@ impl Offsets {
             visit.stale = offset;
         } else {
             if fork.is_some() {
-                visit.since = self.group.store().state.applied_position();
+                visit.since = self.cx.state().applied_position();
             }
             if offset >= visit.stale {
                 visit.stale = 0;
@@ -258,7 +258,7 @@ impl Offsets {
                 let Some(fork) = self.fork_after(since, (topic, queue_id), offset) else {
                     return Ok(Admission::Served);
                 };
-                let state = &self.group.store().state;
+                let state = self.cx.state();
                 let at_fork = queues::offset_at(state, topic, queue_id, fork)?;
                 (wire(at_fork), Admission::ToFork)
             }
@@ -291,7 +291,7 @@ impl Offsets {
     /// Whether the only fork to come back from is the cut of an adoption, and the offset is not
     /// beyond it. An adoption copies later retries too, so such a consumer misses nothing.
     fn precedes_cut(&self, consumer: Consumer<'_>, offset: i64, fork: u64) -> bool {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         overlaps::is_narrow(state, fork, consumer.topic)
             && self.first_fork(|at| at > fork).is_none()
             && queues::offset_at(state, consumer.topic, consumer.queue_id, fork)
@@ -313,11 +313,11 @@ impl Offsets {
 
     /// Replicates forks and visits during one leadership.
     pub(super) async fn record_visits(&self, term: u64) {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let (mut swept, mut count) = (None::<Instant>, 0);
         loop {
             if count > VISITS_MAX || swept.is_none_or(|at| at.elapsed() >= SWEEP_PERIOD) {
-                let changes = forks::changes(state, self.group.clock().now_ms());
+                let changes = forks::changes(state, self.cx.now_ms());
                 if self.propose(term, changes).await.is_ok() {
                     swept = Some(Instant::now());
                 }
@@ -361,7 +361,7 @@ impl Offsets {
 
     /// Deletes the visits beyond the limit, and all once no fork counts. Returns how many are left.
     async fn evict_visits(&self, term: u64) -> usize {
-        let kept = match self.group.store().state.kv_of(NAMESPACE).len() {
+        let kept = match self.cx.state().kv_of(NAMESPACE).len() {
             _ if !self.has_forks() => 0,
             count @ ..=VISITS_MAX => return count,
             _ => VISITS_MAX / 2,
@@ -371,7 +371,7 @@ impl Offsets {
 
     /// Deletes all but the `kept` last keys of a namespace. Returns at most how many are left.
     async fn delete_first_keys(&self, term: u64, namespace: &str, kept: usize) -> usize {
-        let rows = self.group.store().state.kv_of(namespace).into_iter();
+        let rows = self.cx.state().kv_of(namespace).into_iter();
         let mut keys: Vec<_> = rows.map(|(key, _)| key).collect();
         keys.sort_unstable();
         let delete = |key: &Arc<str>| Op::set_kv(namespace, key, None);

@@ -37,16 +37,17 @@ pub(super) fn rejection(receipt: Receipt, error: HandleError) -> Refusal {
 impl Pops {
     fn check_queue(&self, group: &str, topic: &str, queue: i32) -> Result<(), Refusal> {
         self.check_level()?;
-        let config = self.state().topic(topic);
+        let config = self.cx.state().topic(topic);
         let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
-        self.state()
+        self.cx
+            .state()
             .group(group)
             .ok_or_else(|| Refusal::no_group(group))?;
         // Open messages outlast a reduction of the topic's queues.
         let queues = config.read_queue_nums;
         if (0..queues).contains(&queue)
             || queue >= RETRY_QUEUES
-            || self.state().next_offset(topic, queue) > 0
+            || self.cx.state().next_offset(topic, queue) > 0
         {
             return Ok(());
         }

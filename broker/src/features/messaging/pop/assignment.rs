@@ -28,7 +28,7 @@ pub(crate) fn mode_key(group: &str, topic: &str) -> Vec<u8> {
 
 impl Pops {
     pub(crate) fn modes(&self) -> Result<Vec<Mode>, Refusal> {
-        let rows = rows_with_prefix(self.state(), POP_MODES, &[], |_| true)?;
+        let rows = rows_with_prefix(self.cx.state(), POP_MODES, &[], |_| true)?;
         let modes = rows
             .iter()
             .filter_map(|(_, json)| Mode::from_json(json).ok());
@@ -36,7 +36,7 @@ impl Pops {
     }
 
     fn stored_mode(&self, group: &str, topic: &str) -> Result<Option<Mode>, Refusal> {
-        let row = self.state().row(POP_MODES, &mode_key(group, topic))?;
+        let row = self.cx.state().row(POP_MODES, &mode_key(group, topic))?;
         Ok(row.and_then(|json| Mode::from_json(&json).ok()))
     }
 
@@ -51,7 +51,8 @@ impl Pops {
             let text = "retry topic is not allowed to set mode";
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
-        self.state()
+        self.cx
+            .state()
             .topic(topic)
             .ok_or_else(|| Refusal::no_topic(topic))?;
         self.subscriptions.group_for(group, topic).await?;
@@ -67,7 +68,7 @@ impl Pops {
             mode.to_json(),
         )];
         let change = Change::Do(Op::Step(Step { records: 0, writes }));
-        self.subscriptions.metadata.apply(vec![change]).await?;
+        self.cx.metadata.apply(vec![change]).await?;
         Ok(RemotingCommand::success())
     }
 
@@ -94,19 +95,19 @@ impl Pops {
             .map_err(|error| Refusal::invalid(format!("malformed assignment request: {error}")))?;
         let (group, topic) = (&asked.consumer_group, &asked.topic);
         let (mut mode, mut shared) = {
-            let config = self.config.get();
+            let config = self.cx.config.pull.get();
             (config.request_mode, config.pop_share)
         };
         if let Some(set) = self.stored_mode(group, topic)? {
             (mode, shared) = (set.mode, set.pop_share_queue_num);
         }
         let is_broadcast = asked.message_model == MessageModel::Broadcasting;
-        let can_pop = self.state().feature_level() >= table::FEATURE_LEVEL_POP;
+        let can_pop = self.cx.state().feature_level() >= table::FEATURE_LEVEL_POP;
         // Broadcasting consumers would share the messages that they pop.
         if name::is_retry_topic(topic) || is_broadcast || !can_pop {
             mode = MessageRequestMode::Pull;
         }
-        let queues = match cluster.readable_queues(topic, self.state()).await? {
+        let queues = match cluster.readable_queues(topic, self.cx.state()).await? {
             Some(queues) if is_broadcast => Some(queues.into_iter().collect()),
             Some(queues) => {
                 let ids = self.subscriptions.clients.ids_of(group).await;

@@ -25,7 +25,7 @@ impl Owner {
             waiting.entry(place).or_default().extend(reply);
         }
         let pops = &self.pops;
-        let host = pops.addresses.leader();
+        let host = pops.cx.addresses.leader();
         let letters = DeadLetters::open(&pops.subscriptions, &self.group, &self.topic, host).await;
         let mut has_closed = false;
         while !waiting.is_empty() {
@@ -52,7 +52,7 @@ impl Owner {
             }
             step.writes = core.writes_without(&places, self.now());
             let total = &pops.counts.dead_letters;
-            let stored = letters.store(&self.leadership, step, &pops.stats, total);
+            let stored = letters.store(&self.leadership, step, &pops.cx.stats, total);
             let outcome = stored.await?;
             if outcome.is_ok() {
                 core.closed(&places);

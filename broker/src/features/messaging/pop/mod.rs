@@ -36,22 +36,18 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PopStatsRequestHeader;
 use raftmq_proto::reason::Reason;
 use raftmq_proto::table;
-use raftmq_raft::Group;
-use raftmq_store::{Arrival, State};
+use raftmq_store::Arrival;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::time::next_tick;
-use crate::config::PullConfig;
-use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::stats::Stats;
 use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::receive::{deposed, replied};
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::features::messaging::traces::Traces;
-use crate::queues::History;
 pub(crate) use assignment::mode_key;
 use job::Job;
 use owner::Owner;
@@ -69,14 +65,10 @@ const TRIM_PERIOD: Duration = Duration::from_secs(1);
 
 /// See the module's description.
 pub(crate) struct Pops {
-    group: Group,
+    pub(crate) cx: Arc<Context>,
     subscriptions: Arc<Subscriptions>,
-    config: PullConfig,
     offsets: Arc<Offsets>,
-    stats: Arc<Stats>,
-    addresses: Arc<Addresses>,
     traces: Arc<Traces>,
-    history: History,
     /// `None` unless this member leads.
     owners: RwLock<Option<Owners>>,
     poll_bytes: Semaphore,
@@ -104,35 +96,24 @@ pub(crate) struct Counts {
 
 impl Pops {
     pub(crate) fn new(
+        cx: Arc<Context>,
         subscriptions: Arc<Subscriptions>,
-        config: PullConfig,
         offsets: Arc<Offsets>,
-        stats: Arc<Stats>,
-        addresses: Arc<Addresses>,
         traces: Arc<Traces>,
-        history: History,
     ) -> Pops {
         Pops {
-            group: subscriptions.group.clone(),
+            cx,
             subscriptions,
-            config,
             offsets,
-            stats,
-            addresses,
             traces,
-            history,
             owners: RwLock::default(),
             poll_bytes: Semaphore::new(POLL_BYTES_MAX),
             counts: Counts::default(),
         }
     }
 
-    fn state(&self) -> &State {
-        &self.group.store().state
-    }
-
     fn check_level(&self) -> Result<(), Refusal> {
-        let (level, needed) = (self.state().feature_level(), table::FEATURE_LEVEL_POP);
+        let (level, needed) = (self.cx.state().feature_level(), table::FEATURE_LEVEL_POP);
         if level >= needed {
             return Ok(());
         }
@@ -181,7 +162,7 @@ impl Pops {
         owners.mailboxes.insert(&group, &topic, &mailbox);
         let leadership = owners.leadership.clone();
         let owner = Owner::new(Arc::clone(self), leadership, group, topic, mailbox, inbox);
-        let runtime = &self.subscriptions.clients.runtime;
+        let runtime = &self.cx.runtime;
         runtime.spawn_in(&mut owners.tasks, Box::pin(owner.run()));
         Ok(())
     }
@@ -278,7 +259,7 @@ impl Pops {
     fn subscriptions(&self, table: u16, prefix: &[u8]) -> Result<BTreeSet<Names>, Refusal> {
         let (mut found, mut from) = (BTreeSet::new(), prefix.to_vec());
         loop {
-            let first = self.state().rows(table, &from, 1)?;
+            let first = self.cx.state().rows(table, &from, 1)?;
             let key = first.first().filter(|(key, _)| key.starts_with(prefix));
             let Some((group, topic, _)) = key.and_then(|(key, _)| rows::parse(key)) else {
                 return Ok(found);
@@ -332,7 +313,7 @@ impl Pops {
 
     /// Wakes the owners that wait for the archive.
     async fn watch_archive(&self) {
-        let mut arrivals = self.history.arrivals();
+        let mut arrivals = self.cx.history.arrivals();
         while arrivals.changed().await.is_ok() {
             self.with_mailboxes(|them| {
                 let waiting = them
@@ -350,7 +331,7 @@ impl Pops {
         let mut known = 0;
         loop {
             next_tick(TRIM_PERIOD).await;
-            let start = self.state().log_start();
+            let start = self.cx.state().log_start();
             if std::mem::replace(&mut known, start) != start {
                 self.with_mailboxes(|them| {
                     let hit = them

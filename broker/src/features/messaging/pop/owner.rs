@@ -121,7 +121,7 @@ impl Owner {
 
     pub(super) fn now(&self) -> Now {
         Now {
-            wall_ms: self.pops.group.clock().now_ms(),
+            wall_ms: self.pops.cx.now_ms(),
             steady_ms: i64::try_from(self.born.elapsed().as_millis()).unwrap_or(i64::MAX),
         }
     }
@@ -129,8 +129,8 @@ impl Owner {
     /// The subscription's queues without a filter.
     pub(super) fn stored(&self) -> Stored<'_> {
         Stored {
-            state: self.pops.state(),
-            history: &self.pops.history,
+            state: self.pops.cx.state(),
+            history: &self.pops.cx.history,
             awaits_archive: &self.mailbox.awaits_archive,
             group: &self.group,
             topic: &self.topic,
@@ -224,7 +224,7 @@ impl Owner {
     }
 
     async fn load(&mut self) -> Result<Subscription, Refusal> {
-        let (state, now) = (Arc::clone(&self.pops.group.store().state), self.now());
+        let (state, now) = (Arc::clone(self.pops.cx.state()), self.now());
         let (group, topic) = (Arc::clone(&self.group), Arc::clone(&self.topic));
         let load = move || {
             let prefix = rows::prefix(&group, &topic);

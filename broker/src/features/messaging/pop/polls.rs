@@ -30,7 +30,7 @@ impl Owner {
         if self.held.is_empty() {
             return;
         }
-        let state = self.pops.state();
+        let state = self.pops.cx.state();
         let topic = match (state.topic(&self.topic), state.group(&self.group)) {
             (Some(topic), Some(group))
                 if group.consume_enable
@@ -125,7 +125,7 @@ impl Owner {
         now: Now,
     ) -> Result<Polled, Refusal> {
         self.start_queues(core, topic, poll)?;
-        let settings = self.pops.config.get().priority;
+        let settings = self.pops.cx.config.pull.get().priority;
         let retries = priority::retries(settings, priority_factor, self.served);
         let retries = retries.filter(|_| is_of_type(topic, "PRIORITY") && !poll.pop.is_orderly);
         let mut ids = self.queues_of(core, poll);

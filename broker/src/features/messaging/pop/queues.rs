@@ -69,7 +69,7 @@ impl Owner {
 
     /// The queues in which retries wait that POP has not made.
     fn retry_queues(&self, is_from_front: bool) -> Vec<i32> {
-        let (state, mut ids) = (self.pops.state(), Vec::new());
+        let (state, mut ids) = (self.pops.cx.state(), Vec::new());
         for (nth, topic) in (1..).zip(rows::retry_topics(&self.group, &self.topic)) {
             if let Some(config) = state.topic(&topic)
                 && (nth > 1 || is_from_front)
@@ -86,7 +86,7 @@ impl Owner {
         let prefix = rows::prefix(&self.group, &self.topic);
         for id in core.queue_ids().collect::<Vec<_>>() {
             let key = rows::cursor_key(&prefix, id);
-            let row = self.pops.state().row(table::POP_CURSORS, &key);
+            let row = self.pops.cx.state().row(table::POP_CURSORS, &key);
             if row?.is_none() {
                 core.forget(id);
             }
@@ -98,7 +98,7 @@ impl Owner {
     pub(super) fn follow_others(&mut self, core: &mut Subscription) {
         self.started = None;
         self.reported.clear();
-        let (group, topic, state) = (&*self.group, &*self.topic, self.pops.state());
+        let (group, topic, state) = (&*self.group, &*self.topic, self.pops.cx.state());
         let open = core.progress().filter(|it| it.1.open > 0);
         let oldest_open: BTreeMap<_, _> = open.map(|(id, it)| (id, it.offset)).collect();
         for id in core.queue_ids().collect::<Vec<_>>() {
@@ -174,7 +174,7 @@ impl Owner {
 
     /// The next messages of one queue or of all, and how many there are in all.
     pub(super) fn peek(&self, core: &Subscription, queue: i32, count: usize) -> (Vec<Bytes>, u64) {
-        let topic = self.pops.state().topic(&self.topic);
+        let topic = self.pops.cx.state().topic(&self.topic);
         let ids = 0..topic.map_or(0, |topic| topic.read_queue_nums);
         let mut stored: Stored<'_> = self.stored();
         let (mut records, mut bytes, mut rest) = (Vec::new(), 0, 0);

@@ -57,7 +57,7 @@ impl Pops {
                 rules.host
             ));
         }
-        let config = self.state().topic(topic);
+        let config = self.cx.state().topic(topic);
         let config = config.ok_or_else(|| Refusal::no_topic(topic))?;
         if !perm::is_readable(config.perm) {
             return forbidden(format!("the topic[{topic}] peeking message is forbidden"));
@@ -171,7 +171,7 @@ impl Pops {
         let invisible_ms = invisible_time(invisible_ms, 1)?;
         let config = self.readable(group, topic, header.queue_id).await?;
         let is_from_front = is_from_front(request);
-        let topic_config = self.state().topic(topic);
+        let topic_config = self.cx.state().topic(topic);
         let is_ordered = topic_config.is_some_and(|it| is_ordered(&config, &it));
         let by_key = is_from_front && is_ordered && !header.order;
         let is_renewable = header.renew == Some(true);
@@ -259,14 +259,14 @@ impl Pops {
         self.counts.redelivered.fetch_add(retried as u64, Relaxed);
         let records = popped.messages.into_iter().map(|it| delivered(it, &topic));
         let records = records.collect::<Result<Vec<_>, _>>()?;
-        let stats = &self.stats;
+        let stats = &self.cx.stats;
         match records.is_empty() {
             true => stats.missed(),
             false => stats.popped(&Arc::from(&*request.consumer_group), &topic, &records),
         }
         let header = PopMessageResponseHeader {
             pop_time: match records.is_empty() {
-                true => self.group.clock().now_ms(),
+                true => self.cx.now_ms(),
                 false => popped.pop_time,
             },
             invisible_time: request.invisible_time,
@@ -315,7 +315,7 @@ impl Pops {
             .clients
             .missing_for(std::iter::once(&**group));
         if is_from_front(request) && !missing.is_empty() {
-            drop(self.subscriptions.metadata.apply(missing).await);
+            drop(self.cx.metadata.apply(missing).await);
         }
         let (reply, outcome) = oneshot::channel();
         self.send(group, topic, Job::CountPolls(header.queue_id, reply))?;

@@ -37,8 +37,8 @@ impl PullProcessor {
             return self.reply(pull, reading);
         }
         let processor = Arc::clone(self);
-        self.runtime.spawn(async move {
-            if processor.group.confirm_leadership().await.is_err() {
+        self.cx.runtime.spawn(async move {
+            if processor.cx.group.confirm_leadership().await.is_err() {
                 pull.role = Role::Follower;
                 return processor.reply(pull, reading);
             }
@@ -52,7 +52,7 @@ impl PullProcessor {
     /// Reads the queue again until the log is repaired from another member, which normally takes milliseconds.
     fn wait_for_repair(self: &Arc<Self>, pull: Pull, error: String) {
         let processor = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             for _ in 0..REPAIR_TRIES {
                 tokio::time::sleep(REPAIR_PAUSE).await;
                 if let Ok(reading) = processor.read(&pull) {
@@ -84,7 +84,7 @@ impl PullProcessor {
             role,
             ..
         } = pull;
-        let role = match self.group.serves() {
+        let role = match self.cx.group.serves() {
             true => role,
             false => Role::Follower,
         };
@@ -104,7 +104,7 @@ impl PullProcessor {
         }
         if role == Role::Leader && code == response::PULL_OFFSET_MOVED && reading.status.is_behind()
         {
-            self.stats.beyond_end.fetch_add(1, Relaxed);
+            self.cx.stats.beyond_end.fetch_add(1, Relaxed);
             log_limited!(
                 warn,
                 %group,
@@ -125,14 +125,14 @@ impl PullProcessor {
                 .note_passed(&group, &topic, header.queue_offset, next);
         }
         match reading.status {
-            Status::Found => self.stats.found(&group, &topic, &reading.records),
-            _ => self.stats.missed(),
+            Status::Found => self.cx.stats.found(&group, &topic, &reading.records),
+            _ => self.cx.stats.missed(),
         }
         let mut is_mapped = reading.is_mapped;
         if pending.request.language == LanguageCode::GO && !reading.records.is_empty() {
             // Go's orderly consumer sends a failed message back to its store host, and suspends the
             // queue for as long as that former leader is down.
-            let host = self.addresses.reachable();
+            let host = self.cx.addresses.reachable();
             for record in &mut reading.records {
                 let mapped = record.as_ptr();
                 *record = with_store_host(std::mem::take(record), host);

@@ -48,7 +48,7 @@ impl PullProcessor {
     ) -> Result<Reading, String> {
         let (topic, queue_id) = (&*pull.topic, pull.header.queue_id);
         let queue = AppliedQueue {
-            state: &self.group.store().state,
+            state: self.cx.state(),
             topic,
             queue_id,
         };
@@ -73,8 +73,8 @@ impl PullProcessor {
             Status::NoMatchedMessage | Status::OffsetTooSmall
         );
         if may_skip
-            && (pull.role == Role::Follower || !self.group.serves())
-            && self.history.only_leader_knows(topic, queue_id, offset)
+            && (pull.role == Role::Follower || !self.cx.group.serves())
+            && self.cx.history.only_leader_knows(topic, queue_id, offset)
         {
             return Err(format!(
                 "only the leader knows whether offset {offset} is archived"
@@ -86,10 +86,11 @@ impl PullProcessor {
     /// Responds once the pull's chunk has arrived, or else with the same offset.
     pub(super) fn await_archive(self: &Arc<Self>, pull: Pull) {
         let processor = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             let (topic, queue_id) = (Arc::clone(&pull.topic), pull.header.queue_id);
             let offset = u64::try_from(pull.header.queue_offset).unwrap_or(0);
             let place = match processor
+                .cx
                 .history
                 .fetch(&topic, queue_id, offset, true)
                 .await

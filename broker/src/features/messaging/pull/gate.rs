@@ -19,7 +19,7 @@ impl PullProcessor {
             return None;
         }
         let cut = lifecycle::gate(
-            &self.group.store().state,
+            self.cx.state(),
             &pull.group,
             &pull.topic,
             pull.header.queue_id,
@@ -40,7 +40,7 @@ impl PullProcessor {
             return None;
         }
         reading.status = Status::OffsetOverflowOne;
-        let is_deposed = pull.role == Role::Leader && !self.group.serves();
+        let is_deposed = pull.role == Role::Leader && !self.cx.group.serves();
         let again = Instant::now() + RECHECK;
         (pull_sys_flag::has_suspend(pull.header.sys_flag)
             && again < self.deadline(pull)

@@ -49,10 +49,10 @@ impl PullProcessor {
                 .unwrap_or(0)
                 .min(HOLD_MAX_MS),
         );
-        let period = if self.config.get().long_polling {
+        let period = if self.cx.config.pull.get().long_polling {
             asked
         } else {
-            self.config.get().short_polling
+            self.cx.config.pull.get().short_polling
         };
         pull.pending.arrived() + period
     }
@@ -93,7 +93,7 @@ impl PullProcessor {
             return self.closed(closed.id());
         }
         // A message that arrived after the queue was read and before the pull was in the table has not woken the pull.
-        if self.group.store().state.queue_bounds(&topic, queue_id).max > from {
+        if self.cx.state().queue_bounds(&topic, queue_id).max > from {
             let pull = self.holds.lock().withdraw(id);
             self.resume_batch(Vec::from_iter(pull), true);
         }
@@ -119,7 +119,7 @@ impl PullProcessor {
     /// As [`read_again`](Self::read_again), on a thread that may wait for the disk.
     pub(super) fn read_from_disk(self: &Arc<Self>, pull: Pull, may_hold: bool) {
         let processor = Arc::clone(self);
-        let log_end = self.group.store().log.end_position();
+        let log_end = self.cx.group.store().log.end_position();
         self.readers.spawn(log_end, move || {
             let is_abandoned = pull.pending.session().is_some_and(|it| !it.is_open());
             if !is_abandoned && let Some(pull) = processor.check_again(pull) {
@@ -208,7 +208,7 @@ impl PullProcessor {
             until_recheck -= 1;
             if until_recheck == 0 {
                 until_recheck = TICKS_BETWEEN_RECHECKS;
-                let state = &self.group.store().state;
+                let state = self.cx.state();
                 let queues = self.holds.lock().queues();
                 for queue in queues {
                     let end = state.next_offset(&queue.0, queue.1);
@@ -222,7 +222,7 @@ impl PullProcessor {
     /// Answers all held pulls whenever the leader changes, the quorum is lost or the offsets of a group are reset. The clients then pull
     /// again, from the broker and the offset that the answer names.
     pub(crate) async fn run_leader_changes(self: Arc<Self>) {
-        let (mut role, mut contact) = (self.group.role(), self.group.quorum_state());
+        let (mut role, mut contact) = (self.cx.group.role(), self.cx.group.quorum_state());
         let mut resets = self.offsets.resets();
         let mut known: Option<(Option<u64>, bool)> = None;
         loop {
@@ -287,7 +287,7 @@ impl PullProcessor {
             return;
         }
         let processor = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             for pull in batch {
                 processor.read_again(*pull, may_hold);
             }
@@ -315,7 +315,7 @@ impl ApplyObserver for Waker {
         }
         // This is a Raft thread: all but the first batch is left to the broker's runtime.
         let (pulls, rest) = (Arc::clone(&self.pulls), arrivals.to_vec());
-        self.pulls.runtime.spawn(async move {
+        self.pulls.cx.runtime.spawn(async move {
             let mut rest = rest.as_slice();
             pulls
                 .resume_batches(|holds| holds.wake(&mut rest), true)

@@ -32,22 +32,18 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{Header, LARGE_PULL_FIELD, PullMessageRequestHeader};
 use raftmq_proto::link;
 use raftmq_proto::message::{name, pull_sys_flag};
-use raftmq_raft::Group;
 use raftmq_store::Records;
 use raftmq_store::state::{State, Unit};
 
 use crate::base::request::{Outcome, PendingRequest, Refusal, wire};
-use crate::base::runtime::Runtime;
-use crate::config::PullConfig;
 use crate::features::clients::Clients;
-use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::metadata_writer::Change;
-use crate::features::cluster::stats::Stats;
 use crate::features::messaging::bounds::check_no_lite_topic;
 use crate::features::messaging::offsets::{Offsets, add_client_id};
 use crate::features::messaging::quota::Turn;
 use crate::features::messaging::subscriptions::Subscriptions;
-use crate::queues::{self, History, Readers};
+use crate::queues::{self, Readers};
 use checks::{Allowed, PullContext, PullRefusal};
 use hold::HoldTable;
 pub(crate) use long_polling::{HOLD_MAX_MS, Waker};
@@ -87,20 +83,12 @@ impl Pull {
 
 /// Checks, holds and answers pulls.
 pub(crate) struct PullProcessor {
-    pub(crate) group: Group,
+    pub(crate) cx: Arc<Context>,
     pub(crate) subscriptions: Arc<Subscriptions>,
-    pub(crate) config: PullConfig,
     pub(crate) clients: Arc<Clients>,
     pub(crate) offsets: Arc<Offsets>,
-    pub(crate) stats: Arc<Stats>,
     pub(crate) holds: Mutex<HoldTable<Box<Pull>>>,
     pub(crate) readers: Readers,
-    pub(crate) history: History,
-    pub(crate) recent_bytes: u64,
-    pub(crate) addresses: Arc<Addresses>,
-    /// Whether there is a leader endpoint: broker 0 is then an address that only a leader with a quorum has.
-    pub(crate) has_endpoint: bool,
-    pub(crate) runtime: Runtime,
 }
 
 /// The queue of a pull, in the applied state.
@@ -159,14 +147,14 @@ impl PullProcessor {
                 return None;
             }
         };
-        let known = self.group.store().state.group(&header.consumer_group);
+        let known = self.cx.state().group(&header.consumer_group);
         if known.is_some() || !self.clients.may_create(&header.consumer_group) {
             if role == Role::Leader
                 && !pull_sys_flag::has_subscription(header.sys_flag)
                 && self.clients.is_unheard(&header.consumer_group)
             {
                 let processor = Arc::clone(self);
-                self.runtime.spawn(async move {
+                self.cx.runtime.spawn(async move {
                     processor.clients.learn(&header.consumer_group).await;
                     processor.start(pending, header, known, role, false);
                 });
@@ -185,9 +173,9 @@ impl PullProcessor {
             };
         }
         let processor = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             let missing = Change::MissingGroup(made.clone());
-            if let Err(refusal) = processor.subscriptions.metadata.apply(vec![missing]).await {
+            if let Err(refusal) = processor.cx.metadata.apply(vec![missing]).await {
                 // The limit of consumer groups is reached.
                 if refusal.code == response::NO_PERMISSION {
                     return pending.refuse(refusal);
@@ -273,7 +261,7 @@ impl PullProcessor {
             && let Some(permit) = self.readers.try_task()
         {
             let processor = Arc::clone(self);
-            self.runtime.spawn(async move {
+            self.cx.runtime.spawn(async move {
                 processor.read_again(pull, false);
                 drop(permit);
             });
@@ -295,11 +283,7 @@ impl PullProcessor {
     }
 
     fn has_backlog(&self, Pull { header, .. }: &Pull) -> bool {
-        let end = self
-            .group
-            .store()
-            .state
-            .next_offset(&header.topic, header.queue_id);
+        let end = self.cx.state().next_offset(&header.topic, header.queue_id);
         let waiting = wire(end).saturating_sub(header.queue_offset);
         waiting.min(header.max_msg_nums.into()) >= BACKLOG_MIN
     }
@@ -314,7 +298,7 @@ impl PullProcessor {
         let facts = PullContext {
             is_lite: pending.request.code == request::LITE_PULL_MESSAGE,
             group,
-            topic: self.group.store().state.topic(&header.topic),
+            topic: self.cx.state().topic(&header.topic),
             registered: match pull_sys_flag::has_subscription(header.sys_flag) {
                 true => None,
                 false => self
@@ -326,7 +310,7 @@ impl PullProcessor {
         // As in RocketMQ, a subscription to all retries, which is the default, stays unfiltered.
         if allowed.expression.is_some()
             && name::is_retry_topic(&header.topic)
-            && self.config.get().filter_retries
+            && self.cx.config.pull.get().filter_retries
         {
             let subscriptions = self.clients.sql_subscriptions(&header.consumer_group);
             allowed.filter_retries(&self.subscriptions.rules, subscriptions);
@@ -340,7 +324,7 @@ impl PullProcessor {
     pub(crate) fn check_rejected(&self, pending: &PendingRequest) -> Result<(), Refusal> {
         let group = pending.request.ext_fields.get("consumerGroup");
         let group = group.unwrap_or_default();
-        if !self.config.get().reject_pull_consumers
+        if !self.cx.config.pull.get().reject_pull_consumers
             || raftmq_proto::message::name::is_system_group(group)
             || pending.is_forwarded()
         {
@@ -357,7 +341,9 @@ impl PullProcessor {
     fn read(&self, pull: &Pull) -> Result<Reading, String> {
         let (limits, queue_id) = (self.limits(pull), pull.header.queue_id);
         let place = match u64::try_from(limits.offset) {
-            Ok(offset) => (self.history).cached(&pull.topic, queue_id, offset, limits.messages_max),
+            Ok(offset) => {
+                (self.cx.history).cached(&pull.topic, queue_id, offset, limits.messages_max)
+            }
             Err(_) => Some(queues::Place::Log),
         };
         self.read_at(pull, place, limits)
@@ -372,7 +358,7 @@ impl PullProcessor {
             .max_msg_bytes
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0);
-        let config = self.config.get();
+        let config = self.cx.config.pull.get();
         let has = |field| pull.pending.request.ext_fields.get(field) == Some("true");
         let ((messages_max, bytes_max), examine_max) = if has(link::PULL_FIELD) {
             (config.link_max, config.link_max.0)

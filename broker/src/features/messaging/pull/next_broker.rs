@@ -20,7 +20,7 @@ impl PullProcessor {
         group: &SubscriptionGroupConfig,
         reading: &Reading,
     ) -> i64 {
-        if !self.config.get().follower_reads {
+        if !self.cx.config.pull.get().follower_reads {
             return MASTER_ID;
         }
         let wanted = if self.is_far_behind(reading) {
@@ -31,12 +31,12 @@ impl PullProcessor {
         if wanted == MASTER_ID {
             return MASTER_ID;
         }
-        let own = self.group.self_id();
-        let progress = self.group.progress();
+        let own = self.cx.group.self_id();
+        let progress = self.cx.group.progress();
         let living = progress
             .iter()
             .filter(|member| member.id != own && member.silent.is_some_and(|time| time < LIVING))
-            .filter(|member| !self.group.is_standby(member.id));
+            .filter(|member| !self.cx.group.is_standby(member.id));
         living_follower(wanted, living.map(|member| follower_id(member.id)))
     }
 
@@ -53,16 +53,16 @@ impl PullProcessor {
         }
         // A leader that has lost touch with its quorum is still registered as broker 0, so clients reach it under that id, except where
         // broker 0 is the leader endpoint.
-        let own = if self.group.role().borrow().serving && !self.has_endpoint {
+        let own = if self.cx.role().serving && self.cx.config.endpoint.is_none() {
             MASTER_ID
         } else {
-            follower_id(self.group.self_id())
+            follower_id(self.cx.group.self_id())
         };
-        if *self.group.quorum_state().borrow() != QuorumState::Led {
+        if *self.cx.group.quorum_state().borrow() != QuorumState::Led {
             return own;
         }
         let stays = self.is_far_behind(reading) || group.broker_id != MASTER_ID;
-        match self.config.get().follower_reads && stays {
+        match self.cx.config.pull.get().follower_reads && stays {
             true => own,
             false => MASTER_ID,
         }
@@ -70,9 +70,9 @@ impl PullProcessor {
 
     /// Whether a group reads what is probably no longer in the page cache.
     fn is_far_behind(&self, reading: &Reading) -> bool {
-        let end = self.group.store().log.end_position();
+        let end = self.cx.group.store().log.end_position();
         let looked_at = matches!(reading.status, Status::Found | Status::NoMatchedMessage);
-        looked_at && end.saturating_sub(reading.end) > self.recent_bytes
+        looked_at && end.saturating_sub(reading.end) > self.cx.recent_bytes
     }
 }
 

@@ -63,13 +63,9 @@ impl PullProcessor {
     fn pass_on_offset(&self, pull: &Pull) {
         let Pull { header, .. } = pull;
         let (group, topic, queue_id) = (&header.consumer_group, &header.topic, header.queue_id);
-        let saved = self
-            .group
-            .store()
-            .state
-            .consumer_offset(group, topic, queue_id);
+        let saved = self.cx.state().consumer_offset(group, topic, queue_id);
         if saved >= Some(header.commit_offset)
-            || *self.group.quorum_state().borrow() != QuorumState::Led
+            || *self.cx.group.quorum_state().borrow() != QuorumState::Led
         {
             return;
         }
@@ -83,8 +79,8 @@ impl PullProcessor {
             .with_header(&update)
             .with_field(IS_PROGRESS_FIELD, "true");
         // Not in the client's name: this commit may be overtaken, so it must not count as a rewind.
-        let (members, client) = (self.group.clone(), self.group.local_addr());
-        self.runtime.spawn(async move {
+        let (members, client) = (self.cx.group.clone(), self.cx.group.local_addr());
+        self.cx.runtime.spawn(async move {
             if let Err(error) = members.forward(request, client, SAVE_TIMEOUT).await {
                 tracing::debug!(%error, "cannot commit the offset of a pull");
             }
@@ -105,13 +101,13 @@ impl PullProcessor {
     /// Answers a pull with the offset that its group was reset to, if this member still leads.
     pub(super) fn answer_reset(self: &Arc<Self>, mut pull: Pull, offset: i64) {
         let processor = Arc::clone(self);
-        self.runtime.spawn(async move {
-            if processor.group.confirm_leadership().await.is_err() {
+        self.cx.runtime.spawn(async move {
+            if processor.cx.group.confirm_leadership().await.is_err() {
                 pull.role = Role::Follower;
                 return processor.resume(pull);
             }
             let (topic, queue_id) = (&pull.topic, pull.header.queue_id);
-            let bounds = queues::bounds(&processor.group.store().state, topic, queue_id);
+            let bounds = queues::bounds(processor.cx.state(), topic, queue_id);
             let header = PullMessageResponseHeader {
                 suggest_which_broker_id: MASTER_ID,
                 next_begin_offset: offset,

@@ -26,7 +26,7 @@ impl PullProcessor {
             size: bytes(reading).checked_div(reading.records.len())?,
             until,
         };
-        let is_deposed = pull.role == Role::Leader && !self.group.serves();
+        let is_deposed = pull.role == Role::Leader && !self.cx.group.serves();
         let earlier = pull.turn.take().map(|turn| *turn);
         match self.subscriptions.quotas.admit_receive(&receiver, earlier) {
             Admission::Unlimited => {}

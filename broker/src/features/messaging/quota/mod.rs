@@ -13,13 +13,14 @@ mod sends;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raftmq_raft::Group;
 use tokio::sync::Notify;
 
 use crate::base::request::PendingRequest;
+use crate::features::cluster::context::Context;
 pub(crate) use delays::DELAY_MAX;
 use delays::Delays;
 use ledger::Ledger;
@@ -27,8 +28,7 @@ pub(crate) use receives::{Admission, Receiver, Turn};
 pub(crate) use sends::charge_to;
 
 pub(crate) struct Quotas {
-    group: Group,
-    broker_name: String,
+    pub(crate) cx: Arc<Context>,
     /// Whether requests have a user.
     authenticates: bool,
     /// There is a quota, or a send still waits for one. Written under the lock.
@@ -50,10 +50,9 @@ struct Inner {
 }
 
 impl Quotas {
-    pub(crate) fn new(group: Group, broker_name: String, authenticates: bool) -> Quotas {
+    pub(crate) fn new(cx: Arc<Context>, authenticates: bool) -> Quotas {
         let quotas = Quotas {
-            group,
-            broker_name,
+            cx,
             authenticates,
             is_on: AtomicBool::new(false),
             inner: Mutex::new(Inner {

@@ -27,7 +27,7 @@ impl Quotas {
     /// Reads the database. After an error the old quotas stay, and it is tried again.
     pub(super) fn load(&self) {
         let _one_at_a_time = self.loading.lock();
-        let rows = match self.group.store().state.rows(QUOTAS, &[], 2 * QUOTAS_MAX) {
+        let rows = match self.cx.state().rows(QUOTAS, &[], 2 * QUOTAS_MAX) {
             Ok(rows) => rows,
             Err(error) => {
                 log_limited!(error, %error, "cannot read the quotas");
@@ -84,10 +84,10 @@ impl Quotas {
     pub(crate) async fn update(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let subject = request.ext_fields.get(SUBJECT_FIELD).unwrap_or_default();
         let subject = Subject::parse(subject).map_err(Refusal::invalid)?;
-        let (state, key) = (&self.group.store().state, subject.to_string());
+        let (state, key) = (self.cx.state(), subject.to_string());
         require_level(state, FEATURE_LEVEL_QUOTAS, "a quota")?;
         let _one_at_a_time = self.updating.lock().await;
-        let term = self.group.role().borrow().term;
+        let term = self.cx.role().term;
         let row = state.row(QUOTAS, key.as_bytes())?;
         let old: Rates = row
             .as_deref()
@@ -112,7 +112,7 @@ impl Quotas {
             records: 0,
             writes: vec![write],
         });
-        let applied = propose_in_term(&self.group, term, vec![step]).await;
+        let applied = propose_in_term(&self.cx.group, term, vec![step]).await;
         applied.map_err(|error| refusal_of(&error))?;
         self.reload().await;
         Ok(RemotingCommand::success().with_field(CHANGED_FIELD, (new != old).to_string()))
@@ -126,7 +126,7 @@ impl Quotas {
             .iter()
             .map(|(subject, quota)| QuotaStatus {
                 subject: subject.to_string(),
-                broker_name: self.broker_name.clone(),
+                broker_name: self.cx.names.broker.clone(),
                 ..quota.status.clone()
             });
         all.collect()

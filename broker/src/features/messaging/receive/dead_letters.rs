@@ -44,10 +44,10 @@ impl<'a> DeadLetters<'a> {
     ) -> Self {
         let topic = Arc::<str>::from(name::dlq_topic(group));
         let mut created = Ok(());
-        if subscriptions.group.store().state.topic(&topic).is_none() {
+        if subscriptions.cx.state().topic(&topic).is_none() {
             let missing = TopicConfig::new(&*topic, 1, perm::READ | perm::WRITE);
             let changes = vec![Change::MissingTopic(missing)];
-            created = subscriptions.metadata.apply(changes).await;
+            created = subscriptions.cx.metadata.apply(changes).await;
         }
         DeadLetters {
             group,

@@ -40,7 +40,7 @@ pub(crate) fn start(
     add_attempt_id(&mut pending.request);
     pending.hold(|_| None);
     let rules = Arc::clone(subscriptions);
-    subscriptions.clients.runtime.spawn(async move {
+    subscriptions.clients.cx.runtime.spawn(async move {
         let caller = Caller {
             address: pending.client(),
             arrived: pending.arrived(),

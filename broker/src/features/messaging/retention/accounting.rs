@@ -21,7 +21,7 @@ const IDLE_PER_URGENT_COUNT: u32 = 4;
 impl Retention {
     /// Runs until it is dropped.
     pub(crate) async fn run_accounting(self: Arc<Self>) {
-        let log = &self.group.store().log;
+        let log = &self.cx.group.store().log;
         let (mut changes, mut counted_at, mut cost) = (None, Instant::now(), Duration::ZERO);
         let mut was_full = false;
         loop {
@@ -69,7 +69,7 @@ impl Retention {
             let mut next = Some(Vec::new());
             while let Some(from) = next {
                 let bytes;
-                (bytes, next) = blocking(&self.group, move |store| {
+                (bytes, next) = blocking(&self.cx.group, move |store| {
                     store.state.count_pending(table, &from)
                 })
                 .await?;
@@ -80,12 +80,12 @@ impl Retention {
     }
 
     async fn update_quota(&self) {
-        let warning = self.config.get().options.warning;
-        let reserved = blocking(&self.group, move |store| store.maintain_reserve(warning));
+        let warning = self.cx.config.retention.get().options.warning;
+        let reserved = blocking(&self.cx.group, move |store| store.maintain_reserve(warning));
         if let Err(error) = reserved.await {
             tracing::debug!(%error, "cannot update the disk reserve file");
         }
-        let log = &self.group.store().log;
+        let log = &self.cx.group.store().log;
         let start = log.min_position();
         log.update_budget(|budget| budget.pending_max = budget.pending_quota(start, warning));
     }

@@ -24,8 +24,7 @@ use raftmq_store::{CommitLog, SegmentInfo, Store};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::time::{local_hour, next_tick};
-use crate::config::retention::RetentionSettings;
-use crate::config::running::Live;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::group_retention;
 use crate::features::messaging::archive::Archive;
 use crate::features::messaging::holders::{Holders, IndexWait};
@@ -42,8 +41,7 @@ const READ_BYTES_MAX: u64 = 1 << 30;
 
 /// Watches the disks of a member, and trims the log.
 pub(crate) struct Retention {
-    group: Group,
-    config: Live<RetentionSettings>,
+    pub(crate) cx: Arc<Context>,
     archive: Arc<Archive>,
     holders: Arc<Holders>,
     index_wait: Mutex<IndexWait>,
@@ -69,19 +67,13 @@ pub(crate) struct LastTrim {
 }
 
 impl Retention {
-    pub(crate) fn new(
-        group: Group,
-        config: Live<RetentionSettings>,
-        archive: Arc<Archive>,
-        holders: Arc<Holders>,
-    ) -> Retention {
-        group
+    pub(crate) fn new(cx: Arc<Context>, archive: Arc<Archive>, holders: Arc<Holders>) -> Retention {
+        cx.group
             .store()
             .log
             .update_budget(|budget| budget.is_counting = true);
         Retention {
-            group,
-            config,
+            cx,
             archive,
             holders,
             index_wait: Mutex::default(),
@@ -138,10 +130,20 @@ impl Retention {
     /// Waits until the next look at the disks. Changed settings end the wait. So does low space,
     /// because a small disk can fill within one interval.
     async fn pause(&self) {
-        let (began, options) = (Instant::now(), self.config.get().options.clone());
-        while let Some(left) = self.config.get().period.checked_sub(began.elapsed()) {
+        let (began, options) = (
+            Instant::now(),
+            self.cx.config.retention.get().options.clone(),
+        );
+        while let Some(left) = self
+            .cx
+            .config
+            .retention
+            .get()
+            .period
+            .checked_sub(began.elapsed())
+        {
             drop(timeout(left, next_tick(TICK)).await);
-            let is_changed = self.config.get().options != options;
+            let is_changed = self.cx.config.retention.get().options != options;
             if is_changed || self.full.lock().is_some() || self.needs_cleaning().await {
                 return;
             }
@@ -150,23 +152,23 @@ impl Retention {
 
     async fn needs_cleaning(&self) -> bool {
         let options = self.options();
-        let space = blocking(&self.group, |store| store.log.space()).await;
+        let space = blocking(&self.cx.group, |store| store.log.space()).await;
         space.is_ok_and(|space| space.used_ratio() > options.forcibly_above.min(options.warning))
     }
 
     fn options(&self) -> RetentionOptions {
-        let budget = self.group.store().log.budget();
-        budget.cleaning_options(self.config.get().options.clone())
+        let budget = self.cx.group.store().log.budget();
+        budget.cleaning_options(self.cx.config.retention.get().options.clone())
     }
 
     /// Looks at the disks and the log, and decides which segments this member would have trimmed now.
     fn look(&self) -> raftmq_store::Result<Look> {
-        let store = self.group.store();
-        let leads = self.group.role().borrow().serving;
+        let store = self.cx.group.store();
+        let leads = self.cx.role().serving;
         // Nothing expires until group time is known.
-        let now_ms = self.group.clock().agreed_ms().unwrap_or(0);
+        let now_ms = self.cx.group.clock().agreed_ms().unwrap_or(0);
         let manual = leads && self.manual_rounds() > 0;
-        let adopted = group_retention::adopt(&self.group, self.config.owner());
+        let adopted = group_retention::adopt(&self.cx.group, self.cx.config.retention.owner());
         if let Err(refusal) = &adopted {
             log_limited!(warn, "no segment is deleted: {}", refusal.remark);
         }
@@ -182,7 +184,11 @@ impl Retention {
         };
         let is_purged = store.log.min_position() >= round.log_start;
         // Listed before the disks are measured: a purge in between must not cause a longer trim.
-        let mut segments = ages(&store.log, now_ms, self.config.get().options.reserved)?;
+        let mut segments = ages(
+            &store.log,
+            now_ms,
+            self.cx.config.retention.get().options.reserved,
+        )?;
         if store.log.full().is_some() && store.log.last_before(round.log_start).is_err() {
             // The log cannot be cut at a corrupt entry, so only a longer trim frees these segments.
             segments.retain(|segment| segment.start >= round.log_start);
@@ -231,7 +237,8 @@ impl Retention {
             leads,
             manual,
             // A full standby falls behind: it must not make the primary delete messages.
-            trim: trim.filter(|_| adopted.is_ok() && !self.group.is_standby(self.group.self_id())),
+            trim: trim
+                .filter(|_| adopted.is_ok() && !self.cx.group.is_standby(self.cx.group.self_id())),
             // Trimmed segments that still exist are about to free space.
             wants_room: retention::wants_room(&disks, &at_last_resort) && is_purged,
         })
@@ -239,7 +246,7 @@ impl Retention {
 
     /// The position up to which the lite index lets the log be trimmed.
     fn unindexed(&self, barrier: Option<u64>) -> u64 {
-        let log = &self.group.store().log;
+        let log = &self.cx.group.store().log;
         let (is_full, now) = (log.full().is_some() || log.quorum_full(), Instant::now());
         let mut wait = self.index_wait.lock();
         let kept = wait.barrier(barrier, is_full, now.into_std());
@@ -269,7 +276,7 @@ impl Retention {
 
     /// Records and logs why the pending message at `position` stays, if a reason is known.
     fn report_pinned(&self, position: Option<u64>) {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let (level, needed) = (state.feature_level(), table::FEATURE_LEVEL_RELOCATION);
         let obstacle = self.obstacle.lock().clone();
         let why = match obstacle.filter(|(start, _)| *start == state.log_start()) {
@@ -310,20 +317,20 @@ impl Retention {
         // One segment at a time: a file system that removes many large files at once delays everything else that uses it.
         for end in &trim.ends {
             // A follower asks the leader for the trim, as the follower's disk may be smaller or fuller than the leader's.
-            if let Err(error) = self.group.trim(*end).await {
+            if let Err(error) = self.cx.group.trim(*end).await {
                 // The next round starts from what has been applied.
                 tracing::info!(%error, position = end, "cannot trim the commit log; retrying");
                 sleep(4 * TICK).await;
                 return;
             }
-            sleep(self.config.get().pause).await;
+            sleep(self.cx.config.retention.get().pause).await;
         }
         self.record_trim();
     }
 
     /// Makes the requested trim the last one, once it is applied.
     fn record_trim(&self) {
-        let start = self.group.store().state.log_start();
+        let start = self.cx.state().log_start();
         let Some(trim) = self
             .requested
             .lock()
@@ -332,13 +339,13 @@ impl Retention {
             return;
         };
         self.holders.after_trim();
-        let at_ms = self.group.clock().now_ms();
+        let at_ms = self.cx.now_ms();
         *self.last.lock() = Some(LastTrim { at_ms, trim });
     }
 
     /// `held`: see [`held`](Self::held).
     fn tell_whether_full(&self, why: Option<Arc<str>>, held: Option<String>) {
-        let log = &self.group.store().log;
+        let log = &self.cx.group.store().log;
         // A small disk is full at its reserve, below the warning ratio.
         let at_reserve = || {
             log.set_full(None);

@@ -74,7 +74,7 @@ struct Progress {
 impl LeaderService for Relocator {
     fn run(self: Arc<Self>, leadership: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let store = self.retention.group.store();
+            let store = self.retention.cx.group.store();
             let take_request = || {
                 store
                     .log
@@ -114,7 +114,7 @@ impl Relocator {
         progress: &mut Progress,
         leadership: &Leadership,
     ) -> Result<(), Obstacle> {
-        let group = &self.retention.group;
+        let group = &self.retention.cx.group;
         let store = group.store();
         while store.state.log_start() < wanted {
             let log = usage(store);
@@ -162,7 +162,7 @@ impl Relocator {
             let _timers = self.timers.lock_rows().await;
             let (claims, range) = (Arc::clone(&self.claims), left.clone());
             let read = move |store: &Store| Batch::read(store, &claims, range, drop_corrupt);
-            let batch = blocking(&self.retention.group, read).await?;
+            let batch = blocking(&self.retention.cx.group, read).await?;
             left.start = batch.next;
             corrupt = corrupt.or(batch.corrupt);
             messages += batch.step.messages.len();

@@ -36,9 +36,10 @@ impl SendProcessor {
             .lookup
             .group(&header.group)
             .ok_or_else(|| Refusal::no_group(&header.group))?;
-        self.lifecycle.check_unsealed()?;
+        self.cx.lifecycle.check_unsealed()?;
         // A retiring group keeps its retries, which then do not depend on the client's fallback.
-        if !perm::is_writable(self.rules.send.get().permission) && self.lifecycle.stage().is_none()
+        if !perm::is_writable(self.rules.send.get().permission)
+            && self.cx.lifecycle.stage().is_none()
         {
             let text = format!(
                 "the broker[{}] sending message is forbidden",
@@ -51,7 +52,7 @@ impl SendProcessor {
             return Ok(RemotingCommand::success());
         }
         let bytes = u64::try_from(header.offset).ok();
-        let bytes = bytes.and_then(|offset| self.history.message_at(offset));
+        let bytes = bytes.and_then(|offset| self.cx.history.message_at(offset));
         let record = bytes.as_deref().map(RecordRef::parse);
         let Some(Ok(record)) = record else {
             let text = format!("look message by offset failed, {}", header.offset);
@@ -59,12 +60,12 @@ impl SendProcessor {
         };
         check_consumed(&record, &header.group)?;
         // The copy would show the group a message of a topic that it must not read.
-        if is_forbidden(&self.group.store().state, &header.group, record.topic()) {
+        if is_forbidden(self.cx.state(), &header.group, record.topic()) {
             let (group, topic) = (&header.group, record.topic());
             let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
             return Err(Refusal::new(response::NO_PERMISSION, text));
         }
-        if self.offsets.has_forks() || adoption_stage(&self.group.store().state).is_some() {
+        if self.offsets.has_forks() || adoption_stage(self.cx.state()).is_some() {
             check_same(&record, header.origin_msg_id.as_deref())?;
         }
         let max = checks::max_reconsume_times(
@@ -91,7 +92,7 @@ impl SendProcessor {
                 0 => FIRST_RETRY_LEVEL.saturating_add(record.reconsume_times()),
                 level => level,
             };
-            let at = Due::at_level(level, &self.stamp.delays, self.group.clock().now_ms());
+            let at = Due::at_level(level, &self.stamp.delays, self.cx.now_ms());
             let (topic, queue_id) = at.place();
             copy.wait_in(topic, queue_id);
             copy.properties
@@ -101,7 +102,7 @@ impl SendProcessor {
             copy.annotate(properties::DELAY, 0);
         }
         copy.annotate(properties::WAIT, false);
-        let messages = copy.messages(self.addresses.leader());
+        let messages = copy.messages(self.cx.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         let (stored_in, bytes) = (Arc::clone(&messages.topic), messages.records.len());
         let unique_key = record.property(properties::UNIQ_KEY).unwrap_or_default();
@@ -116,18 +117,18 @@ impl SendProcessor {
         let outcome = match is_dead {
             // A dead-letter message has no row, so it is proposed without a step: members of older versions do not know steps.
             true => match step.messages.pop() {
-                Some(messages) => self.group.propose(messages, OUTCOME_WITHIN).await,
+                Some(messages) => self.cx.group.propose(messages, OUTCOME_WITHIN).await,
                 None => return Err(Refusal::ending()),
             },
-            false => self.group.propose(step, OUTCOME_WITHIN).await,
+            false => self.cx.group.propose(step, OUTCOME_WITHIN).await,
         };
         outcome.map_err(|error| refusal_of(&error))?;
-        self.lifecycle.check_unsealed()?;
-        self.stats.put(&stored_in, 1);
+        self.cx.lifecycle.check_unsealed()?;
+        self.cx.stats.put(&stored_in, 1);
         let origin = record.property(properties::RETRY_TOPIC);
         let origin = origin.unwrap_or_else(|| record.topic());
-        self.stats.given_back(&header.group, origin, bytes);
-        if let Some(counters) = self.stats.rocketmq().filter(|_| is_dead) {
+        self.cx.stats.given_back(&header.group, origin, bytes);
+        if let Some(counters) = self.cx.stats.rocketmq().filter(|_| is_dead) {
             counters.dead_lettered(&header.group, origin, 1);
         }
         if let Some(due) = due {
@@ -173,7 +174,7 @@ impl SendProcessor {
     }
 
     async fn made(&self, name: &str, change: Change) -> Result<Arc<TopicConfig>, Refusal> {
-        self.metadata.apply(vec![change]).await?;
+        self.cx.metadata.apply(vec![change]).await?;
         let made = self.lookup.topic(name);
         made.ok_or_else(|| {
             Refusal::error(format!(

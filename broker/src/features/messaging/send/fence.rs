@@ -16,14 +16,14 @@ use crate::features::cluster::lifecycle;
 impl SendProcessor {
     /// Comes before the other checks: a send may already name a queue of the next layout.
     pub(super) fn fenced(&self, send: &RemotingCommand, topic: &str) -> Option<RemotingCommand> {
-        if !self.lifecycle.is_used() {
+        if !self.cx.lifecycle.is_used() {
             return None;
         }
-        if let Err(refusal) = self.lifecycle.check_unsealed() {
+        if let Err(refusal) = self.cx.lifecycle.check_unsealed() {
             return Some(self.attach_trace(refusal.into_response()));
         }
-        lifecycle::resize(&self.group.store().state, topic)?
-            .rejects(is_from_front(send), self.group.clock().now_ms())
+        lifecycle::resize(self.cx.state(), topic)?
+            .rejects(is_from_front(send), self.cx.now_ms())
             .then(|| self.with_layout(topic, "is being resized"))
     }
 
@@ -43,7 +43,7 @@ impl SendProcessor {
     }
 
     fn with_layout(&self, topic: &str, why: &str) -> RemotingCommand {
-        let config = self.group.store().state.topic(topic);
+        let config = self.cx.state().topic(topic);
         let current = config
             .as_ref()
             .and_then(|it| it.attributes.get(layout::ATTRIBUTE));
@@ -56,20 +56,19 @@ impl SendProcessor {
 
     /// The check after the message is applied.
     pub(super) fn check_in_time(&self, send: &Waiting) -> Result<(), Refusal> {
-        if !self.lifecycle.is_used() {
+        if !self.cx.lifecycle.is_used() {
             return Ok(());
         }
         let current = self
-            .group
-            .store()
-            .state
+            .cx
+            .state()
             .topic(&send.topic)
             .map(|it| layout::number(&it));
         let has_switched = send
             .layout
             .zip(current)
             .is_some_and(|(then, now)| then < now);
-        match has_switched || self.lifecycle.check_unsealed().is_err() {
+        match has_switched || self.cx.lifecycle.check_unsealed().is_err() {
             true => Err(Refusal::error(
                 "outcome unknown: the queue was closed during the send; send again",
             )),

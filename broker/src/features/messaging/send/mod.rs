@@ -29,19 +29,15 @@ use raftmq_proto::header::{
     EnsureTopicRequestHeader, SendMessageRequestHeader, SendMessageResponseHeader,
 };
 use raftmq_proto::message::{id, name, properties};
-use raftmq_raft::{Group, ProposeError, QuorumState, Step, Stored, Submission};
+use raftmq_raft::{ProposeError, QuorumState, Step, Stored, Submission};
 use raftmq_scaling::layout;
 use raftmq_store::pending::with_size;
 
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header, is_from_front};
-use crate::base::runtime::Runtime;
 use crate::base::time::next_tick;
-use crate::features::cluster::addresses::Addresses;
-use crate::features::cluster::lifecycle::Lifecycle;
-use crate::features::cluster::metadata_writer::{self, Change, MetadataWriter, tombstones};
-use crate::features::cluster::register::KnownTopics;
+use crate::features::cluster::context::Context;
+use crate::features::cluster::metadata_writer::{self, Change, tombstones};
 use crate::features::cluster::spread::TopicPropagation;
-use crate::features::cluster::stats::Stats;
 use crate::features::messaging::dedup::{Dedup, Held};
 use crate::features::messaging::lite::{Admitted, Lites, Reservation};
 use crate::features::messaging::offsets::Offsets;
@@ -68,25 +64,18 @@ const TRANSACTION_RESERVES_MS: i64 = 10 * 60_000;
 
 /// Checks, proposes and answers sends.
 pub(crate) struct SendProcessor {
-    pub(crate) group: Group,
+    pub(crate) cx: Arc<Context>,
     pub(crate) rules: Rules,
     pub(crate) stamp: Stamp,
-    pub(crate) addresses: Arc<Addresses>,
     pub(crate) lookup: GroupLookup,
-    pub(crate) metadata: MetadataWriter,
-    pub(crate) registered: Arc<KnownTopics>,
     pub(crate) spread: Arc<TopicPropagation>,
     pub(crate) unique_keys: UniqueKeys,
-    pub(crate) stats: Arc<Stats>,
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) lites: Arc<Lites>,
     pub(crate) quotas: Arc<Quotas>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) traces: Arc<Traces>,
-    pub(crate) history: queues::History,
-    pub(crate) runtime: Runtime,
     pub(crate) waiting: Mutex<WaitingTable<Waiting>>,
     /// Forwards sends when another member leads. Weak, because the dispatch holds this processor.
     pub(crate) dispatch: Weak<dyn Redirect>,
@@ -157,8 +146,8 @@ impl SendProcessor {
             Ok(header) => header,
             Err(error) => return pending.refuse(error.into()),
         };
-        let has_messages = || self.group.store().state.has_queues();
-        if let Some(why) = self.registered.unreachable(has_messages) {
+        let has_messages = || self.cx.state().has_queues();
+        if let Some(why) = self.cx.registered.unreachable(has_messages) {
             let refusal = Refusal::new(response::SERVICE_NOT_AVAILABLE, why);
             return self.refuse(pending, refusal);
         }
@@ -180,7 +169,7 @@ impl SendProcessor {
             multi_tags: place.topic.topic_filter_type == TopicFilterType::MultiTag,
             dead: place.dead,
             born_host: pending.client(),
-            store_host: self.addresses.leader(),
+            store_host: self.cx.addresses.leader(),
         };
         let body = pending.request.body.to_bytes();
         let is_batch =
@@ -216,7 +205,7 @@ impl SendProcessor {
             }
             Ok((Admitted::Later(lookup), message)) => {
                 let this = Arc::clone(self);
-                self.runtime.spawn(async move {
+                self.cx.runtime.spawn(async move {
                     match lookup.await {
                         Ok(reserved) => {
                             this.submit(pending, &place, message, storing, tried, reserved)
@@ -238,13 +227,12 @@ impl SendProcessor {
             );
             return self.refuse(pending, Refusal::error(text));
         }
-        if let Err(refusal) = tombstones::check_topic(&self.group.store().state, &topic.topic_name)
-        {
+        if let Err(refusal) = tombstones::check_topic(self.cx.state(), &topic.topic_name) {
             return self.refuse(pending, refusal);
         }
         tracing::info!(topic = topic.topic_name, client = %pending.client(), "auto-creating topic");
         let processor = Arc::clone(self);
-        self.runtime.spawn(async move {
+        self.cx.runtime.spawn(async move {
             match processor.create_topic(&topic).await {
                 Ok(()) => {
                     let tried = Tried {
@@ -263,19 +251,20 @@ impl SendProcessor {
     /// consumer next, and Go consumers do not start without a route.
     async fn create_topic(&self, topic: &TopicConfig) -> Result<(), Refusal> {
         self.spread.check_creatable(&topic.topic_name).await?;
-        self.metadata
+        self.cx
+            .metadata
             .apply(vec![Change::MissingTopic(topic.clone())])
             .await?;
         self.spread.begin(topic);
-        let version = self.group.store().state.topic_version();
-        self.registered.wait_until_known(version.counter).await;
+        let version = self.cx.state().topic_version();
+        self.cx.registered.wait_until_known(version.counter).await;
         Ok(())
     }
 
     /// Handles `RAFT_ENSURE_TOPIC` (41006).
     pub(crate) async fn ensure_topic(&self, request: &RemotingCommand) -> Outcome {
         let EnsureTopicRequestHeader { topic } = header(request)?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         if state.topic(&topic).is_none() && !name::is_retry_topic(&topic) {
             let first_send = SendMessageRequestHeader {
                 topic: topic.clone(),
@@ -311,7 +300,7 @@ impl SendProcessor {
 
     pub(crate) fn context(&self, request: &RemotingCommand) -> SendContext {
         SendContext {
-            now_ms: self.group.clock().now_ms(),
+            now_ms: self.cx.now_ms(),
             random: self.unique_keys.random(),
             client_version: request.version,
         }
@@ -403,13 +392,13 @@ impl SendProcessor {
                 processor.complete(waiting, outcome);
             }
         });
-        self.group.submit(submission, done);
+        self.cx.group.submit(submission, done);
     }
 
     /// Refuses sends whose outcome does not come: at once when the quorum is lost, after [`OUTCOME_WITHIN`] when this member is out of
     /// touch with a quorum, and after [`OUTCOME_WITHIN_SLOW`] when the group is only slow.
     pub(crate) async fn run_deadlines(self: Arc<Self>) {
-        let mut contact = self.group.quorum_state();
+        let mut contact = self.cx.group.quorum_state();
         loop {
             tokio::select! {
                 () = next_tick(WATCH_PERIOD) => {}
@@ -422,7 +411,7 @@ impl SendProcessor {
             if let Some(loss) = lost {
                 self.end_waiting(
                     Duration::ZERO,
-                    &format!("group {} has {loss}", self.group.name()),
+                    &format!("group {} has {loss}", self.cx.group.name()),
                 );
                 continue;
             }
@@ -433,7 +422,7 @@ impl SendProcessor {
             if !is_overdue {
                 continue;
             }
-            let in_touch = self.group.confirm_leadership().await.is_ok();
+            let in_touch = self.cx.group.confirm_leadership().await.is_ok();
             let age = if in_touch {
                 OUTCOME_WITHIN_SLOW
             } else {
@@ -457,11 +446,9 @@ impl SendProcessor {
     fn complete(self: &Arc<Self>, mut waiting: Waiting, outcome: Result<Stored, ProposeError>) {
         match outcome {
             Ok(stored) => {
-                self.stats.put(&waiting.topic, waiting.count);
-                if let Some(counters) = self.stats.rocketmq() {
-                    let delay_ms = waiting
-                        .due
-                        .map(|due| due.at_ms - self.group.clock().now_ms());
+                self.cx.stats.put(&waiting.topic, waiting.count);
+                if let Some(counters) = self.cx.stats.rocketmq() {
+                    let delay_ms = waiting.due.map(|due| due.at_ms - self.cx.now_ms());
                     let size = (waiting.count, waiting.bytes);
                     counters.sent(&waiting.pending.request, &waiting.topic, size, delay_ms);
                 }
@@ -484,7 +471,8 @@ impl SendProcessor {
                     numbered_anew: true,
                     ..waiting.tried
                 };
-                self.runtime
+                self.cx
+                    .runtime
                     .spawn(async move { processor.start(waiting.pending, tried) });
             }
             Err(error) => self.refuse(waiting.pending, metadata_writer::refusal_of(&error)),
@@ -532,7 +520,7 @@ impl SendProcessor {
 
     fn refuse(&self, pending: PendingRequest, refusal: Refusal) {
         if refusal.code != response::SERVICE_NOT_AVAILABLE {
-            self.stats.put_failed();
+            self.cx.stats.put_failed();
         }
         tracing::debug!(
             client = %pending.client(),

@@ -72,7 +72,7 @@ impl SendProcessor {
             Ok(Progress::Decided(decided)) => self.store_new(waiting, row, Ok(decided)),
             Ok(pending) => {
                 let processor = Arc::clone(self);
-                self.runtime.spawn(async move {
+                self.cx.runtime.spawn(async move {
                     let decided = processor.dedup.decide(pending).await;
                     processor.store_new(waiting, row, decided);
                 });

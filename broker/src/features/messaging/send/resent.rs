@@ -24,12 +24,13 @@ fn key(position: u64, topic: &str) -> Vec<u8> {
 impl SendProcessor {
     /// The writes for the step that stores the retry.
     pub(super) fn mark_resent(&self, dead: &RecordRef<'_>) -> Vec<Write> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let oldest = state
             .rows(RESENT, &[], SWEPT)
             .unwrap_or_default()
             .into_iter();
-        let start = queues::oldest_position(state, self.group.store().log.budget().segment_bytes);
+        let start =
+            queues::oldest_position(state, self.cx.group.store().log.budget().segment_bytes);
         let trimmed = oldest.filter(|it| it.0 < key(start, ""));
         let mark = Write::put(RESENT, key(dead.physical_offset(), dead.topic()), []);
         trimmed
@@ -48,7 +49,7 @@ impl SendProcessor {
             .get("topic")
             .unwrap_or_default()
             .to_owned();
-        let state = self.group.store().state.clone();
+        let state = self.cx.state().clone();
         let marked = spawn_blocking(move || {
             let marked = |at| {
                 state

@@ -62,7 +62,7 @@ fn notify_here(clients: &Clients, name: &str) {
 
 /// The candidates that any member knows, of one consumer group or of all.
 pub(super) async fn list(clients: &Clients, only: Option<&str>) -> ByGroup {
-    let reported = Peers(&clients.group).stalled::<ByGroup>(only).await;
+    let reported = Peers(&clients.cx.group).stalled::<ByGroup>(only).await;
     let mut all = list_here(clients, only);
     for (name, more) in reported.into_iter().flatten() {
         let known = all.entry(name).or_default();
@@ -76,8 +76,8 @@ pub(super) async fn list(clients: &Clients, only: Option<&str>) -> ByGroup {
 /// Tells the candidates of a consumer group to rebalance.
 pub(super) fn notify(clients: &Clients, name: &str) {
     notify_here(clients, name);
-    let (group, name) = (clients.group.clone(), name.to_owned());
-    clients.runtime.spawn(async move {
+    let (group, name) = (clients.cx.group.clone(), name.to_owned());
+    clients.cx.runtime.spawn(async move {
         Peers(&group).rebalance(&name).await;
     });
 }

@@ -107,7 +107,7 @@ pub(crate) struct StalledConsumers {
 
 impl StalledConsumers {
     pub(crate) fn new(pulls: Arc<PullProcessor>) -> Self {
-        let remedies = pulls.config.get().remedies;
+        let remedies = pulls.cx.config.pull.get().remedies;
         Self {
             clients: Arc::clone(&pulls.clients),
             witness: Arc::new(Witness::new(Arc::clone(&pulls.clients), remedies.witness)),
@@ -127,7 +127,7 @@ impl StalledConsumers {
     /// Notes a pull that a follower forwarded and no longer waits for. Behind a load balancer, the
     /// death of a follower loses pulls without a failover.
     pub(crate) fn pull_lost(&self, request: &RemotingCommand) {
-        let state = &self.clients.group.store().state;
+        let state = self.pulls.cx.state();
         let group = request.ext_fields.get("consumerGroup");
         // Only groups that exist, which bounds the set.
         if let Some(group) = group.filter(|group| state.group(group).is_some()) {
@@ -138,12 +138,12 @@ impl StalledConsumers {
 
     /// A suspect is a consumer group, and the time since which it should have pulled every queue.
     async fn watch(&self) {
-        if !self.pulls.config.get().remedies.rebalance {
+        if !self.pulls.cx.config.pull.get().remedies.rebalance {
             return std::future::pending().await;
         }
         self.lost.lock().clear();
         let mut suspects = BTreeMap::new();
-        if !self.clients.group.was_handed_leadership() {
+        if !self.pulls.cx.group.was_handed_leadership() {
             // Pulls that waited for the election arrived before it ended.
             let now = Instant::now();
             let since = now.checked_sub(GRACE).unwrap_or(now);
@@ -205,7 +205,7 @@ impl StalledConsumers {
             // It does not count while the consumers cannot reach the broker group.
             if Instant::now() >= not_before.max(begun + patience)
                 // Without a quorum, consumers could not take their queues again.
-                && self.clients.group.holds_lease()
+                && self.pulls.cx.group.holds_lease()
                 && self.rebalance(group, found.ids, quiet).await
             {
                 rebalances += 1;
@@ -220,7 +220,7 @@ impl StalledConsumers {
             let last = self.pulls.offsets.last_pull(group, topic, queue_id);
             last.is_none_or(|last| last < since)
         };
-        let state = &self.clients.group.store().state;
+        let state = self.pulls.cx.state();
         // A new consumer group finds the route of its retry topic up to 30 s after it started.
         let topics = topics.iter().filter(|topic| !name::is_retry_topic(topic));
         topics

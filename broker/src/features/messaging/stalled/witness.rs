@@ -167,9 +167,9 @@ impl Witness {
             let mut last_pull = Instant::now();
             while last_pull.elapsed() < PULL_TIMEOUT {
                 let pulls = std::mem::take(&mut *self.unreported.lock());
-                let group = self.clients.group.clone();
+                let group = self.clients.cx.group.clone();
                 // A dead member must not delay the reports to a live one.
-                self.clients.runtime.spawn(async move {
+                self.clients.cx.runtime.spawn(async move {
                     Peers(&group).report_pulls(Report { run, pulls }).await;
                 });
                 sleep(REPORT_PAUSE).await;

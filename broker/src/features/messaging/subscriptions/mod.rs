@@ -9,13 +9,13 @@ use raftmq_proto::body::{SubscriptionGroupConfig, perm};
 use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PullMessageResponseHeader;
-use raftmq_raft::Group;
 
 use crate::base::groups::auto_created;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Refusal, unless_closed};
 use crate::features::clients::Clients;
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter, is_forbidden, tombstones};
+use crate::features::cluster::context::Context;
+use crate::features::cluster::metadata_writer::{Change, is_forbidden, tombstones};
 use crate::features::messaging::quota::Quotas;
 use rules::Rules;
 
@@ -23,10 +23,9 @@ use rules::Rules;
 const SUBSCRIPTION_FORBIDDEN: i32 = 5;
 
 pub(crate) struct Subscriptions {
-    pub(crate) group: Group,
+    pub(crate) cx: Arc<Context>,
     pub(crate) rules: Rules,
     pub(crate) clients: Arc<Clients>,
-    pub(crate) metadata: MetadataWriter,
     pub(crate) quotas: Arc<Quotas>,
 }
 
@@ -37,7 +36,7 @@ impl Subscriptions {
         group: &str,
         topic: &str,
     ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         if let Some(known) = state.group(group) {
             return Ok(known);
         }
@@ -45,7 +44,7 @@ impl Subscriptions {
         if self.clients.may_create(group) {
             let is_fifo = state.topic(topic).is_some_and(|it| is_of_type(&it, "FIFO"));
             let missing = Change::MissingGroup(auto_created(group, is_fifo));
-            self.metadata.apply(vec![missing]).await?;
+            self.cx.metadata.apply(vec![missing]).await?;
         }
         state.group(group).ok_or_else(|| Refusal {
             remark: format!("subscription group [{group}] does not exist"),
@@ -74,7 +73,7 @@ impl Subscriptions {
 
     /// Checked for each delivery, as a permission may be revoked while a poll is held.
     pub(crate) fn may_read(&self, group: &str, topic: &str) -> bool {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         perm::is_readable(self.rules.send.get().permission)
             && state
                 .topic(topic)
@@ -84,7 +83,7 @@ impl Subscriptions {
 
     /// Rejects a consumer group that an operator has banned from a topic.
     pub(crate) fn check_ban(&self, group: &str, topic: &str) -> Result<(), Refusal> {
-        if !is_forbidden(&self.group.store().state, group, topic) {
+        if !is_forbidden(self.cx.state(), group, topic) {
             return Ok(());
         }
         let text = format!("the consumer group[{group}] is forbidden for topic[{topic}]");

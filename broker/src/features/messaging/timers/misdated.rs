@@ -37,19 +37,19 @@ struct Scan {
 impl Timers {
     /// The highest time at which a message may have been accepted or delivered.
     pub(super) fn latest_ms(&self) -> i64 {
-        let replicated = self.group.store().state.timer_time_ms();
-        replicated.max(self.group.clock().latest_ms())
+        let replicated = self.cx.state().timer_time_ms();
+        replicated.max(self.cx.group.clock().latest_ms())
     }
 
     /// The earliest due time that may come from a wrong clock: any, if group time is known to have
     /// stepped back, else those beyond the longest allowed delay.
     pub(super) fn suspect_from_ms(&self) -> i64 {
-        let now_ms = self.group.clock().now_ms();
+        let now_ms = self.cx.now_ms();
         if is_future(self.latest_ms(), now_ms) {
             return now_ms;
         }
-        let levels = self.config.levels.iter().copied();
-        let longest = levels.fold(self.config.timer_max, Duration::max);
+        let levels = self.cx.config.delays.levels.iter().copied();
+        let longest = levels.fold(self.cx.config.delays.timer_max, Duration::max);
         now_ms.saturating_add(i64::try_from(longest.as_millis()).unwrap_or(i64::MAX))
     }
 
@@ -59,7 +59,7 @@ impl Timers {
         let (mut since, mut next_after) = (elected, Duration::ZERO);
         loop {
             next_tick(POLL).await;
-            let steady_since = self.group.clock().steady_since();
+            let steady_since = self.cx.group.clock().steady_since();
             if steady_since > since {
                 (since, next_after) = (steady_since, Duration::ZERO);
             }
@@ -111,13 +111,13 @@ impl Timers {
         from: &[u8],
         elected: Instant,
     ) -> raftmq_store::Result<(Delivery, Scan)> {
-        let (state, clock) = (&self.group.store().state, self.group.clock());
+        let (state, clock) = (self.cx.state(), self.cx.group.clock());
         // In this order: a message accepted after `now_ms`, or a step back after `waited`, could
         // make a message look misdated that has not waited.
         let rows = state.rows(table::TIMERS, from, STEP_MESSAGES_MAX)?;
         let now_ms = clock.now_ms();
         let waited = clock.steady_since().max(elected).elapsed();
-        let config = self.config.without_limits();
+        let config = self.cx.config.delays.without_limits();
         let mut delivery = Delivery::default();
         let mut scan = Scan {
             from: None,
@@ -138,7 +138,7 @@ impl Timers {
             });
             match delay {
                 Some(delay) if delay <= waited => {
-                    let message = message(state, &key, now_ms, self.addresses.leader())?;
+                    let message = message(state, &key, now_ms, self.cx.addresses.leader())?;
                     delivery.messages.extend(message);
                     delivery.writes.push(Write::delete(table::TIMERS, key));
                     delivery.bytes += bytes.len();

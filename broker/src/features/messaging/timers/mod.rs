@@ -24,16 +24,14 @@ use raftmq_proto::command::Write;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties};
 use raftmq_proto::table;
-use raftmq_raft::{Group, Messages, ProposeError, Step, sim};
+use raftmq_raft::{Messages, ProposeError, Step, sim};
 use raftmq_store::State;
 use tokio::sync::{Notify, RwLock, RwLockWriteGuard};
 use tokio::time::timeout;
 
 use crate::base::runtime::spawn_blocking;
-use crate::config::later::DelayConfig;
-use crate::features::cluster::addresses::Addresses;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::leader::{LeaderService, Leadership};
-use crate::features::cluster::stats::Stats;
 use crate::features::cluster::stats::rocketmq::DueMessage;
 use crate::queues;
 use crate::queues::MessageCopy;
@@ -52,12 +50,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// See the module's description.
 pub(crate) struct Timers {
-    pub(crate) group: Group,
-    pub(crate) config: DelayConfig,
-    /// `brokerName`, which recall handles carry.
-    pub(crate) broker_name: String,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) stats: Arc<Stats>,
+    pub(crate) cx: Arc<Context>,
     /// Locked for writing by deliveries, for reading by recalls: a message is never recalled while it is being delivered.
     delivering: Arc<RwLock<()>>,
     /// Until when the delivery task sleeps, in ms since 1970.
@@ -79,19 +72,9 @@ struct Delivery {
 }
 
 impl Timers {
-    pub(crate) fn new(
-        group: Group,
-        config: DelayConfig,
-        broker_name: String,
-        addresses: Arc<Addresses>,
-        stats: Arc<Stats>,
-    ) -> Timers {
+    pub(crate) fn new(cx: Arc<Context>) -> Timers {
         Timers {
-            group,
-            config,
-            broker_name,
-            addresses,
-            stats,
+            cx,
             delivering: Arc::default(),
             sleeps_until: AtomicI64::new(i64::MAX),
             first_new: AtomicI64::new(i64::MAX),
@@ -128,13 +111,13 @@ impl Timers {
             delivery = next?;
         }
         // More messages may be due already.
-        Ok(Some(self.group.clock().now_ms()))
+        Ok(Some(self.cx.now_ms()))
     }
 
     async fn apply(&self, delivery: Delivery, leadership: &Leadership) -> Result<(), ProposeError> {
         let topics = delivery.messages.iter();
         let topics: Vec<_> = topics.map(|m| Arc::clone(&m.topic)).collect();
-        let counted = self.stats.rocketmq().map(|counters| {
+        let counted = self.cx.stats.rocketmq().map(|counters| {
             let messages: Vec<_> = delivery.messages.iter().map(DueMessage::of).collect();
             (counters, messages)
         });
@@ -145,7 +128,7 @@ impl Timers {
         };
         leadership.apply(step).await?;
         for topic in topics {
-            self.stats.put(&topic, 1);
+            self.cx.stats.put(&topic, 1);
         }
         if let Some((counters, messages)) = counted {
             messages.into_iter().for_each(|it| counters.released(it));
@@ -155,8 +138,8 @@ impl Timers {
 
     /// Reads the messages that are due, from a row's key on.
     async fn read(&self, from: Vec<u8>) -> Result<Delivery, ProposeError> {
-        let (state, store_host) = (self.group.store().state.clone(), self.addresses.leader());
-        let now_ms = self.group.clock().now_ms();
+        let (state, store_host) = (self.cx.state().clone(), self.cx.addresses.leader());
+        let now_ms = self.cx.now_ms();
         let read = move || Delivery::read(&state, &from, now_ms, store_host);
         match spawn_blocking(read).await {
             Ok(Ok(delivery)) => Ok(delivery),
@@ -280,7 +263,7 @@ impl LeaderService for Timers {
                         self.sleeps_until.store(next_ms, Ordering::SeqCst);
                         let next_ms = next_ms.min(self.first_new.load(Ordering::SeqCst));
                         let left = next_ms
-                            .saturating_sub(self.group.clock().now_ms())
+                            .saturating_sub(self.cx.now_ms())
                             .max(0)
                             .unsigned_abs();
                         Duration::from_millis(left).min(SLEEP_MAX)

@@ -71,7 +71,7 @@ impl Timers {
     pub(crate) fn recall_handle(&self, topic: &str, due_ms: i64, unique_key: &str) -> String {
         URL_SAFE.encode(format!(
             "v1 {topic} {} {due_ms} {unique_key}",
-            self.broker_name
+            self.cx.names.broker
         ))
     }
 
@@ -79,13 +79,13 @@ impl Timers {
     /// whether it was recalled now or earlier.
     pub(crate) async fn recall(&self, request: &RemotingCommand) -> Outcome {
         let header: RecallMessageRequestHeader = header(request)?;
-        if !self.config.recall {
+        if !self.cx.config.delays.recall {
             return Err(Refusal::new(
                 response::NO_PERMISSION,
                 "recall failed, operation is forbidden: recallMessageEnable is false",
             ));
         }
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         if state.topic(&header.topic).is_none() {
             return Err(Refusal::no_topic(&header.topic));
         }
@@ -99,7 +99,7 @@ impl Timers {
         if handle.topic != header.topic {
             return illegal("the handle is of another topic");
         }
-        if handle.broker_name != self.broker_name {
+        if handle.broker_name != self.cx.names.broker {
             return illegal("the handle belongs to another broker group");
         }
         // While the recall holds this lock, no message is being delivered or relocated.
@@ -109,11 +109,11 @@ impl Timers {
                 "a delivery of delayed messages is in progress; nothing was done, try again",
             )
         })?;
-        let role = *self.group.role().borrow();
+        let role = self.cx.role();
         if !role.serving {
             return Err(Refusal::not_leader("this member is no longer the leader"));
         }
-        if handle.due_ms <= self.group.clock().now_ms() {
+        if handle.due_ms <= self.cx.now_ms() {
             return illegal("the message's time has come");
         }
         // After a step back in time, a message can be delivered although its time lies ahead.
@@ -134,8 +134,8 @@ impl Timers {
             let (tell, outcome) = oneshot::channel();
             // The lock outlasts a timeout: until the step is applied, others still see the row.
             let done = move |outcome| drop((lock, tell.send(outcome)));
-            self.group.submit(step, Box::new(done));
-            let applied = self.group.outcome(outcome, OUTCOME_WITHIN).await;
+            self.cx.group.submit(step, Box::new(done));
+            let applied = self.cx.group.outcome(outcome, OUTCOME_WITHIN).await;
             applied.map_err(|error| refusal_of(&error))?;
             if has_more {
                 return Err(Refusal::busy(format!(
@@ -143,15 +143,14 @@ impl Timers {
                 )));
             }
         } else if self
-            .group
-            .store()
-            .state
+            .cx
+            .state()
             .applied()
             .is_some_and(|id| id.term != role.term)
         {
             // A new leader may have relocated the message during the search.
             return Err(Refusal::not_leader("this member is no longer the leader"));
-        } else if adoption_stage(&self.group.store().state) == Some(Stage::Draining) {
+        } else if adoption_stage(self.cx.state()) == Some(Stage::Draining) {
             return illegal("the message may be pending in the adopted broker, which delivers it");
         } else if may_be_delivered {
             return Err(Refusal::error(

@@ -19,16 +19,13 @@ use raftmq_proto::message::name;
 use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::signature::RELAYED_FOR;
 use raftmq_proto::trace;
-use raftmq_raft::Group;
 use raftmq_remoting::log_limited;
 use tokio::sync::Notify;
 
 use crate::base::request::{PendingRequest, Refusal, is_from_front};
 use crate::base::runtime::spawn_blocking;
-use crate::config::running::Live;
-use crate::config::{SendSettings, TopicConfigs};
-use crate::features::cluster::addresses::Addresses;
-use crate::features::cluster::metadata_writer::{Change, MetadataWriter, refusal_of};
+use crate::features::cluster::context::Context;
+use crate::features::cluster::metadata_writer::{Change, refusal_of};
 use crate::queues;
 pub(crate) use entries::Consumed;
 use entries::{Batch, Event, What};
@@ -41,11 +38,7 @@ const GATHER: Duration = Duration::from_millis(100);
 const STORED_WITHIN: Duration = Duration::from_secs(3);
 
 pub(crate) struct Traces {
-    pub(crate) group: Group,
-    pub(crate) metadata: MetadataWriter,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) topics: TopicConfigs,
-    pub(crate) send: Live<SendSettings>,
+    pub(crate) cx: Arc<Context>,
     pub(crate) queue: Queue,
 }
 
@@ -83,9 +76,8 @@ impl Traces {
         messages: impl IntoIterator<Item = (Receipt, Consumed)>,
     ) {
         if self
-            .group
-            .store()
-            .state
+            .cx
+            .state()
             .topic(topic)
             .is_some_and(|it| is_on(&it, request))
         {
@@ -100,10 +92,7 @@ impl Traces {
             .ext_fields
             .get(RELAYED_FOR)
             .and_then(|it| it.parse().ok());
-        let (client, time_ms) = (
-            relayed.unwrap_or_else(|| client.ip()),
-            self.group.clock().now_ms(),
-        );
+        let (client, time_ms) = (relayed.unwrap_or_else(|| client.ip()), self.cx.now_ms());
         let mut events = self.queue.events.lock();
         for what in all {
             if events.len() < QUEUED_MAX {
@@ -145,15 +134,18 @@ impl Traces {
     /// Returns for how many events the message still existed.
     async fn store(self: &Arc<Self>, events: Vec<Event>) -> Result<u64, Refusal> {
         let topic = Arc::<str>::from(
-            self.topics
+            self.cx
+                .config
+                .topics
                 .get()
                 .trace_topic
                 .as_deref()
                 .unwrap_or(name::TRACE_TOPIC),
         );
-        if self.group.store().state.topic(&topic).is_none() {
+        if self.cx.state().topic(&topic).is_none() {
             let missing = TopicConfig::new(&*topic, 1, perm::READ | perm::WRITE);
-            self.metadata
+            self.cx
+                .metadata
                 .apply(vec![Change::MissingTopic(missing)])
                 .await?;
         }
@@ -163,16 +155,17 @@ impl Traces {
             for event in &events {
                 if let Some(Ok(record)) = this.message(&event.what).as_deref().map(RecordRef::parse)
                 {
-                    batch.add(event, &record, &this.send.get().region);
+                    batch.add(event, &record, &this.cx.config.send.get().region);
                 }
             }
             batch
         });
         let batch = batch.await?;
-        let records = batch.records(&topic, self.addresses.leader());
+        let records = batch.records(&topic, self.cx.addresses.leader());
         let (records, count) = records.map_err(|error| Refusal::illegal(error.to_string()))?;
         if count > 0 {
             let stored = self
+                .cx
                 .group
                 .propose(queues::batch(topic, 0, records, count), STORED_WITHIN)
                 .await;
@@ -182,7 +175,7 @@ impl Traces {
     }
 
     fn message(&self, what: &What) -> Option<Bytes> {
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         match what {
             What::Sent(position, _) => queues::record_at(state, *position).ok(),
             What::Consumed(names, receipt, _) => {

@@ -74,13 +74,14 @@ impl Transactions {
         let mut age = now_ms.saturating_sub(record.store_timestamp());
         if is_future(record.store_timestamp(), now_ms) {
             // It was stored before group time stepped back, so it is at least this old.
-            let waited = self.group.clock().steady_since().max(elected).elapsed();
+            let waited = self.cx.group.clock().steady_since().max(elected).elapsed();
             age = i64::try_from(waited.as_millis()).unwrap_or(i64::MAX);
         }
-        let reserved = i64::try_from(self.reserved.get().as_millis()).unwrap_or(i64::MAX);
-        if checks >= self.config.get().check_max || age > reserved {
+        let reserved = self.cx.config.retention.get().options.reserved;
+        let reserved = i64::try_from(reserved.as_millis()).unwrap_or(i64::MAX);
+        if checks >= self.cx.config.transactions.get().check_max || age > reserved {
             Next::GiveUp
-        } else if age > immunity(record, self.config.get().timeout) {
+        } else if age > immunity(record, self.cx.config.transactions.get().timeout) {
             Next::Ask
         } else {
             Next::Nothing
@@ -92,13 +93,13 @@ impl Transactions {
         let mut from = Vec::new();
         let (mut absent, mut present) = (HashSet::new(), HashMap::new());
         loop {
-            let (state, claims) = (self.group.store().state.clone(), Arc::clone(&self.claims));
+            let (state, claims) = (self.cx.state().clone(), Arc::clone(&self.claims));
             let open = spawn_blocking(move || {
                 // Transactions are claimed before they are read, so none of those read has ended by now.
                 read(&state, from, |half| claims.try_claim(half))
             });
             let Ok((open, next)) = open.await else { return };
-            let now_ms = self.group.clock().now_ms();
+            let now_ms = self.cx.now_ms();
             let (mut asked, mut given_up) = (Vec::new(), Vec::new());
             for open in open {
                 let next = RecordRef::parse(&open.record)
@@ -141,7 +142,7 @@ impl Transactions {
         if !self.clients.registry().producers(group).is_empty() {
             return true;
         }
-        Peers(&self.group).has_producer(group).await
+        Peers(&self.cx.group).has_producer(group).await
     }
 
     /// Counts a check of each transaction and frees it. Returns the half messages about which producers are to be asked.
@@ -201,7 +202,7 @@ impl Transactions {
             if self.ask_here(group, question) || !relays {
                 continue;
             }
-            relays = Peers(&self.group).relay_check(question).await;
+            relays = Peers(&self.cx.group).relay_check(question).await;
             if !relays {
                 tracing::info!(
                     group,
@@ -222,8 +223,7 @@ impl Transactions {
             let guard = &self.clients.guard;
             !guard.is_outdated() && guard.allows(&producer.principal, Action::Pub, topic)
         });
-        let begin = usize::try_from(self.group.clock().now_ms()).unwrap_or_default()
-            % producers.len().max(1);
+        let begin = usize::try_from(self.cx.now_ms()).unwrap_or_default() % producers.len().max(1);
         let (before, from) = producers.split_at(begin);
         let mut producers = from.iter().chain(before);
         producers.any(|producer| producer.connection.send_oneway(question.clone()).is_ok())
@@ -322,7 +322,7 @@ impl LeaderService for Transactions {
         Box::pin(async move {
             let elected = Instant::now();
             loop {
-                tokio::time::sleep(self.config.get().check_interval).await;
+                tokio::time::sleep(self.cx.config.transactions.get().check_interval).await;
                 self.check(&leadership, elected).await;
                 self.forget_trimmed(&leadership).await;
             }

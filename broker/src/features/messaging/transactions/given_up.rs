@@ -36,7 +36,7 @@ impl Transactions {
             return;
         }
         let missing = Change::MissingTopic(TopicConfig::new(TOPIC, 1, perm::READ | perm::WRITE));
-        if self.metadata.apply(vec![missing]).await.is_err() {
+        if self.cx.metadata.apply(vec![missing]).await.is_err() {
             return;
         }
         for open in open {
@@ -45,7 +45,7 @@ impl Transactions {
                 copy.annotate(properties::TRANSACTION_CHECK_TIMES, open.checks);
                 // `resume` finds the row by this.
                 copy.half = open.half;
-                copy.messages(self.addresses.leader()).ok()
+                copy.messages(self.cx.addresses.leader()).ok()
             });
             let moved = Write::put(table::GIVEN_UP, &*open.row.key, &*open.row.value);
             let step = Step {
@@ -69,7 +69,7 @@ impl Transactions {
     /// size of the log.
     pub(super) async fn forget_trimmed(&self, leadership: &Leadership) {
         loop {
-            let state = self.group.store().state.clone();
+            let state = self.cx.state().clone();
             let log_start = state.log_start();
             let rows = spawn_blocking(move || state.rows(table::GIVEN_UP, &[], CHUNK)).await;
             let Ok(Ok(rows)) = rows else { return };
@@ -97,7 +97,7 @@ impl Transactions {
                 "msgId = '{id}' is not an offset message ID: {error}"
             ))
         })?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let record = queues::copy_of_record(state, offset).ok();
         let Some(Ok(record)) = record.as_deref().map(RecordRef::parse) else {
             let text = format!("can not find message by the offset, {offset}");
@@ -114,7 +114,7 @@ impl Transactions {
         let (claim, term) = self.claim(half).await?;
         let given_up = state.given_up_transaction(half)?;
         let copy = MessageCopy::new(record, name::TRANS_HALF_TOPIC.into(), 0);
-        let messages = copy.messages(self.addresses.leader());
+        let messages = copy.messages(self.cx.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         let mut writes = vec![super::row(0)];
         writes.extend(given_up.map(|row| row.delete()));

@@ -31,18 +31,15 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_proto::message::{name, properties, sys_flag};
 use raftmq_proto::reason::Reason;
 use raftmq_proto::{dedup, table};
-use raftmq_raft::{Group, Messages, Step};
+use raftmq_raft::{Messages, Step};
 use raftmq_store::pending::with_size;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
 use crate::base::request::{Outcome, Refusal, header, is_from_front};
-use crate::config::later::TransactionSettings;
-use crate::config::running::Live;
 use crate::features::clients::Clients;
-use crate::features::cluster::addresses::Addresses;
-use crate::features::cluster::metadata_writer::{MetadataWriter, refusal_of};
-use crate::features::cluster::stats::Stats;
+use crate::features::cluster::context::Context;
+use crate::features::cluster::metadata_writer::refusal_of;
 use crate::features::messaging::dedup::{Dedup, Held, Source};
 use crate::features::messaging::timers::Timers;
 use crate::features::messaging::timers::due::Due;
@@ -54,16 +51,10 @@ const OUTCOME_WITHIN: Duration = Duration::from_millis(2500);
 
 /// See the module's description.
 pub(crate) struct Transactions {
-    pub(crate) group: Group,
-    pub(crate) config: Live<TransactionSettings>,
-    /// `fileReservedTime`: a transaction that is open for longer is given up.
-    pub(crate) reserved: Live<Duration>,
-    pub(crate) addresses: Arc<Addresses>,
+    pub(crate) cx: Arc<Context>,
     pub(crate) clients: Arc<Clients>,
-    pub(crate) metadata: MetadataWriter,
     pub(crate) timers: Arc<Timers>,
     pub(crate) dedup: Arc<Dedup>,
-    pub(crate) stats: Arc<Stats>,
     pub(crate) claims: Arc<Claims>,
 }
 
@@ -143,7 +134,7 @@ impl Transactions {
         let half = header.commit_log_offset;
         let half = u64::try_from(half).map_err(|_negative| not_found("there is no message"))?;
         let (claim, term) = self.claim(half).await?;
-        let state = &self.group.store().state;
+        let state = self.cx.state();
         let row = match state.open_transaction(half) {
             Ok(None) => state.given_up_transaction(half),
             open => open,
@@ -161,13 +152,13 @@ impl Transactions {
         check_end(
             &header,
             &record,
-            self.config.get().timeout,
-            self.group.clock().now_ms(),
+            self.cx.config.transactions.get().timeout,
+            self.cx.now_ms(),
         )?;
         let Some(row) = row else {
             // gRPC clients see the response, and repeat an end whose response was lost.
             if is_from_front(request) {
-                let confirmed = self.group.confirm_leadership().await;
+                let confirmed = self.cx.group.confirm_leadership().await;
                 confirmed.map_err(|_deposed| {
                     Refusal::not_leader("this member is no longer the leader")
                 })?;
@@ -193,11 +184,11 @@ impl Transactions {
         }
         let topic = step.messages.first().map(|m| Arc::clone(&m.topic));
         self.apply(step, (claim, held)).await?;
-        if let Some(counters) = self.stats.rocketmq() {
-            counters.transaction_ended(&record, commits, self.group.clock().now_ms());
+        if let Some(counters) = self.cx.stats.rocketmq() {
+            counters.transaction_ended(&record, commits, self.cx.now_ms());
         }
         if let Some(topic) = topic {
-            self.stats.put(&topic, 1);
+            self.cx.stats.put(&topic, 1);
         }
         if let Some(due) = due {
             self.timers.stored(due.at_ms);
@@ -213,7 +204,7 @@ impl Transactions {
                 "the same transaction is being ended or checked; nothing was done, try again",
             )
         })?;
-        let role = *self.group.role().borrow();
+        let role = self.cx.role();
         if !role.serving {
             return Err(Refusal::not_leader("this member is no longer the leader"));
         }
@@ -227,8 +218,8 @@ impl Transactions {
             drop(claim);
             drop(tell.send(outcome));
         };
-        self.group.submit(step, Box::new(done));
-        let applied = self.group.outcome(outcome, OUTCOME_WITHIN).await;
+        self.cx.group.submit(step, Box::new(done));
+        let applied = self.cx.group.outcome(outcome, OUTCOME_WITHIN).await;
         applied.map(drop).map_err(|error| refusal_of(&error))
     }
 
@@ -240,7 +231,7 @@ impl Transactions {
         step: &mut Step,
     ) -> Result<Option<Held>, Refusal> {
         let topic = half.property(properties::REAL_TOPIC).unwrap_or_default();
-        let config = self.group.store().state.topic(topic);
+        let config = self.cx.state().topic(topic);
         let Some(window) = config.and_then(|config| dedup::window(&config)) else {
             step.messages.push(message);
             return Ok(None);
@@ -263,19 +254,15 @@ impl Transactions {
         let copy = MessageCopy::to_real_queue(*half_message);
         let mut copy =
             copy.ok_or_else(|| Refusal::error("the half message has no target queue"))?;
-        copy.keep_readable(&self.group.store().state);
+        copy.keep_readable(self.cx.state());
         copy.sys_flag =
             sys_flag::with_transaction_type(copy.sys_flag, sys_flag::TRANSACTION_COMMIT_TYPE);
         copy.half = half;
         copy.properties.remove(properties::REAL_TOPIC);
         copy.properties.remove(properties::REAL_QID);
         // A delay out of bounds was refused with the half message.
-        let delays = self.timers.config.without_limits();
-        let due = Due::of(
-            copy.properties.as_str(),
-            &delays,
-            self.group.clock().now_ms(),
-        )?;
+        let delays = self.timers.cx.config.delays.without_limits();
+        let due = Due::of(copy.properties.as_str(), &delays, self.cx.now_ms())?;
         if let Some(due) = due {
             let (topic, queue_id) = due.place();
             copy.wait_in(topic, queue_id);
@@ -283,7 +270,7 @@ impl Transactions {
         if let Some(checks) = checks {
             copy.annotate(properties::TRANSACTION_CHECK_TIMES, checks);
         }
-        let messages = copy.messages(self.addresses.leader());
+        let messages = copy.messages(self.cx.addresses.leader());
         let messages = messages.map_err(|error| Refusal::illegal(error.to_string()))?;
         Ok((messages, due))
     }

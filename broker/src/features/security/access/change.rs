@@ -40,10 +40,10 @@ impl AccessRules {
         let version = applied.map_err(|_elapsed| {
             Refusal::error("outcome unknown: no quorum has acknowledged the change; try again")
         })??;
-        let confirmed = Peers(&self.group)
+        let confirmed = Peers(&self.cx.group)
             .await_rules(version, ENFORCED_WITHIN)
             .await;
-        let others = self.group.others_with_clients().len();
+        let others = self.cx.group.others_with_clients().len();
         let mut response = RemotingCommand::success();
         if let late @ 1.. = others.saturating_sub(confirmed) {
             let text = format!("{late} of the other members will enforce it once they catch up");
@@ -84,13 +84,13 @@ impl AccessRules {
             ));
         };
         // Read before the rows: a serving leader has applied every change of earlier terms.
-        let role = *self.group.role().borrow();
+        let role = self.cx.role();
         if !role.serving {
             return Err(Refusal::not_leader("no leader is ready; nothing was done"));
         }
         let failure = failure_code(&change);
         let needed = table::FEATURE_LEVEL_ACCESS;
-        let level = self.group.store().state.feature_level();
+        let level = self.cx.state().feature_level();
         if level < needed {
             let text = format!(
                 "users, policies and accounts need feature level {needed}, and the group is at \
@@ -104,7 +104,7 @@ impl AccessRules {
         let writes = writes.map_err(|error| Refusal::new(failure, error.to_string()))?;
         if !writes.is_empty() {
             let ops = vec![Op::Step(Step { records: 0, writes })];
-            let applied = propose_in_term(&self.group, role.term, ops).await;
+            let applied = propose_in_term(&self.cx.group, role.term, ops).await;
             applied.map_err(|error| refusal_of(&error))?;
         }
         Ok(self.refresh().await.map_err(unreadable)?.version().counter)

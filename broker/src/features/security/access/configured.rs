@@ -27,7 +27,7 @@ impl AccessRules {
     /// Runs on followers too: a new name in one member's config file must be enough to recover
     /// from a lost password.
     pub(super) async fn store_configured(self: &Arc<Self>) {
-        for user in &self.config.local.supers {
+        for user in &self.cx.config.access.local.supers {
             while !self.current().is_stored(&user.access_key) {
                 if self.can_store()
                     && let Err(why) = self.store_super(user).await
@@ -41,11 +41,11 @@ impl AccessRules {
     }
 
     fn can_store(&self) -> bool {
-        self.group.store().state.feature_level() >= table::FEATURE_LEVEL_ACCESS
+        self.cx.state().feature_level() >= table::FEATURE_LEVEL_ACCESS
     }
 
     async fn store_super(self: &Arc<Self>, user: &Credentials) -> Result<(), String> {
-        if self.group.serves() {
+        if self.cx.group.serves() {
             let applied = self.apply(Change::StoreConfigured(user.clone())).await;
             return applied.map(drop).map_err(|refusal| refusal.remark);
         }
@@ -58,8 +58,8 @@ impl AccessRules {
             .with_field("username", &user.access_key)
             .with_field(CONFIGURED_FIELD, "true")
             .with_body(info.to_json());
-        let own = self.group.local_addr();
-        match self.group.forward(request, own, STORED_WITHIN).await {
+        let own = self.cx.group.local_addr();
+        match self.cx.group.forward(request, own, STORED_WITHIN).await {
             Ok(answer) if answer.code == response::SUCCESS => Ok(()),
             Ok(answer) => Err(answer.remark.unwrap_or_default()),
             Err(error) => Err(error.to_string()),
@@ -71,7 +71,7 @@ impl AccessRules {
 impl LeaderService for AccessRules {
     fn run(self: Arc<Self>, _: Leadership) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            if !self.config.local.migrate {
+            if !self.cx.config.access.local.migrate {
                 return;
             }
             while !self.can_store() {

@@ -34,10 +34,10 @@ impl AccessRules {
     /// Whether a client's request may be decided by the current rules.
     pub(crate) fn is_fresh(&self) -> bool {
         let confirmed = *self.confirmed.borrow();
-        match self.config.max_age {
+        match self.cx.config.access.max_age {
             Some(max_age) => confirmed.is_some_and(|at| at.elapsed() < max_age),
             // Even with the override: an empty store would revive the config file's passwords.
-            None => confirmed.is_some() || !self.group.recovering(),
+            None => confirmed.is_some() || !self.cx.group.recovering(),
         }
     }
 
@@ -47,14 +47,14 @@ impl AccessRules {
         let fresh = async { while !self.is_fresh() && confirmed.changed().await.is_ok() {} };
         tokio::select! {
             _ = timeout_at((arrived + REQUEST_WAIT).into(), fresh) => {}
-            _ = self.group.lost() => {}
+            _ = self.cx.group.lost() => {}
         }
     }
 
     /// The retryable rejection while the rules are not fresh.
     pub(crate) fn outdated(&self) -> Refusal {
-        let cause = match &*self.group.quorum_state().borrow() {
-            QuorumState::Lost(loss) => format!("group {} has {loss}", self.group.name()),
+        let cause = match &*self.cx.group.quorum_state().borrow() {
+            QuorumState::Lost(loss) => format!("group {} has {loss}", self.cx.group.name()),
             QuorumState::Electing => "no leader is known".to_owned(),
             QuorumState::Led => "this member has not caught up with its leader".to_owned(),
         };
@@ -71,7 +71,7 @@ impl AccessRules {
         let version = self.current().version().counter;
         let response = response.with_field(VERSION_FIELD, version.to_string());
         let age_ms = confirmed.map_or(UNCONFIRMED, |at| at.elapsed()).as_millis() + 1;
-        match self.config.authenticate {
+        match self.cx.config.access.authenticate {
             true => response.with_field(AGE_FIELD, age_ms.to_string()),
             false => response,
         }
@@ -79,7 +79,7 @@ impl AccessRules {
 
     /// Keeps the confirmation time recent, as far as the group allows.
     pub(super) async fn keep_confirming(self: &Arc<Self>) {
-        let mut role = self.group.role();
+        let mut role = self.cx.group.role();
         loop {
             role.mark_unchanged();
             // An attempt that waits for a dead leader must not delay the next one.
@@ -100,14 +100,19 @@ impl AccessRules {
 
     async fn confirm(self: &Arc<Self>) -> Option<Instant> {
         let began = Instant::now();
-        if self.group.serves() {
-            self.group.confirm_leadership().await.ok()?;
+        if self.cx.group.serves() {
+            self.cx.group.confirm_leadership().await.ok()?;
             return self.refresh().await.ok().map(|_| began);
         }
         let ask =
             RemotingCommand::request(request::RAFT_AWAIT_RULES).with_field(VERSION_FIELD, "0");
-        let own = self.group.local_addr();
-        let reply = self.group.forward(ask, own, CONFIRMED_WITHIN).await.ok()?;
+        let own = self.cx.group.local_addr();
+        let reply = self
+            .cx
+            .group
+            .forward(ask, own, CONFIRMED_WITHIN)
+            .await
+            .ok()?;
         let number = |name| field(&reply, name).and_then(|text| text.parse::<u64>().ok());
         match (reply.code, number(VERSION_FIELD)) {
             (response::SUCCESS, Some(version)) => {
@@ -120,7 +125,7 @@ impl AccessRules {
             }
             // During a rolling upgrade, an older leader names no version.
             (response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED, None) => {
-                (!self.group.recovering()).then_some(began)
+                (!self.cx.group.recovering()).then_some(began)
             }
             _ => None,
         }

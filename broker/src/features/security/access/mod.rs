@@ -16,27 +16,19 @@ use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use raftmq_access::{Error, Files, POLL_PERIOD, Row, Rules, Tables, Version};
 use raftmq_proto::body::SecurityStatus;
-use raftmq_raft::Group;
 use raftmq_remoting::log_limited;
 use raftmq_store::State;
 use tokio::sync::watch;
 
-use crate::base::names::Names;
 use crate::base::runtime::spawn_blocking;
 use crate::base::time::next_tick;
-use crate::config::NodeConfig;
-use crate::config::access::AccessConfig;
-use crate::config::advertised::Advertised;
-use crate::config::running::Live;
+use crate::features::cluster::context::Context;
 
 /// How often the version row is read. The leader's request 41009 normally comes sooner.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(100);
 
 pub(crate) struct AccessRules {
-    pub(crate) config: AccessConfig,
-    group: Group,
-    names: Names,
-    advertised: Live<Advertised>,
+    pub(crate) cx: Arc<Context>,
     current: ArcSwap<Rules>,
     changed: watch::Sender<()>,
     /// When `current` was last known to be the group's newest rules.
@@ -65,16 +57,13 @@ impl Tables for Applied<'_> {
 
 impl AccessRules {
     /// Reads the applied rows, so that the rules are complete before any port opens.
-    pub(crate) fn new(group: Group, names: Names, node: &NodeConfig) -> AccessRules {
-        let mut local = node.access.local.clone();
-        if let Some(watcher) = &node.access.watcher {
+    pub(crate) fn new(cx: Arc<Context>) -> AccessRules {
+        let mut local = cx.config.access.local.clone();
+        if let Some(watcher) = &cx.config.access.watcher {
             local.files = Arc::clone(watcher.lock().files());
         }
         let rules = AccessRules {
-            config: node.access.clone(),
-            group,
-            names,
-            advertised: node.advertised.clone(),
+            cx,
             current: ArcSwap::default(),
             changed: watch::Sender::new(()),
             confirmed: watch::Sender::new(None),
@@ -98,7 +87,7 @@ impl AccessRules {
 
     /// Adds the mode, the digests and the warnings. Its cost is linear in the rules.
     pub(crate) fn report(&self, status: &mut SecurityStatus) {
-        let (config, rules) = (&self.config, self.current.load_full());
+        let (config, rules) = (&self.cx.config.access, self.current.load_full());
         let mode = match (config.authenticate, config.audit_only, config.authorize) {
             (false, ..) => "off",
             (_, true, _) => "audit",
@@ -112,7 +101,7 @@ impl AccessRules {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let (config, rules) = (&self.config, self.current.load_full());
+        let (config, rules) = (&self.cx.config.access, self.current.load_full());
         if !config.authenticate {
             return Vec::new();
         }
@@ -124,7 +113,7 @@ impl AccessRules {
             let text = "accessRulesMaxAgeMillis is 0: a partitioned member serves revoked users";
             warnings.push(text.to_owned());
         }
-        if !config.is_raft_secured && self.group.peers().len() > 1 {
+        if !config.is_raft_secured && self.cx.group.peers().len() > 1 {
             let text = "raftTlsMode is not enforcing: anyone who reaches the Raft port can bypass \
                         access control";
             warnings.push(text.to_owned());
@@ -170,7 +159,7 @@ impl AccessRules {
     fn reload(&self, change: impl FnOnce(&Rules) -> Rules) {
         let mut loaded = self.loaded.lock();
         let changed = change(&loaded);
-        let (rules, failure) = match changed.with_rows(&Applied(&self.group.store().state)) {
+        let (rules, failure) = match changed.with_rows(&Applied(self.cx.state())) {
             Ok(rules) => (rules, None),
             Err(error) => {
                 log_limited!(error, %error, "cannot read users and policies; rejecting all users");
@@ -191,7 +180,7 @@ impl AccessRules {
 
     /// Brings the rules up to date with the applied rows, and returns them.
     pub(crate) async fn refresh(self: &Arc<Self>) -> Result<Arc<Rules>, Error> {
-        let applied = Version::read(&Applied(&self.group.store().state));
+        let applied = Version::read(&Applied(self.cx.state()));
         if applied.as_ref() != Ok(self.current().version()) || self.failure.lock().is_some() {
             let this = Arc::clone(self);
             let reloaded = spawn_blocking(move || this.reload(Rules::clone)).await;
@@ -212,7 +201,13 @@ impl AccessRules {
                 drop(self.refresh().await);
             }
         };
-        let confirm = OptionFuture::from(self.config.authenticate.then(|| self.keep_confirming()));
+        let confirm = OptionFuture::from(
+            self.cx
+                .config
+                .access
+                .authenticate
+                .then(|| self.keep_confirming()),
+        );
         tokio::join!(
             follow_rows,
             confirm,
@@ -222,7 +217,7 @@ impl AccessRules {
     }
 
     async fn follow_files(self: &Arc<Self>) {
-        let Some(watcher) = self.config.watcher.clone() else {
+        let Some(watcher) = self.cx.config.access.watcher.clone() else {
             return;
         };
         loop {

@@ -64,9 +64,9 @@ impl AccessRules {
         RemotingCommand::success()
             .with_field("version", text(replicated.to_json()))
             .with_field("allAclFileVersion", text(to_json(&all)))
-            .with_field("brokerName", &self.names.broker)
-            .with_field("brokerAddr", self.advertised.get().address())
-            .with_field("clusterName", &self.names.cluster)
+            .with_field("brokerName", &self.cx.names.broker)
+            .with_field("brokerAddr", self.cx.config.advertised.get().address())
+            .with_field("clusterName", &self.cx.names.cluster)
     }
 }
 

@@ -64,12 +64,12 @@ impl Guard {
 
     /// Whether requests are checked, if only for the log.
     pub(crate) fn is_on(&self) -> bool {
-        self.rules.config.authenticate
+        self.rules.cx.config.access.authenticate
     }
 
     /// Whether requests are rejected.
     pub(crate) fn is_enforcing(&self) -> bool {
-        self.is_on() && !self.rules.config.audit_only
+        self.is_on() && !self.rules.cx.config.access.audit_only
     }
 
     /// Finds out who has sent a request, and removes the signature: handlers pass some requests on
@@ -222,7 +222,7 @@ impl Guard {
         };
         // A user that anyone could create in audit mode would outlast it.
         let is_enforced = self.is_enforcing() || action == Action::Grant;
-        let (code, is_v1) = (request.code, self.rules.config.is_v1_only);
+        let (code, is_v1) = (request.code, self.rules.cx.config.access.is_v1_only);
         self.rejections.record(&denial, client, code, is_enforced);
         match is_enforced {
             true => Err(rejections::refusal(&denial, client, code, is_v1)),
@@ -245,7 +245,7 @@ impl Guard {
     }
 
     fn checks(&self, request: &RemotingCommand) -> Checks {
-        let config = &self.rules.config;
+        let config = &self.rules.cx.config.access;
         let lists = |codes: &[i32], rpcs: &[String]| {
             codes.contains(&checked_code(request).unwrap_or(request.code))
                 || rpcs.iter().any(|rpc| is_part_of(request, rpc))

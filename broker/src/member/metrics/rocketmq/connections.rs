@@ -13,7 +13,7 @@ use crate::features::cluster::peers;
 pub(super) fn write(page: &mut Page, dispatch: &Dispatch, limit: usize) {
     let (clients, (sender, receiver)) = (Arc::clone(&dispatch.clients), mpsc::channel());
     let census = async move { drop(sender.send(clients.census().await)) };
-    dispatch.runtime.spawn(census);
+    dispatch.cx.runtime.spawn(census);
     let (mut producers, mut consumers) = (BTreeMap::new(), BTreeMap::new());
     for client in receiver
         .recv_timeout(peers::PATIENT * 2)

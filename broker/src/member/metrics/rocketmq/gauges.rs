@@ -27,7 +27,7 @@ pub(super) fn write_watermark(page: &mut Page, group: &Group) {
 }
 
 pub(super) fn write_metadata(page: &mut Page, dispatch: &Dispatch) {
-    let state = &dispatch.group.store().state;
+    let state = dispatch.cx.state();
     let permission = dispatch.sends.rules.send.get().permission;
     let help = "brokerPermission: 4 allows reads, 2 writes, 6 both.";
     page.gauge("rocketmq_broker_permission", help, &[], permission);
@@ -77,8 +77,8 @@ pub(super) fn write_lag(page: &mut Page, dispatch: &Dispatch, limit: usize) {
 
 impl Progress {
     fn of(lag: &Lag, dispatch: &Dispatch) -> Progress {
-        let (state, (group, topic)) = (&dispatch.group.store().state, &lag.name);
-        let now_ms = dispatch.group.clock().now_ms();
+        let (state, (group, topic)) = (dispatch.cx.state(), &lag.name);
+        let now_ms = dispatch.cx.now_ms();
         let age = |queue_id, offset| {
             let stored = queues::store_time_at(state, topic, queue_id, offset);
             stored.map_or(0, |stored| now_ms.saturating_sub(stored))

@@ -25,7 +25,7 @@ const STORAGE: [(&str, &str); 2] = [("storage_medium", "disk"), ("storage_type",
 
 /// Writes nothing unless the metrics are configured. Replaces the page's common labels.
 pub(super) fn write(page: &mut Page, dispatch: &Dispatch) {
-    let (stats, names) = (&dispatch.admin.stats, &dispatch.admin.names);
+    let (stats, names) = (&dispatch.cx.stats, &dispatch.cx.names);
     let (Some(counts), Some(latencies)) = (stats.rocketmq(), stats.requests.latencies.get()) else {
         return;
     };
@@ -42,11 +42,11 @@ pub(super) fn write(page: &mut Page, dispatch: &Dispatch) {
     if !config.has_units {
         page.set_rename(without_unit);
     }
-    let leads = checks::leads(&dispatch.group);
-    let state = &dispatch.group.store().state;
+    let leads = checks::leads(&dispatch.cx.group);
+    let state = dispatch.cx.state();
     for part in &config.parts {
         match part {
-            Part::Stats => gauges::write_watermark(page, &dispatch.group),
+            Part::Stats => gauges::write_watermark(page, &dispatch.cx.group),
             Part::Requests => {
                 counters::write_traffic(page, counts);
                 counters::write_creations(page, latencies);
@@ -56,7 +56,7 @@ pub(super) fn write(page: &mut Page, dispatch: &Dispatch) {
             Part::Transactions => counters::write_transactions(page, counts),
             Part::Remoting => counters::write_rpcs(page, latencies),
             Part::Store => {
-                gauges::write_storage(page, &dispatch.group);
+                gauges::write_storage(page, &dispatch.cx.group);
                 counters::write_timers(page, counts);
             }
         }
@@ -67,7 +67,7 @@ pub(super) fn write(page: &mut Page, dispatch: &Dispatch) {
             Part::Connections => connections::write(page, dispatch, config.limit),
             Part::Lag => gauges::write_lag(page, dispatch, config.limit),
             Part::Transactions => pending::write_half_messages(page, state, config.limit),
-            Part::Store => pending::write_timers(page, &dispatch.group, config.limit),
+            Part::Store => pending::write_timers(page, &dispatch.cx.group, config.limit),
             Part::Requests | Part::Remoting => {}
         }
     }

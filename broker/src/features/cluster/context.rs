@@ -1,0 +1,85 @@
+//! What all features of a member share. It holds no feature, so none reaches it through another.
+
+use std::sync::Arc;
+
+use raftmq_archive::{Reader, Storage, Threads};
+use raftmq_raft::{Group, Role};
+use raftmq_store::State;
+
+use super::addresses::Addresses;
+use super::lifecycle::Lifecycle;
+use super::metadata_writer::MetadataWriter;
+use super::register::KnownTopics;
+use super::stats::Stats;
+use crate::base::memory;
+use crate::base::names::Names;
+use crate::base::runtime::Runtime;
+use crate::config::{Config, NodeConfig};
+use crate::queues::History;
+
+/// See the module's description. Each feature has it in a field named `cx`.
+pub(crate) struct Context {
+    pub(crate) group: Group,
+    pub(crate) names: Names,
+    pub(crate) config: NodeConfig,
+    pub(crate) metadata: MetadataWriter,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) addresses: Arc<Addresses>,
+    /// Which state of the topics the nameservers know.
+    pub(crate) registered: Arc<KnownTopics>,
+    pub(crate) history: History,
+    /// How far behind the end of the log a message counts as recent.
+    pub(crate) recent_bytes: u64,
+    pub(crate) runtime: Runtime,
+}
+
+impl Context {
+    pub(crate) fn new(
+        group: &Group,
+        config: &Config,
+        metadata: MetadataWriter,
+        stats: Arc<Stats>,
+        addresses: Arc<Addresses>,
+    ) -> Context {
+        let node = &config.node;
+        let storage = Storage {
+            state: Arc::clone(&group.store().state),
+            log: group.store().log.clone(),
+            bucket: node.archive.bucket.clone(),
+            threads: Threads::Pool,
+        };
+        let lifecycle = Lifecycle::new(group.clone(), node.copy_from.is_some(), node.adopts);
+        Context {
+            group: group.clone(),
+            names: Names {
+                cluster: config.group.cluster.clone(),
+                broker: config.group.broker_name.clone(),
+            },
+            config: node.clone(),
+            metadata,
+            lifecycle: Arc::new(lifecycle),
+            stats,
+            addresses,
+            registered: Arc::new(KnownTopics::new(node.nameservers.addresses.len())),
+            history: History(Reader::new(storage, node.archive.cache_bytes)),
+            recent_bytes: memory::total_bytes() / 100 * node.pull.get().recent_percent,
+            runtime: Runtime::current(),
+        }
+    }
+
+    /// The applied state.
+    pub(crate) fn state(&self) -> &Arc<State> {
+        &self.group.store().state
+    }
+
+    /// This member's role at this moment.
+    pub(crate) fn role(&self) -> Role {
+        *self.group.role().borrow()
+    }
+
+    /// The group's time, in ms since 1970.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.group.clock().now_ms()
+    }
+}
