@@ -1,0 +1,1 @@
+"""Seeded sequences of what applications and operators do, for the differential test."""
