@@ -11,4 +11,5 @@ pub(crate) mod principal;
 pub(crate) mod request;
 pub(crate) mod runtime;
 pub(crate) mod series;
+pub(crate) mod tables;
 pub(crate) mod time;

@@ -89,6 +89,28 @@ impl Refusal {
         Refusal::new(response::SYSTEM_ERROR, remark)
     }
 
+    /// The request may or may not take effect.
+    pub(crate) fn unknown(why: impl std::fmt::Display) -> Refusal {
+        Refusal::error(format!("outcome unknown: {why}"))
+    }
+
+    /// The same, because no quorum has acknowledged it in time.
+    pub(crate) fn late(within: std::time::Duration) -> Refusal {
+        let ms = within.as_millis();
+        Refusal::unknown(format!("not acknowledged by a quorum within {ms} ms"))
+    }
+
+    /// For a change that a deposed leader has proposed: it may be in the log all the same.
+    pub(crate) fn after_proposal(self) -> Refusal {
+        match self.ask_leader {
+            true => Refusal {
+                ask_leader: true,
+                ..Refusal::unknown("the leader has changed")
+            },
+            false => self,
+        }
+    }
+
     /// Nothing was done; the client may try again at once. Producers of all versions do so after this code, by themselves and at
     /// another group if there is one; most take `SYSTEM_BUSY` for final.
     pub(crate) fn busy(remark: impl Into<String>) -> Refusal {

@@ -36,7 +36,7 @@ use crate::features::messaging::archive::Archive;
 use crate::features::messaging::links::Links;
 use crate::features::messaging::lite::{Lites, is_lite};
 use crate::features::messaging::locks::Locks;
-use crate::features::messaging::offsets::{Offsets, mark_progress, mark_rewind};
+use crate::features::messaging::offsets::Offsets;
 use crate::features::messaging::pop::Pops;
 use crate::features::messaging::pull::{PullProcessor, Role};
 use crate::features::messaging::send::SendProcessor;
@@ -235,23 +235,13 @@ impl Dispatch {
 
     /// Answers `UPDATE_CONSUMER_OFFSET` (15). Most saves are one-way: they are noted at once, and cost no task.
     pub(crate) fn save_offset(self: &Arc<Self>, pending: PendingRequest) {
-        let pending = mark_rewind(&self.offsets, &self.clients, pending);
-        if pending.request.is_oneway()
-            && let Ok(answer) = self.offsets.update(&pending.request)
-        {
-            return pending.answer(answer);
+        let pending = self.offsets.mark_sender(pending);
+        if pending.request.is_oneway() && self.offsets.update(&pending.request).is_ok() {
+            return pending.answer(RemotingCommand::success());
         }
-        let pending = mark_progress(&self.clients, pending);
-        let save = Handler::Later(|d, request| {
-            Box::pin(async move {
-                match request.is_oneway() {
-                    // The first attempt was refused: a consumer that read from another member may have been ahead of what this one
-                    // had applied.
-                    true => d.offsets.update(request),
-                    false => d.offsets.update_for_sure(request).await,
-                }
-            })
-        });
+        // A rejected one-way commit gets another attempt: a consumer that read from another member
+        // may have been ahead of what this one had applied.
+        let save = Handler::Later(|d, request| Box::pin(d.offsets.update_for_sure(request)));
         self.answer_later(pending, None, save, Role::Leader, true);
     }
 

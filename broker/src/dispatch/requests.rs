@@ -32,7 +32,6 @@ use crate::features::admin::settings;
 use crate::features::cluster::peers;
 use crate::features::messaging::bounds;
 use crate::features::messaging::lite::is_lite;
-use crate::features::messaging::offsets;
 use crate::features::messaging::pull::Role;
 use crate::features::messaging::receive::polls::add_attempt_id;
 use crate::features::messaging::receive::receipts::change_response;
@@ -285,7 +284,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         QUERY_CONSUMER_OFFSET               => QUERY_OFFSET,
         UPDATE_CONSUMER_OFFSET              => SAVE_OFFSET,
         INVOKE_BROKER_TO_RESET_OFFSET       => row(Update, both, ConfirmedLeader(Never),
-            Later(|d, r| Box::pin(d.offsets.reset(r, &d.clients, &d.cx.history)))),
+            Later(|d, r| Box::pin(d.offsets.reset(r)))),
         CLONE_GROUP_OFFSET                  => row(Update, both, ConfirmedLeader(Never),
             Later(|d, r| Box::pin(d.offsets.clone_group(r)))),
         GET_MAX_OFFSET                      => row(Query, topic, ConfirmedLeader(Reads),
@@ -551,7 +550,7 @@ const QUERY_OFFSET: Row = Row {
 };
 
 const SAVE_OFFSET: Row = Row {
-    follower_first: Some(|d, r| Some(offsets::mark_progress(&d.clients, r))),
+    follower_first: Some(|d, r| Some(d.offsets.mark_progress(r))),
     ..row(
         Commit,
         both,

@@ -17,7 +17,6 @@ use crate::features::admin::settings::Settings;
 use crate::features::admin::settings::retention::RetentionChanges;
 use crate::features::clients::{Clients, Listening};
 use crate::features::cluster::addresses::Addresses;
-use crate::features::cluster::broadcasts::Broadcasts;
 use crate::features::cluster::context::Context;
 use crate::features::cluster::metadata_writer::MetadataWriter;
 use crate::features::cluster::spread::TopicPropagation;
@@ -83,7 +82,7 @@ pub(super) fn assemble(
         hidden: Mutex::default(),
         at_source: Mutex::default(),
     });
-    let offsets = Arc::new(Offsets::new(cx()));
+    let offsets = Arc::new(Offsets::new(cx(), Arc::clone(&clients)));
     let quotas = Arc::new(Quotas::new(cx(), guard.is_on()));
     let subscriptions = Arc::new(Subscriptions {
         cx: cx(),
@@ -135,7 +134,6 @@ pub(super) fn assemble(
     let dedup = Arc::new(Dedup::new(cx()));
     let admin = Arc::new(Admin {
         cx: cx(),
-        broadcasts: Arc::new(Broadcasts::new(names.broker.clone(), node)),
         withdrawal: Withdrawal::new(group, node, |pods| Box::new(ApiServer::new(pods))),
         expiry: Arc::new(Expiry {
             cx: cx(),
@@ -183,14 +181,7 @@ pub(super) fn assemble(
             },
             lookup: GroupLookup::new(group.clone(), Arc::clone(&locks)),
             offsets: Arc::clone(&offsets),
-            spread: Arc::new(
-                TopicPropagation::new(
-                    names.clone(),
-                    Arc::clone(&context.registered),
-                    !node.nameservers.addresses.is_empty(),
-                )
-                .with_client(node.client_options()),
-            ),
+            spread: Arc::new(TopicPropagation::new(cx())),
             unique_keys: UniqueKeys::new(context.addresses.own().ip()),
             timers: Arc::clone(&timers),
             dedup,

@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use crate::base::request::wire;
 use crate::features::clients::Clients;
-use crate::features::cluster::broadcasts::Broadcasts;
 use crate::features::cluster::context::Context;
 use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::messaging::dedup::Dedup;
@@ -49,7 +48,6 @@ pub(crate) struct Admin {
     pub(crate) retention: Arc<Retention>,
     pub(crate) dedup: Arc<Dedup>,
     pub(crate) expiry: Arc<Expiry>,
-    pub(crate) broadcasts: Arc<Broadcasts>,
     pub(crate) holders: Arc<Holders>,
     pub(crate) lites: Arc<Lites>,
     pub(crate) settings: Arc<Settings>,

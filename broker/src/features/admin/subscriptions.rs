@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftmq_proto::body::{GroupForbidden, QuerySubscriptionResponseBody, TopicList};
-use raftmq_proto::command::Op;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
     QuerySubscriptionByConsumerRequestHeader, QueryTopicsByConsumerRequestHeader,
@@ -56,8 +55,7 @@ impl Admin {
         {
             name::check_group(&group).map_err(|error| Refusal::invalid(error.to_string()))?;
             name::check_topic(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-            let ban = (!readable).then(Vec::new);
-            let op = Op::set_kv(FORBIDDEN, &ban_key(&group, &topic), ban);
+            let op = FORBIDDEN.write(&ban_key(&group, &topic), (!readable).then_some(&()));
             self.cx.metadata.apply(vec![Change::Do(op)]).await?;
             tracing::info!(
                 group,
@@ -78,16 +76,16 @@ impl Admin {
 
 /// The changes by which a group that is deleted may read all topics again, should it be created anew.
 pub(super) fn allow_all(state: &State, group: &str) -> Vec<Change> {
-    let keys = state.kv_of(FORBIDDEN).into_iter().map(|(key, _)| key);
+    let keys = FORBIDDEN.keys(state).into_iter();
     let of_group = keys.filter(|key| key.split_once('@').is_some_and(|(_, of)| of == group));
-    let allow = |key: Arc<str>| Change::Do(Op::set_kv(FORBIDDEN, &key, None));
+    let allow = |key: Arc<str>| Change::Do(FORBIDDEN.delete(&key));
     of_group.map(allow).collect()
 }
 
 /// All topics that groups must not read, by group and topic.
 pub(super) fn forbidden_table(state: &State) -> BTreeMap<String, BTreeMap<String, i32>> {
     let mut table = BTreeMap::<String, BTreeMap<String, i32>>::new();
-    for (key, _) in state.kv_of(FORBIDDEN) {
+    for key in FORBIDDEN.keys(state) {
         if let Some((topic, group)) = key.split_once('@') {
             let topics = table.entry(group.to_owned()).or_default();
             topics.insert(topic.to_owned(), READ_BIT);

@@ -208,7 +208,7 @@ impl Admin {
         let (state, topic) = (self.cx.state(), &new.topic_name);
         let shape =
             |it: &TopicConfig| (it.read_queue_nums, it.write_queue_nums, layout::number(it));
-        if let Some(resize) = lifecycle::resize(state, topic)
+        if let Some(resize) = lifecycle::RESIZES.get(state, topic)
             && (resize.stage < Stage::Draining
                 || state
                     .topic(topic)

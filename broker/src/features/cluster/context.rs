@@ -1,15 +1,18 @@
 //! What all features of a member share. It holds no feature, so none reaches it through another.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftmq_archive::{Reader, Storage, Threads};
 use raftmq_raft::{Group, Role};
+use raftmq_remoting::Client;
 use raftmq_store::State;
 
 use super::addresses::Addresses;
 use super::lifecycle::Lifecycle;
 use super::metadata_writer::MetadataWriter;
 use super::register::KnownTopics;
+use super::servers::Servers;
 use super::stats::Stats;
 use crate::base::memory;
 use crate::base::names::Names;
@@ -28,6 +31,8 @@ pub(crate) struct Context {
     pub(crate) addresses: Arc<Addresses>,
     /// Which state of the topics the nameservers know.
     pub(crate) registered: Arc<KnownTopics>,
+    /// For the nameservers and the other broker groups, with TLS and the inner credentials.
+    client: Client,
     pub(crate) history: History,
     /// How far behind the end of the log a message counts as recent.
     pub(crate) recent_bytes: u64,
@@ -62,6 +67,7 @@ impl Context {
             stats,
             addresses,
             registered: Arc::new(KnownTopics::new(node.nameservers.addresses.len())),
+            client: Client::new(node.client_options()),
             history: History(Reader::new(storage, node.archive.cache_bytes)),
             recent_bytes: memory::total_bytes() / 100 * node.pull.get().recent_percent,
             runtime: Runtime::current(),
@@ -71,6 +77,16 @@ impl Context {
     /// The applied state.
     pub(crate) fn state(&self) -> &Arc<State> {
         &self.group.store().state
+    }
+
+    /// Other servers of this cluster.
+    pub(crate) fn servers<'a>(&'a self, addresses: &'a [String], within: Duration) -> Servers<'a> {
+        Servers::new(&self.client, addresses, within)
+    }
+
+    /// As configured. Without any, this broker group has no other to share with.
+    pub(crate) fn nameservers(&self) -> &[String] {
+        &self.config.nameservers.addresses
     }
 
     /// This member's role at this moment.

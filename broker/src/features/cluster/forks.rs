@@ -12,9 +12,11 @@ use raftmq_proto::command::Op;
 use raftmq_raft::era_of;
 use raftmq_store::{LogId, State};
 
+use crate::base::tables::Table;
+
 /// Key: the last term before a fork, [`CUT`], or `TERM@POSITION` from 0.10.0. Value: the fork's
-/// position as a big-endian `u64`, then the time in ms at which it was recorded.
-const NAMESPACE: &str = "raftmq.forks";
+/// position, and the time in ms at which it was recorded.
+const FORKS: Table<(u64, i64)> = Table::pairs("raftmq.forks");
 const CUT: &str = "cut";
 /// A fork counts for at least this long, and for as long as it is in the log.
 const KEPT_MS: i64 = 3 * 24 * 3600 * 1000;
@@ -40,13 +42,11 @@ fn all(state: &State) -> BTreeMap<Arc<str>, (u64, Option<i64>)> {
         let position = state.term_end_position(term)?;
         Some((Arc::from(term.to_string()), (position, None)))
     });
-    let decode = |(key, value): (Arc<str>, Arc<[u8]>)| {
-        let (position, time) = value.split_first_chunk()?;
-        let time = i64::from_be_bytes(*time.first_chunk()?);
-        Some((key, (u64::from_be_bytes(*position), Some(time))))
-    };
+    let recorded = FORKS
+        .rows(state)
+        .map(|(key, (at, time))| (key, (at, Some(time))));
     let mut forks: BTreeMap<_, _> = found.collect();
-    forks.extend(state.kv_of(NAMESPACE).into_iter().filter_map(decode));
+    forks.extend(recorded);
     forks
 }
 
@@ -71,22 +71,17 @@ pub(crate) fn report(state: &State) -> Option<String> {
     (!forks.is_empty()).then(|| forks.join(", "))
 }
 
-fn record(key: &str, position: u64, now_ms: i64) -> Op {
-    let value = [position.to_be_bytes(), now_ms.to_be_bytes()].concat();
-    Op::set_kv(NAMESPACE, key, Some(value))
-}
-
 /// The operation that records the cut of an adoption. It replaces that of an earlier attempt.
 pub(crate) fn at_cut(position: u64, now_ms: i64) -> Op {
-    record(CUT, position, now_ms)
+    FORKS.put(CUT, &(position, now_ms))
 }
 
 /// The operations that record new forks, and forget those that no longer count.
 pub(crate) fn changes(state: &State, now_ms: i64) -> Vec<Op> {
     let change = |(key, (position, recorded)): (Arc<str>, (u64, Option<i64>))| match recorded {
-        None => Some(record(&key, position, now_ms)),
+        None => Some(FORKS.put(&key, &(position, now_ms))),
         Some(time) if position < state.log_start() && now_ms.saturating_sub(time) > KEPT_MS => {
-            Some(Op::set_kv(NAMESPACE, &key, None))
+            Some(FORKS.delete(&key))
         }
         Some(_) => None,
     };

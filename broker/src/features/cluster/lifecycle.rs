@@ -18,20 +18,25 @@ use raftmq_scaling::opening::Opening;
 use raftmq_scaling::resize::Resize;
 use raftmq_scaling::retire::{Retirement, Stage};
 use raftmq_store::State;
-use serde::Serialize;
 use tokio::sync::Notify;
 
 use crate::base::request::Refusal;
+use crate::base::tables::Table;
 
+/// Each of its keys has a type of its own.
 const GROUP: &str = "lifecycle";
-const JOINING: &str = "joining";
-const RETIREMENT: &str = "retirement";
-const ADOPTION: &str = "adoption";
-const ADOPTION_STAGE: &str = "adoptionStage";
+const JOINING: Table<bool> = Table::json(GROUP);
+const RETIREMENT: Table<Retirement> = Table::json(GROUP);
+const ADOPTION: Table<adoption::Row> = Table::json(GROUP);
+const ADOPTION_STAGE: Table<adoption::Stage> = Table {
+    // With a stage of a later version, this member stays out of the routes.
+    decode: |it| Some(serde_json::from_slice(it).unwrap_or_default()),
+    ..Table::json(GROUP)
+};
 /// By topic.
-const RESIZES: &str = "resizes";
+pub(crate) const RESIZES: Table<Resize> = Table::json("resizes");
 /// By topic.
-const OPENINGS: &str = "openings";
+pub(crate) const OPENINGS: Table<Opening> = Table::json("openings");
 /// Retired broker groups that a member remembers. The oldest is forgotten first.
 const RETIRED_MAX: usize = 256;
 
@@ -77,7 +82,7 @@ impl Lifecycle {
         if !self.is_new() && self.adoption().is_none() {
             self.is_adopting.store(false, SeqCst);
         }
-        if retirement(self.state()).is_some() || !resized_topics(self.state()).is_empty() {
+        if retirement(self.state()).is_some() || !RESIZES.keys(self.state()).is_empty() {
             self.is_used.store(true, SeqCst);
             self.resizing.notify_one();
         }
@@ -120,7 +125,7 @@ impl Lifecycle {
 
     /// Whether the broker group still has to copy its metadata.
     pub(crate) fn is_joining(&self) -> bool {
-        self.is_about_to_join() || self.state().kv(GROUP, JOINING).is_some()
+        self.is_about_to_join() || JOINING.has(self.state(), "joining")
     }
 
     pub(crate) fn stage(&self) -> Option<Stage> {
@@ -160,70 +165,34 @@ impl Lifecycle {
 
 /// The stage of the group's adoption of a RocketMQ broker, if it has or had one.
 pub fn adoption_stage(state: &State) -> Option<adoption::Stage> {
-    let stage = state.kv(GROUP, ADOPTION_STAGE)?;
-    // With a stage of a later version, this member stays out of the routes.
-    Some(serde_json::from_slice(&stage).unwrap_or_default())
+    ADOPTION_STAGE.get(state, "adoptionStage")
 }
 
 pub(crate) fn adoption_row(state: &State) -> Option<adoption::Row> {
-    serde_json::from_slice(&state.kv(GROUP, ADOPTION)?).ok()
+    ADOPTION.get(state, "adoption")
 }
 
 /// The stage has a key of its own too, because every request reads it.
 pub(crate) fn set_adoption(row: &adoption::Row) -> [Op; 2] {
-    [
-        set(GROUP, ADOPTION, Some(row)),
-        set(GROUP, ADOPTION_STAGE, Some(row.stage)),
-    ]
+    let stage = ADOPTION_STAGE.put("adoptionStage", &row.stage);
+    [ADOPTION.put("adoption", row), stage]
 }
 
 pub(crate) fn retirement(state: &State) -> Option<Retirement> {
-    serde_json::from_slice(&state.kv(GROUP, RETIREMENT)?).ok()
+    RETIREMENT.get(state, "retirement")
 }
 
-pub(crate) fn resize(state: &State, topic: &str) -> Option<Resize> {
-    serde_json::from_slice(&state.kv(RESIZES, topic)?).ok()
+pub(crate) fn set_retirement(value: Option<&Retirement>) -> Op {
+    RETIREMENT.write("retirement", value)
 }
 
-pub(crate) fn resized_topics(state: &State) -> Vec<String> {
-    Vec::from_iter(state.kv_of(RESIZES).iter().map(|it| it.0.to_string()))
+pub(crate) fn set_joining(is_joining: bool) -> Op {
+    JOINING.write("joining", is_joining.then_some(&true))
 }
 
 /// Where a resize holds a consumer group. Call it after reading the queue: a message beyond a cut
 /// is applied later than the cut.
 pub(crate) fn gate(state: &State, group: &str, topic: &str, queue_id: i32) -> Option<u64> {
-    resize(state, topic)?
-        .gate(group, queue_id)
-        .filter(|_| !name::is_system_group(group))
-}
-
-pub(crate) fn opening(state: &State, topic: &str) -> Option<Opening> {
-    serde_json::from_slice(&state.kv(OPENINGS, topic)?).ok()
-}
-
-pub(crate) fn openings(state: &State) -> BTreeMap<String, Opening> {
-    let rows = state.kv_of(OPENINGS).into_iter();
-    rows.filter_map(|it| Some((it.0.to_string(), serde_json::from_slice(&it.1).ok()?)))
-        .collect()
-}
-
-pub(crate) fn set_opening(topic: &str, value: Option<Opening>) -> Op {
-    set(OPENINGS, topic, value)
-}
-
-pub(crate) fn set_joining(is_joining: bool) -> Op {
-    set(GROUP, JOINING, is_joining.then_some(true))
-}
-
-pub(crate) fn set_retirement(value: Option<Retirement>) -> Op {
-    set(GROUP, RETIREMENT, value)
-}
-
-pub(crate) fn set_resize(topic: &str, value: Option<&Resize>) -> Op {
-    set(RESIZES, topic, value)
-}
-
-fn set(namespace: &str, key: &str, value: Option<impl Serialize>) -> Op {
-    let value = value.map(|it| serde_json::json!(it).to_string().into_bytes());
-    Op::set_kv(namespace, key, value)
+    let gate = RESIZES.get(state, topic)?.gate(group, queue_id);
+    gate.filter(|_| !name::is_system_group(group))
 }

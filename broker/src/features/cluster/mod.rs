@@ -12,6 +12,7 @@ pub(crate) mod overlaps;
 pub(crate) mod peers;
 pub(crate) mod permission;
 pub(crate) mod register;
+pub(crate) mod servers;
 pub(crate) mod spread;
 pub(crate) mod stats;
 pub(crate) mod system;

@@ -10,42 +10,41 @@ use std::collections::BTreeSet;
 use raftmq_proto::command::Op;
 use raftmq_store::State;
 
+use crate::base::tables::Table;
+
 /// Key: `topic@queue`. Value: the end of its overlap, as a big-endian `u64`. The key `topic@` has
 /// the fork's position instead, and marks a topic whose offsets are all in doubt.
-const NAMESPACE: &str = "raftmq.overlaps";
+const OVERLAPS: Table<u64> = Table {
+    namespace: "raftmq.overlaps",
+    encode: |it| it.to_be_bytes().to_vec(),
+    decode: |it| Some(u64::from_be_bytes(*it.first_chunk()?)),
+};
 /// The key of the fork's position.
 const FORK: &str = "fork";
 /// The key that exists once all overlaps are stored. Until then, none has an end.
 const MEASURED: &str = "measured";
 
-fn number(state: &State, key: &str) -> Option<u64> {
-    Some(u64::from_be_bytes(
-        *state.kv(NAMESPACE, key)?.first_chunk()?,
-    ))
-}
-
-fn put(key: &str, number: u64) -> Op {
-    Op::set_kv(NAMESPACE, key, Some(number.to_be_bytes().to_vec()))
-}
-
 /// The operations that narrow the fork at this position, except in topics that were not copied.
 pub(crate) fn narrow(fork: u64, abandoned: &BTreeSet<String>) -> Vec<Op> {
-    let rows = abandoned.iter().map(|it| put(&format!("{it}@"), fork));
-    rows.chain([put(FORK, fork)]).collect()
+    let rows = abandoned
+        .iter()
+        .map(|it| OVERLAPS.put(&format!("{it}@"), &fork));
+    rows.chain([OVERLAPS.put(FORK, &fork)]).collect()
 }
 
 pub(crate) fn is_narrow(state: &State, fork: u64, topic: &str) -> bool {
-    number(state, FORK) == Some(fork) && number(state, &format!("{topic}@")) != Some(fork)
+    OVERLAPS.get(state, FORK) == Some(fork)
+        && OVERLAPS.get(state, &format!("{topic}@")) != Some(fork)
 }
 
 /// The operations that store the ends of all overlaps. They may be split into entries, in order.
 pub(crate) fn measure<'a>(ends: impl Iterator<Item = (&'a str, i32, u64)>) -> Vec<Op> {
-    let rows = ends.map(|(topic, id, end)| put(&format!("{topic}@{id}"), end));
-    rows.chain([put(MEASURED, 1)]).collect()
+    let rows = ends.map(|(topic, id, end)| OVERLAPS.put(&format!("{topic}@{id}"), &end));
+    rows.chain([OVERLAPS.put(MEASURED, &1)]).collect()
 }
 
 pub(crate) fn are_measured(state: &State) -> bool {
-    number(state, MEASURED).is_some()
+    OVERLAPS.get(state, MEASURED).is_some()
 }
 
 /// Whether a fork concerns a consumer at this offset. Below an overlap it does, so that a consumer
@@ -53,5 +52,7 @@ pub(crate) fn are_measured(state: &State) -> bool {
 pub(crate) fn concerns(state: &State, fork: u64, (topic, id): (&str, i32), offset: i64) -> bool {
     !is_narrow(state, fork, topic)
         || !are_measured(state)
-        || number(state, &format!("{topic}@{id}")).is_some_and(|end| offset <= end.cast_signed())
+        || OVERLAPS
+            .get(state, &format!("{topic}@{id}"))
+            .is_some_and(|end| offset <= end.cast_signed())
 }

@@ -14,19 +14,19 @@ use raftmq_proto::body::{
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{CreateTopicRequestHeader, GetTopicConfigRequestHeader};
+use raftmq_proto::header::CreateTopicRequestHeader;
 use raftmq_proto::message::name;
-use raftmq_remoting::{Client, ClientOptions, log_limited};
+use raftmq_remoting::log_limited;
 use raftmq_scaling::layout::Layout;
 use raftmq_store::State;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::base::names::Names;
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn;
+use crate::features::cluster::context::Context;
 use crate::features::cluster::metadata_writer::tombstones;
-use crate::features::cluster::register::KnownTopics;
+use crate::features::cluster::servers::Failure;
 
 /// Most topics that are being created in other groups at a time. A topic beyond that gets queues in the groups
 /// that the next sends happen to reach, as with RocketMQ.
@@ -43,10 +43,7 @@ const CHECK_WITHIN: Duration = Duration::from_secs(1);
 
 /// Makes topics in other groups.
 pub(crate) struct TopicPropagation {
-    names: Names,
-    registered: Arc<KnownTopics>,
-    has_nameservers: bool,
-    client: Client,
+    cx: Arc<Context>,
     places: Arc<Semaphore>,
 }
 
@@ -62,51 +59,49 @@ impl TopicPropagation {
             ids.map(|id| MessageQueue::new(topic, broker, id))
                 .collect::<Vec<_>>()
         };
-        if !self.has_nameservers {
+        if self.cx.nameservers().is_empty() {
             let own =
-                |it: Arc<TopicConfig>| queues(&self.names.broker, it.read_queue_nums, it.perm);
+                |it: Arc<TopicConfig>| queues(&self.cx.names.broker, it.read_queue_nums, it.perm);
             return Ok(state.topic(topic).map(own));
         }
         let query =
             RemotingCommand::request(request::GET_ROUTEINFO_BY_TOPIC).with_field("topic", topic);
-        let mut outcome = Err(Refusal::busy(
-            "no nameserver responded with the topic's route",
-        ));
-        for response in self.ask_nameservers(&query, ROUTE_WITHIN).await {
-            if response.code == response::TOPIC_NOT_EXIST {
-                outcome = Ok(None);
-            } else if let Ok(mut route) = TopicRouteData::from_json(&response.body.to_bytes()) {
-                route
-                    .queue_datas
-                    .sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
-                let groups = route.queue_datas.iter();
-                let all =
-                    groups.flat_map(|it| queues(&it.broker_name, it.read_queue_nums, it.perm));
-                return Ok(Some(all.collect()));
-            }
-        }
-        outcome
+        let nameservers = self.cx.registered.nameservers();
+        let nameservers = self.cx.servers(&nameservers, ROUTE_WITHIN);
+        let route = nameservers
+            .get_unless(query, &[response::TOPIC_NOT_EXIST])
+            .await;
+        let silent = |_| Refusal::busy("no nameserver responded with the topic's route");
+        Ok(route.map_err(silent)?.map(|route: TopicRouteData| {
+            let mut groups = route.queue_datas;
+            groups.sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
+            let all = groups
+                .iter()
+                .flat_map(|it| queues(&it.broker_name, it.read_queue_nums, it.perm));
+            all.collect()
+        }))
     }
 
     /// This broker group's name, unless it has no nameserver and so no other group to share with.
     pub(crate) fn shares_as(&self) -> Option<&str> {
-        self.has_nameservers.then_some(&self.names.broker)
+        (!self.cx.nameservers().is_empty()).then_some(&self.cx.names.broker)
     }
 
     /// What the nameservers say about a topic in the other broker groups; `None` if none responds.
     async fn listing(&self, topic: &str) -> Option<Listing> {
-        let (addresses, request) = (self.registered.nameservers(), Listing::request(topic));
-        let outcomes =
-            self.client
-                .invoke_any(&addresses, &request, CHECK_WITHIN, Listing::is_final);
-        let mut listing = Listing::of(outcomes.await.into_iter().flat_map(|(_, it)| it))?;
-        listing.absent.remove(&self.names.broker);
+        let nameservers = self.cx.registered.nameservers();
+        let mut listing = self
+            .cx
+            .servers(&nameservers, CHECK_WITHIN)
+            .listing(topic)
+            .await?;
+        listing.absent.remove(&self.cx.names.broker);
         Some(listing)
     }
 
     /// A member that has just started may get a send before it has registered.
     async fn await_registration(&self) {
-        drop(timeout(CHECK_WITHIN, self.registered.wait_until_listed()).await);
+        drop(timeout(CHECK_WITHIN, self.cx.registered.wait_until_listed()).await);
     }
 
     /// The writable queues of a topic in all broker groups, also in those that are down. Empty if
@@ -117,7 +112,7 @@ impl TopicPropagation {
             return Some(Layout::default());
         };
         let mut absent = listing.absent.values();
-        if absent.any(|it| it.is_awaited_by(&self.names.cluster)) {
+        if absent.any(|it| it.is_awaited_by(&self.cx.names.cluster)) {
             return None;
         }
         let count = |permission, queues: i32| match perm::is_writable(permission) {
@@ -126,7 +121,7 @@ impl TopicPropagation {
         };
         let mut layout = Layout::default();
         let own = count(topic.perm, topic.write_queue_nums);
-        layout.queues.insert(self.names.broker.clone(), own);
+        layout.queues.insert(self.cx.names.broker.clone(), own);
         let absent = listing.absent.into_values().filter_map(|it| it.queues);
         for it in listing.route.queue_datas.into_iter().chain(absent) {
             layout
@@ -136,25 +131,9 @@ impl TopicPropagation {
         Some(layout)
     }
 
-    pub(crate) fn new(
-        names: Names,
-        registered: Arc<KnownTopics>,
-        has_nameservers: bool,
-    ) -> TopicPropagation {
-        TopicPropagation {
-            names,
-            registered,
-            has_nameservers,
-            client: Client::new(ClientOptions::default()),
-            places: Arc::new(Semaphore::new(AT_A_TIME)),
-        }
-    }
-
-    /// Uses TLS and credentials. Without them, a group that requires either gets no queues of new
-    /// topics from this one.
-    pub(crate) fn with_client(self, options: ClientOptions) -> TopicPropagation {
-        let client = Client::new(options);
-        TopicPropagation { client, ..self }
+    pub(crate) fn new(cx: Arc<Context>) -> TopicPropagation {
+        let places = Arc::new(Semaphore::new(AT_A_TIME));
+        TopicPropagation { cx, places }
     }
 
     /// Rejects the auto-creation of a topic that is known to have, or to have had, settings in
@@ -163,14 +142,15 @@ impl TopicPropagation {
     ///
     /// Invariant: a failed query rejects nothing.
     pub(crate) async fn check_creatable(&self, topic: &str) -> Result<(), Refusal> {
-        if !self.has_nameservers || name::group_of(topic).is_some() {
+        if self.cx.nameservers().is_empty() || name::group_of(topic).is_some() {
             return Ok(());
         }
         self.await_registration().await;
         let (listing, info) = tokio::join!(self.listing(topic), self.cluster(CHECK_WITHIN));
         let Listing { route, absent } = listing.unwrap_or_default();
         for (broker, group) in &absent {
-            if group.queues.is_some() && !group.is_plain || group.is_awaited_by(&self.names.cluster)
+            if group.queues.is_some() && !group.is_plain
+                || group.is_awaited_by(&self.cx.names.cluster)
             {
                 return Err(not_created(topic, &absent::explain(broker)));
             }
@@ -181,7 +161,8 @@ impl TopicPropagation {
                 .queue_datas
                 .iter()
                 .any(|of| of.broker_name == it.broker_name);
-            it.broker_name != self.names.broker && (has_topic || it.cluster == self.names.cluster)
+            it.broker_name != self.cx.names.broker
+                && (has_topic || it.cluster == self.cx.names.cluster)
         });
         let checks = Vec::from_iter(others.map(|it| self.check_at(it, topic)));
         try_join_all(checks).await.map(drop)
@@ -190,12 +171,9 @@ impl TopicPropagation {
     /// A topic without settings may be an auto-created one that has not arrived here yet.
     async fn check_at(&self, group: &BrokerData, topic: &str) -> Result<(), Refusal> {
         let members = Vec::from_iter(group.broker_addrs.values().cloned());
-        let request =
-            RemotingCommand::request(request::GET_TOPIC_CONFIG).with_field("topic", topic);
-        let outcomes = self
-            .client
-            .invoke_any(&members, &request, CHECK_WITHIN, |_| true);
-        for response in outcomes.await.into_iter().flat_map(|(_, it)| it) {
+        let mut members = self.cx.servers(&members, CHECK_WITHIN);
+        members.is_final = |_| true;
+        if let Ok(response) = members.ask(config_request(topic)).await {
             if let Some(setting) = response.ext_fields.get(tombstones::FIELD) {
                 return Err(tombstones::topic_rejection(topic, setting));
             }
@@ -234,16 +212,19 @@ impl TopicPropagation {
             let Some(info) = self.cluster(ANSWER_WITHIN).await else {
                 return;
             };
-            let names = info.cluster_addr_table.get(&self.names.cluster);
+            let names = info.cluster_addr_table.get(&self.cx.names.cluster);
             let others = names.into_iter().flatten();
-            let others = others.filter(|name| **name != self.names.broker);
+            let others = others.filter(|name| **name != self.cx.names.broker);
             let missing = Vec::from_iter(others.filter(|name| !done.contains(*name)));
             // Concurrently, so that a silent group delays no other.
             let mut attempts = Vec::new();
             for group in &missing {
                 let members = info.broker_addr_table.get(*group);
                 let leader = members.and_then(|members| members.broker_addrs.get(&0));
-                attempts.push(async move { Some(self.make_at(leader?, topic).await) });
+                attempts.push(async move {
+                    let made = self.make_at(leader?, topic).await;
+                    Some(made.inspect_err(|it| log_rejection(topic, it)).is_ok())
+                });
             }
             let made = join_all(attempts).await;
             if made.iter().all(|made| *made == Some(true)) {
@@ -264,40 +245,18 @@ impl TopicPropagation {
     }
 
     async fn cluster(&self, within: Duration) -> Option<ClusterInfo> {
-        let request = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
-        let response = self.ask_nameservers(&request, within).await.pop()?;
-        ClusterInfo::from_json(&response.body.to_bytes()).ok()
+        let nameservers = self.cx.registered.nameservers();
+        self.cx.servers(&nameservers, within).cluster().await.ok()
     }
 
-    /// The responses up to the first successful one.
-    async fn ask_nameservers(
-        &self,
-        request: &RemotingCommand,
-        within: Duration,
-    ) -> Vec<RemotingCommand> {
-        let addresses = self.registered.nameservers();
-        let succeeded = |response: &RemotingCommand| response.code == response::SUCCESS;
-        let outcomes = self
-            .client
-            .invoke_any(&addresses, request, within, succeeded);
-        outcomes.await.into_iter().flat_map(|(_, it)| it).collect()
-    }
-
-    /// Makes the topic in the group of a leader, unless the group has it or its tombstone. Returns
-    /// whether the group needs no further attempt.
-    async fn make_at(&self, leader: &str, topic: &TopicConfig) -> bool {
-        let header = GetTopicConfigRequestHeader {
-            topic: topic.topic_name.clone(),
-            ..GetTopicConfigRequestHeader::default()
-        };
-        let question = RemotingCommand::request(request::GET_TOPIC_CONFIG).with_header(&header);
-        let known = self.client.invoke(leader, question, ANSWER_WITHIN).await;
-        match known {
-            Ok(known) if known.code == response::SUCCESS => return true,
-            Ok(known) if known.ext_fields.get(tombstones::FIELD).is_some() => return true,
-            Ok(known) if known.code == response::TOPIC_NOT_EXIST => {}
-            Ok(rejection) => return rejected(leader, topic, &rejection),
-            Err(_) => return false,
+    /// Makes the topic in the group of a leader, unless the group has it or its tombstone.
+    async fn make_at(&self, leader: &String, topic: &TopicConfig) -> Result<(), Failure> {
+        let server = self.cx.servers(std::slice::from_ref(leader), ANSWER_WITHIN);
+        let known = server.ask(config_request(&topic.topic_name)).await?;
+        if known.code == response::SUCCESS || known.ext_fields.get(tombstones::FIELD).is_some() {
+            return Ok(());
+        } else if known.code != response::TOPIC_NOT_EXIST {
+            return Err(Failure::rejected(leader, &known));
         }
         let header = CreateTopicRequestHeader {
             topic: topic.topic_name.clone(),
@@ -312,8 +271,7 @@ impl TopicPropagation {
         };
         let change =
             RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC).with_header(&header);
-        let made = self.client.invoke(leader, change, ANSWER_WITHIN).await;
-        made.is_ok_and(|made| made.code == response::SUCCESS || rejected(leader, topic, &made))
+        server.call(change).await.map(drop)
     }
 }
 
@@ -321,17 +279,22 @@ fn not_created(topic: &str, why: &str) -> Refusal {
     Refusal::busy(format!("topic {topic} is not auto-created, because {why}"))
 }
 
-/// Logs a response that may come from access control. Always false.
-fn rejected(leader: &str, topic: &TopicConfig, response: &RemotingCommand) -> bool {
-    if [response::SYSTEM_ERROR, response::NO_PERMISSION].contains(&response.code) {
+fn config_request(topic: &str) -> RemotingCommand {
+    RemotingCommand::request(request::GET_TOPIC_CONFIG).with_field("topic", topic)
+}
+
+/// Logs a response that may come from access control.
+fn log_rejection(topic: &TopicConfig, failure: &Failure) {
+    if let Failure::Rejected(leader, response::SYSTEM_ERROR | response::NO_PERMISSION, remark) =
+        failure
+    {
         log_limited!(
             warn,
             leader,
             topic = topic.topic_name,
-            remark = response.remark,
+            remark,
             "another broker group rejected a new topic; with access control, it must accept this \
              member's innerClientAuthenticationCredentials"
         );
     }
-    false
 }

@@ -1,9 +1,9 @@
 //! The figures of one member. They are read from its counters whenever the page is requested.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use raftmq_positions::Reason;
 use raftmq_proto::message::name::DLQ_TOPIC_PREFIX;
 use raftmq_proto::table;
 use raftmq_raft::{Group, QuorumState, RoleState, Trouble};
@@ -155,7 +155,13 @@ impl MemberFigures {
 
     fn write_messages(&self, page: &mut Page, dispatch: &Dispatch) {
         let stats = &dispatch.cx.stats;
-        let totals = stats.totals();
+        let (totals, redirects) = (stats.totals(), dispatch.offsets.redirects());
+        for (reason, count) in Reason::NAMES.into_iter().zip(redirects) {
+            metrics! { page, &[("reason", reason)];
+                counter "raftmq_consumer_redirects_total" = count,
+                    "Pulls that this member sent to another offset.";
+            }
+        }
         metrics! { page, &[];
             counter "raftmq_stored_messages_total" = totals.stored,
                 "Consumable messages applied on this member. All members apply the same messages: \
@@ -169,7 +175,7 @@ impl MemberFigures {
                 "Messages that this member delivered to consumers.";
             counter "raftmq_delivered_bytes_total" = totals.transferred_bytes,
                 "Bytes of the messages that this member delivered to consumers.";
-            counter "raftmq_pulls_beyond_end_total" = stats.beyond_end.load(Relaxed),
+            counter "raftmq_pulls_beyond_end_total" = redirects[Reason::BeyondEnd as usize],
                 "Pulls beyond the end of their queue. They may show that stores were wiped or \
                  rolled back.";
         }

@@ -3,7 +3,7 @@
 use raftmq_server::Page;
 use raftmq_store::State;
 
-use crate::features::cluster::lifecycle::{Lifecycle, resize, resized_topics};
+use crate::features::cluster::lifecycle::{Lifecycle, RESIZES};
 
 pub(super) fn write_scaling(page: &mut Page, lifecycle: &Lifecycle, state: &State) {
     let help = "Whether the broker group still has to copy its metadata.";
@@ -11,13 +11,13 @@ pub(super) fn write_scaling(page: &mut Page, lifecycle: &Lifecycle, state: &Stat
     let help = "0 in service, 1 draining, 2 sealed, 3 retired.";
     let stage = lifecycle.stage().map_or(0, |it| it as u64 + 1);
     page.gauge("raftmq_group_retirement_stage", help, &[], stage);
-    let topics = resized_topics(state);
+    let topics = RESIZES.keys(state);
     metrics! { page, &[];
         gauge "raftmq_topics_resizing" = topics.len(), "Topics that are being resized.";
     }
     let fenced = topics
         .iter()
-        .filter_map(|it| resize(state, it))
+        .filter_map(|it| RESIZES.get(state, it))
         .filter(|it| it.rejects(true, 0));
     metrics! { page, &[];
         gauge "raftmq_topics_fenced" = fenced.count(), "Topics whose resize rejects all sends.";

@@ -33,7 +33,7 @@ impl Scaling {
     /// Asks about each topic once in a leadership, and again after its deletion. While one of its
     /// consumer groups does not exist here, it also asks whenever the consumer groups change.
     pub(super) async fn learn_consumers(&self) {
-        if !self.neighbors.may_exist() {
+        if self.cx.nameservers().is_empty() {
             return;
         }
         let (mut version, mut known, mut retry) = (None, BTreeSet::new(), RETRY_MIN);
@@ -74,7 +74,7 @@ impl Scaling {
         if topics.is_empty() {
             return Ok(());
         }
-        let (directory, mut outcome) = (self.neighbors.directory().await?, Ok(()));
+        let (directory, mut outcome) = (self.directory().await?, Ok(()));
         for neighbor in directory.keys() {
             for topics in topics.chunks(TOPICS_PER_REQUEST) {
                 let query = Query {
@@ -83,7 +83,7 @@ impl Scaling {
                 };
                 let request =
                     RemotingCommand::request(RAFT_SCALING_STATUS).with_body(encode(&query)?);
-                let response = self.neighbors.call(&directory, neighbor, &request).await;
+                let response = self.call(&directory, neighbor, &request).await;
                 let remembered = match response.and_then(|body| parse(&body)) {
                     Ok(status) => {
                         self.remember_consumers(&directory, neighbor, status, incomplete)
@@ -98,7 +98,7 @@ impl Scaling {
             }
         }
         outcome?;
-        self.neighbors.check_complete(&directory).await
+        self.check_complete(&directory).await
     }
 
     async fn remember_consumers(
@@ -139,7 +139,7 @@ impl Scaling {
         }
         let request = RemotingCommand::request(GET_SUBSCRIPTIONGROUP_CONFIG);
         let request = request.with_field("group", group);
-        let body = self.neighbors.call(directory, neighbor, &request).await?;
+        let body = self.call(directory, neighbor, &request).await?;
         let config = SubscriptionGroupConfig::from_json(&body).map_err(failed)?;
         let missing = Change::MissingGroup(config);
         self.cx.metadata.apply(vec![missing]).await

@@ -3,7 +3,6 @@
 //! Each item is copied atomically, and only if it differs, so any leader can repeat a copy.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use base64::Engine as _;
 use futures::future::try_join_all;
 use raftmq_proto::code::request::{RAFT_EXPORT_USERS, RAFT_INVENTORY};
 use raftmq_proto::code::response;
-use raftmq_proto::command::{OffsetRow, Op, SaveOffsets, Step, Write};
+use raftmq_proto::command::{Op, Step, Write};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::signature::Secret;
 use raftmq_proto::table;
@@ -30,6 +29,7 @@ use crate::features::cluster::lifecycle::set_joining;
 use crate::features::cluster::metadata_writer::{
     Change, FORBIDDEN, put_group, put_topic, require_level,
 };
+use crate::features::messaging::offsets::zero_offsets;
 use crate::features::messaging::pop::mode_key;
 
 /// As a source: the first broker group that is writable.
@@ -37,25 +37,6 @@ const ANY: &str = "*";
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Items in flight, which share entries.
 const AT_ONCE: usize = 128;
-
-/// Has consumer groups begin new queues at their first message, even if they are offline for long.
-pub(super) fn zero_offsets<'a>(
-    topic: &str,
-    groups: impl Iterator<Item = &'a String>,
-    queues: Range<i32>,
-) -> Op {
-    let row = |group: &String, queue_id| OffsetRow {
-        group: group.clone(),
-        topic: topic.to_owned(),
-        queue_id,
-        offset: 0,
-        reset: false,
-    };
-    let rows = groups.flat_map(|group| queues.clone().map(move |id| row(group, id)));
-    Op::SaveOffsets(SaveOffsets {
-        rows: rows.collect(),
-    })
-}
 
 impl Scaling {
     /// Returns once the broker group may register.
@@ -123,7 +104,7 @@ impl Scaling {
             let request = RemotingCommand::request(code)
                 .with_field(AFTER_FIELD, after)
                 .with_body(challenge.clone());
-            let body = self.neighbors.call(directory, name, &request).await?;
+            let body = self.call(directory, name, &request).await?;
             let page = match code {
                 RAFT_EXPORT_USERS if body.is_empty() => Inventory::default(),
                 RAFT_EXPORT_USERS => users::open(self.secret()?, &challenge, &body)?,
@@ -149,8 +130,8 @@ impl Scaling {
             .copying
             .try_lock()
             .map_err(|_held| Refusal::busy("a copy is in progress"))?;
-        let directory = self.neighbors.directory().await?;
-        self.neighbors.check_complete(&directory).await?;
+        let directory = self.directory().await?;
+        self.check_complete(&directory).await?;
         if from == ANY && directory.is_empty() {
             return Ok(Vec::new());
         }
@@ -221,7 +202,7 @@ impl Scaling {
                     table::FEATURE_LEVEL_POP,
                 )?
             }
-            (_, ("ReadBan", key)) => Op::set_kv(FORBIDDEN, key, Some(Vec::new())),
+            (_, ("ReadBan", key)) => FORBIDDEN.put(key, &()),
             _ => {
                 return Err(Refusal::invalid(format!(
                     "{key} comes from a newer version: upgrade this broker group"

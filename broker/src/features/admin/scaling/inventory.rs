@@ -27,7 +27,7 @@ impl Scaling {
 
     pub(super) fn topic(&self, name: &str) -> Option<Topic> {
         // In this order, a resize that has just ended is not taken for a cancelled one.
-        let resize = lifecycle::resize(self.cx.state(), name);
+        let resize = lifecycle::RESIZES.get(self.cx.state(), name);
         let config = self.cx.state().topic(name)?;
         let holders = &self.admin.holders;
         let found = holders.consumers(name);
@@ -52,7 +52,8 @@ impl Scaling {
                 || consumers.iter().chain(&found.remembered).any(wants_order),
             resize: resize.map(|it| self.report(name, it, &all)),
             is_broadcast: !found.broadcasting.is_empty(),
-            opening: lifecycle::opening(self.cx.state(), name)
+            opening: lifecycle::OPENINGS
+                .get(self.cx.state(), name)
                 .filter(|it| it.end(&config).is_some()),
             has_messages: holders.queues(name).iter().any(|it| !it.is_empty()),
             uncommitted: uncommitted.cloned().collect(),
@@ -112,7 +113,7 @@ impl Scaling {
                 Item::Row(text(&mode.to_json())),
             );
         }
-        for (key, _) in self.cx.state().kv_of(FORBIDDEN) {
+        for key in FORBIDDEN.keys(self.cx.state()) {
             add("ReadBan", &key, Item::Row(String::new()));
         }
         Ok(all)

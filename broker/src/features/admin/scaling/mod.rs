@@ -32,7 +32,6 @@ use crate::features::cluster::lifecycle;
 use crate::features::cluster::metadata_writer::{Change, put_topic};
 use crate::features::messaging::pop::Pops;
 use crate::features::messaging::send::SendProcessor;
-use neighbors::Neighbors;
 
 /// Counts of unread messages in one status.
 const UNREAD_MAX: usize = 10;
@@ -42,7 +41,6 @@ pub(crate) struct Scaling {
     admin: Arc<Admin>,
     sends: Arc<SendProcessor>,
     pops: Arc<Pops>,
-    neighbors: Neighbors,
     /// Held during a copy. It bounds the memory of inventories.
     copying: tokio::sync::Mutex<()>,
     /// Held from reading the retirement until its change is applied.
@@ -59,7 +57,6 @@ impl Scaling {
         pops: Arc<Pops>,
     ) -> Scaling {
         Scaling {
-            neighbors: Neighbors::new(cx.names.clone(), &cx.config),
             admin,
             sends,
             pops,
@@ -107,7 +104,12 @@ impl Scaling {
         unread.truncate(UNREAD_MAX);
         let former_consumers = self.admin.holders.former(query.topics.clone()).await?;
         let mut topics = std::collections::BTreeSet::from_iter(query.topics);
-        topics.extend(lifecycle::resized_topics(self.cx.state()));
+        topics.extend(
+            lifecycle::RESIZES
+                .keys(self.cx.state())
+                .iter()
+                .map(ToString::to_string),
+        );
         let describe = |name: String| Some((name.clone(), self.topic(&name)?));
         json(&Status {
             broker_name: self.cx.names.broker.clone(),

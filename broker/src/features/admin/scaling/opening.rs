@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{Admin, Scaling};
 use crate::base::request::Refusal;
-use crate::features::cluster::lifecycle;
+use crate::features::cluster::broadcasts;
+use crate::features::cluster::lifecycle::{OPENINGS, RESIZES};
 use crate::features::cluster::metadata_writer::{Change, put_topic};
 
 const TICK: Duration = Duration::from_millis(250);
@@ -22,10 +23,7 @@ impl Admin {
             return None;
         }
         let opening = Opening::begin(config, known)?;
-        Some(Change::Do(lifecycle::set_opening(
-            &config.topic_name,
-            Some(opening),
-        )))
+        Some(Change::Do(OPENINGS.put(&config.topic_name, &opening)))
     }
 
     /// Those of the topics that are new here, and have broadcasting consumers elsewhere.
@@ -35,7 +33,7 @@ impl Admin {
             is_new && !self.cx.config.topics.get().new_queue_wait.is_zero()
         };
         let topics = configs.iter().filter(may_wait).collect();
-        self.broadcasts.among(topics).await
+        broadcasts::among(&self.cx, topics).await
     }
 
     /// Holds back the queues that an operator adds. Repeating the update does not end the wait.
@@ -47,8 +45,8 @@ impl Admin {
         broadcast_elsewhere: &BTreeSet<String>,
     ) -> Option<Change> {
         let (state, topic) = (self.cx.state(), &config.topic_name);
-        let opening = lifecycle::opening(state, topic);
-        let cancel = opening.map(|_| Change::Do(lifecycle::set_opening(topic, None)));
+        let opening = OPENINGS.get(state, topic);
+        let cancel = opening.map(|_| Change::Do(OPENINGS.delete(topic)));
         let known = match (state.topic(topic), opening) {
             (None, _) => broadcast_elsewhere.contains(topic).then_some(0),
             (Some(old), Some(opening)) if opening.end(&old).is_some() => Some(opening.held),
@@ -62,9 +60,9 @@ impl Admin {
 impl Scaling {
     /// Each leader waits for the whole time, so no clock and no failover can shorten it.
     pub(super) async fn open_queues(&self) {
-        let mut seen = BTreeMap::<String, (Opening, Instant)>::new();
+        let mut seen = BTreeMap::<_, (Opening, Instant)>::new();
         loop {
-            let all = lifecycle::openings(self.cx.state());
+            let all = BTreeMap::from_iter(OPENINGS.rows(self.cx.state()));
             seen.retain(|topic, it| all.get(topic) == Some(&it.0));
             for (topic, opening) in all {
                 let (_, since) = seen
@@ -74,11 +72,10 @@ impl Scaling {
                     && let Err(it) = self.open(&topic, opening).await
                 {
                     log_limited!(
-                        warn,
-                        topic,
-                        cause = it.remark,
-                        "cannot make new queues writable"
-                    );
+                                            warn,
+                    %topic, cause = it.remark,
+                                            "cannot make new queues writable"
+                                        );
                 }
             }
             match seen.is_empty() {
@@ -91,12 +88,12 @@ impl Scaling {
     /// The row is removed by the next call, once the topic no longer matches it.
     async fn open(&self, topic: &str, opening: Opening) -> Result<(), Refusal> {
         let (term, old) = (self.term()?, self.cx.state().topic(topic));
-        if lifecycle::opening(self.cx.state(), topic) != Some(opening)
-            || lifecycle::resize(self.cx.state(), topic).is_some()
+        if OPENINGS.get(self.cx.state(), topic) != Some(opening)
+            || RESIZES.get(self.cx.state(), topic).is_some()
         {
             return Ok(());
         }
-        let forget = lifecycle::set_opening(topic, None);
+        let forget = OPENINGS.delete(topic);
         let change = match old {
             Some(old) => {
                 let op = opening.end(&old).map_or(forget, |it| put_topic(&it));

@@ -22,7 +22,6 @@ use raftmq_scaling::resize::{
 use raftmq_scaling::retire::backlog;
 use raftmq_scaling::{ACTION_FIELD, BEGIN, CANCEL, FINISH, Query, Status, split_list};
 
-use super::copy::zero_offsets;
 use super::neighbors::Directory;
 use super::{Scaling, encode, field, parse, unknown_action};
 use crate::base::access::{Action, Resource};
@@ -30,8 +29,9 @@ use crate::base::groups::is_ordered;
 use crate::base::limits::{self, Usage, check_length};
 use crate::base::principal::Sender;
 use crate::base::request::{Outcome, Refusal};
-use crate::features::cluster::lifecycle::{self, resized_topics, set_resize};
+use crate::features::cluster::lifecycle::RESIZES;
 use crate::features::cluster::metadata_writer::{Change, put_group, put_topic, require_level};
+use crate::features::messaging::offsets::zero_offsets;
 
 const RESIZES_MAX: usize = 64;
 const LAYOUT_BYTES_MAX: usize = 8192;
@@ -46,7 +46,7 @@ impl Scaling {
     fn read(&self, topic: &str) -> Option<(Arc<TopicConfig>, Resize)> {
         Some((
             self.cx.state().topic(topic)?,
-            lifecycle::resize(self.cx.state(), topic)?,
+            RESIZES.get(self.cx.state(), topic)?,
         ))
     }
 
@@ -106,7 +106,7 @@ impl Scaling {
             (action @ (CANCEL | FINISH), Some((config, it)))
                 if action == FINISH || it.stage == Stage::Prepared =>
             {
-                self.write(term, &config, vec![set_resize(topic, None)], &config)
+                self.write(term, &config, vec![RESIZES.delete(topic)], &config)
                     .await?;
             }
             (RELEASE, Some((config, mut it))) => {
@@ -116,8 +116,13 @@ impl Scaling {
                 }
                 let count = it.released.len();
                 limits::GROUPS.grow(Usage::default(), Usage::new(count, 0))?;
-                self.write(term, &config, vec![set_resize(topic, Some(&it))], &config)
-                    .await?;
+                self.write(
+                    term,
+                    &config,
+                    vec![RESIZES.write(topic, Some(&it))],
+                    &config,
+                )
+                .await?;
             }
             (CANCEL | FINISH | RELEASE, _) => {}
             (other, _) => return Err(unknown_action(other)),
@@ -179,7 +184,7 @@ impl Scaling {
             format!("a pause of {pause_ms} ms exceeds {PAUSE_MS_MAX}")
         } else if layout.share(own) > 0 && self.cx.lifecycle.stage().is_some() {
             format!("{own} is retiring")
-        } else if resized_topics(self.cx.state()).len() >= RESIZES_MAX {
+        } else if RESIZES.keys(self.cx.state()).len() >= RESIZES_MAX {
             format!("{RESIZES_MAX} topics are being resized, which is the limit")
         } else {
             return Ok(());
@@ -226,7 +231,7 @@ impl Scaling {
             .state()
             .topic(topic)
             .ok_or_else(|| Refusal::no_topic(topic))?;
-        match lifecycle::resize(self.cx.state(), topic) {
+        match RESIZES.get(self.cx.state(), topic) {
             Some(it) if it.layout == order.layout => return Ok(()),
             None if layout::number(&old) == order.layout.number => return Ok(()),
             None if layout::number(&old) < order.layout.number => {}
@@ -249,7 +254,7 @@ impl Scaling {
             ..Resize::default()
         };
         let ops = vec![
-            set_resize(topic, Some(&resize)),
+            RESIZES.write(topic, Some(&resize)),
             zero_offsets(topic, groups, old.read_queue_nums..read_queue_nums),
         ];
         self.write(
@@ -270,7 +275,8 @@ impl Scaling {
         loop {
             let Ok(term) = self.term() else { return };
             let all = Vec::from_iter(
-                resized_topics(self.cx.state())
+                RESIZES
+                    .keys(self.cx.state())
                     .iter()
                     .filter_map(|it| self.read(it)),
             );
@@ -302,7 +308,7 @@ impl Scaling {
         names.remove(&self.cx.names.broker);
         let has_failed = !self.errors.lock().is_empty();
         if has_failed || names.iter().any(|it| !directory.contains_key(*it)) {
-            directory.extend(self.neighbors.directory().await.unwrap_or_default());
+            directory.extend(self.directory().await.unwrap_or_default());
         }
         let query = Query {
             topics: all.iter().map(|it| it.0.topic_name.clone()).collect(),
@@ -313,7 +319,7 @@ impl Scaling {
         let calls = Vec::from_iter(
             names
                 .iter()
-                .map(|name| self.neighbors.call(directory, name, &request)),
+                .map(|name| self.call(directory, name, &request)),
         );
         let bodies = join_all(calls).await;
         let status = |(name, body): (&String, Result<bytes::Bytes, Refusal>)| {
@@ -373,7 +379,7 @@ impl Scaling {
             Step::Release(groups) => resize.released.extend(groups.iter().cloned()),
             Step::End => {}
         }
-        let op = set_resize(topic, (step != Step::End).then_some(&resize));
+        let op = RESIZES.write(topic, (step != Step::End).then_some(&resize));
         self.write(term, old, vec![op], &new).await?;
         tracing::info!(topic, ?step, "resize");
         if step == Step::Enter(Stage::Fenced) {

@@ -60,7 +60,7 @@ impl Scaling {
     }
 
     async fn enter(&self, term: u64, next: Option<Retirement>) -> Result<(), Refusal> {
-        self.store(term, set_retirement(next)).await?;
+        self.store(term, set_retirement(next.as_ref())).await?;
         tracing::info!(
             stage = ?next.map(|it| it.stage),
             "the broker group's retirement stage changed"

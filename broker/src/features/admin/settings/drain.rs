@@ -40,9 +40,7 @@ impl Settings {
         let outcome = timeout(REPLICATED_WITHIN, replicated)
             .await
             .map_err(|_elapsed| {
-                Refusal::error(format!(
-                    "outcome unknown: no quorum has acknowledged the new {KEY}"
-                ))
+                Refusal::unknown(format!("no quorum has acknowledged the new {KEY}"))
             })?;
         match outcome {
             Err(deposed) if deposed.ask_leader && may_forward => {
@@ -65,9 +63,7 @@ impl Settings {
                 .group
                 .forward(change, self.cx.addresses.own(), REPLICATED_WITHIN * 2);
         let response = forwarded.await.map_err(|error| {
-            Refusal::error(format!(
-                "outcome unknown: only the leader can change {KEY}: {error}"
-            ))
+            Refusal::unknown(format!("only the leader can change {KEY}: {error}"))
         })?;
         match response.code {
             response::SUCCESS => Ok(()),

@@ -89,8 +89,8 @@ impl Settings {
         let own = self.cx.addresses.own();
         let response = self.cx.group.forward(request, own, REPLICATED_WITHIN * 2);
         let response = response.await.map_err(|error| {
-            Refusal::error(format!(
-                "outcome unknown: only the leader can change the broker group's retention: {error}"
+            Refusal::unknown(format!(
+                "only the leader can change the broker group's retention: {error}"
             ))
         })?;
         if response.code != response::SUCCESS {
@@ -123,7 +123,7 @@ impl Settings {
     async fn change_row(&self, change: Change) -> Result<(), Refusal> {
         let changed = timeout(REPLICATED_WITHIN, self.decide_and_apply(change)).await;
         changed.map_err(|_elapsed| {
-            Refusal::error("outcome unknown: no quorum has acknowledged the new retention")
+            Refusal::unknown("no quorum has acknowledged the new retention")
         })??;
         adopt(&self.cx.group, self.cx.config.topics.owner())
     }

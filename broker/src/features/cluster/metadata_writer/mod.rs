@@ -23,11 +23,12 @@ use tokio::task::JoinHandle;
 
 use crate::base::request::Refusal;
 use crate::base::runtime::spawn;
+use crate::base::tables::Table;
 use plan::{Plan, Totals};
 
 /// KV namespace with a key `topic@group` for each topic that a group must not read. Neither name
 /// may have an `@`.
-pub(crate) const FORBIDDEN: &str = "forbidden";
+pub(crate) const FORBIDDEN: Table<()> = Table::set("forbidden");
 /// Most requests that wait for their changes. Each of them is a client's request in flight.
 const QUEUE_MAX: usize = 8192;
 /// Maximum size of the waiting changes. A larger request is accepted if the queue is empty.
@@ -244,7 +245,7 @@ pub(crate) fn ban_key(group: &str, topic: &str) -> String {
 
 /// Whether a group must not read a topic.
 pub(crate) fn is_forbidden(state: &State, group: &str, topic: &str) -> bool {
-    state.kv(FORBIDDEN, &ban_key(group, topic)).is_some()
+    FORBIDDEN.has(state, &ban_key(group, topic))
 }
 
 /// The operation that stores a topic.
@@ -283,7 +284,7 @@ pub(crate) fn refusal_of(error: &ProposeError) -> Refusal {
             Refusal::busy(format!("{text}; nothing was stored, try again"))
         }
         ProposeError::Unknown | ProposeError::Late { .. } | ProposeError::NoQuorum { .. } => {
-            Refusal::error(format!("outcome unknown: {text}"))
+            Refusal::unknown(text)
         }
         ProposeError::TooLarge { .. } => Refusal::illegal(text),
         ProposeError::FeatureLevel { .. } => {

@@ -37,7 +37,7 @@ impl Totals {
         for group in state.groups() {
             totals.groups += Cost::of_group(&group).entry;
         }
-        for (key, _) in state.kv_of(FORBIDDEN) {
+        for key in FORBIDDEN.keys(state) {
             totals.read_bans += Cost::of_bytes(key.len()).entry;
         }
         totals
@@ -167,7 +167,9 @@ impl<'a> Plan<'a> {
         let cost = self.changed.get(key).copied().or_else(|| match key {
             Key::Topic(topic) => Some(Cost::of_topic(state, &*state.topic(topic)?)),
             Key::Group(group) => Some(Cost::of_group(&*state.group(group)?)),
-            Key::ReadBan(key) => state.kv(FORBIDDEN, key).map(|_| Cost::of_bytes(key.len())),
+            Key::ReadBan(key) => FORBIDDEN
+                .get(state, key)
+                .map(|()| Cost::of_bytes(key.len())),
         });
         cost.unwrap_or_default()
     }
@@ -185,12 +187,12 @@ impl<'a> Plan<'a> {
                 let cost = Cost::of_group(&config);
                 (Key::Group(config.group_name), cost)
             }
-            Op::PutKv(put) if put.namespace == FORBIDDEN => {
+            Op::PutKv(put) if put.namespace == FORBIDDEN.namespace => {
                 (Key::ReadBan(put.key.clone()), Cost::of_bytes(put.key.len()))
             }
             Op::DeleteTopic(delete) => (Key::Topic(delete.topic.clone()), Cost::default()),
             Op::DeleteGroup(delete) => (Key::Group(delete.group.clone()), Cost::default()),
-            Op::DeleteKv(delete) if delete.namespace == FORBIDDEN => {
+            Op::DeleteKv(delete) if delete.namespace == FORBIDDEN.namespace => {
                 (Key::ReadBan(delete.key.clone()), Cost::default())
             }
             _ => return None,

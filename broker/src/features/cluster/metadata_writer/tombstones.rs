@@ -16,16 +16,33 @@ use raftmq_store::State;
 
 use crate::base::groups::is_set_orderly;
 use crate::base::request::Refusal;
+use crate::base::tables::Table;
 
-/// KV namespaces with a key for each name. The value is the log position of the deletion (8 bytes,
-/// big-endian), then the setting that a default lacks.
-const TOPICS: &str = "deletedTopics";
-const GROUPS: &str = "deletedGroups";
+/// By name.
+const TOPICS: Table<Tombstone> = table("deletedTopics");
+const GROUPS: Table<Tombstone> = table("deletedGroups");
 /// Field of a `TOPIC_NOT_EXIST` response to `GET_TOPIC_CONFIG`: the setting in the topic's
 /// tombstone. Other broker groups need it, because producers fall back on any of them.
 pub(crate) const FIELD: &str = "raftmqDeletedWith";
 /// Tombstones in each namespace. The oldest are dropped.
 const TOMBSTONES_MAX: usize = 10_000;
+
+/// The log position of the deletion, and the setting that a default lacks.
+type Tombstone = (u64, String);
+
+const fn table(namespace: &'static str) -> Table<Tombstone> {
+    Table {
+        namespace,
+        encode: |it| [&it.0.to_be_bytes(), it.1.as_bytes()].concat(),
+        decode: |it| {
+            let (position, setting) = it.split_first_chunk()?;
+            Some((
+                u64::from_be_bytes(*position),
+                String::from_utf8_lossy(setting).into_owned(),
+            ))
+        },
+    }
+}
 
 fn of_topic(topic: &TopicConfig) -> Option<String> {
     if name::group_of(&topic.topic_name).is_some() || name::is_system_topic(&topic.topic_name) {
@@ -43,7 +60,7 @@ fn of_group(group: &SubscriptionGroupConfig) -> Option<String> {
 
 /// The operations that precede `op`. A lite group that loses its binding counts as deleted.
 pub(super) fn before(state: &State, op: &Op) -> Option<Vec<Op>> {
-    let (namespace, key, setting) = match op {
+    let (table, key, setting) = match op {
         Op::DeleteTopic(it) => (
             TOPICS,
             it.topic.clone(),
@@ -64,30 +81,22 @@ pub(super) fn before(state: &State, op: &Op) -> Option<Vec<Op>> {
         }
         _ => return None,
     };
-    let delete = |key: &str| Op::set_kv(namespace, key, None);
     let Some(setting) = setting else {
-        return state.kv(namespace, &key).map(|_| vec![delete(&key)]);
+        return table.has(state, &key).then(|| vec![table.delete(&key)]);
     };
-    let mut all = state.kv_of(namespace);
+    let mut all = Vec::from_iter(table.rows(state));
     let excess = (all.len() + 1).saturating_sub(TOMBSTONES_MAX);
     if excess > 0 {
         all.select_nth_unstable_by(excess, |a, b| a.1.cmp(&b.1));
     }
-    let position = state.applied_position().to_be_bytes();
-    let value = [&position[..], setting.as_bytes()].concat();
-    let put = Op::set_kv(namespace, &key, Some(value));
-    let oldest = all.iter().take(excess).map(|it| delete(&it.0));
+    let put = table.put(&key, &(state.applied_position(), setting));
+    let oldest = all.iter().take(excess).map(|it| table.delete(&it.0));
     Some(oldest.chain([put]).collect())
-}
-
-fn setting(state: &State, namespace: &str, name: &str) -> Option<String> {
-    let value = state.kv(namespace, name)?;
-    Some(String::from_utf8_lossy(value.get(8..)?).into_owned())
 }
 
 /// The setting in a topic's tombstone.
 pub(crate) fn topic_setting(state: &State, topic: &str) -> Option<String> {
-    setting(state, TOPICS, topic)
+    Some(TOPICS.get(state, topic)?.1)
 }
 
 /// Rejects the auto-creation of a topic that has a tombstone.
@@ -105,7 +114,7 @@ pub(crate) fn topic_rejection(topic: &str, setting: &str) -> Refusal {
 
 /// Rejects the auto-creation of a consumer group that has a tombstone.
 pub(crate) fn check_group(state: &State, group: &str) -> Result<(), Refusal> {
-    let Some(setting) = setting(state, GROUPS, group) else {
+    let Some((_, setting)) = GROUPS.get(state, group) else {
         return Ok(());
     };
     let text = format!(
@@ -117,5 +126,7 @@ pub(crate) fn check_group(state: &State, group: &str) -> Result<(), Refusal> {
 
 /// Whether lite consumers of an earlier group with this name may still run.
 pub(crate) fn was_lite_group(state: &State, group: &str) -> bool {
-    setting(state, GROUPS, group).is_some_and(|it| it.starts_with(BIND_TOPIC))
+    GROUPS
+        .get(state, group)
+        .is_some_and(|it| it.1.starts_with(BIND_TOPIC))
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftmq_proto::body::{ClusterInfo, DataVersion};
+use raftmq_proto::body::DataVersion;
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
@@ -12,11 +12,12 @@ use raftmq_proto::header::{
 };
 use raftmq_proto::message::record::body_crc;
 use raftmq_proto::properties_file;
-use raftmq_remoting::{Client, ClientError};
+use raftmq_remoting::Client;
 use tokio::time::sleep;
 
 use super::pages::Update;
 use super::registration::{BrokerInfo, RegisteredRole, Registration};
+use crate::features::cluster::servers::{self, Servers};
 
 /// How long one nameserver may take.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,45 +32,22 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Why this member is not registered, or not with all topics.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
-    #[error("{0}")]
-    Unreachable(String),
-    #[error("rejected with code {0}: {1}")]
-    Rejected(i32, String),
+    #[error(transparent)]
+    Call(#[from] servers::Failure),
     #[error("{0}")]
     NameTaken(String),
     #[error("registration waits until this member has replicated the log's ID")]
     CatchingUp,
 }
 
-impl Failure {
-    pub(super) fn rejected(reply: RemotingCommand) -> Failure {
-        Failure::Rejected(reply.code, reply.remark.unwrap_or_default())
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Failure {
-        Failure::Unreachable(error.to_string())
-    }
-}
-
-/// Sends a request that has to succeed.
-pub(super) async fn call(
-    client: &Client,
-    address: &str,
-    request: RemotingCommand,
-) -> Result<(), Failure> {
-    let reply = client.invoke(address, request, CALL_TIMEOUT).await?;
-    match reply.code {
-        response::SUCCESS => Ok(()),
-        _ => Err(Failure::rejected(reply)),
-    }
+/// The nameserver at an address.
+pub(super) fn at<'a>(client: &'a Client, address: &'a String) -> Servers<'a> {
+    Servers::one(client, address, CALL_TIMEOUT)
 }
 
 /// Reads a value of the nameserver's KV config.
 pub(super) async fn kv_value(
-    client: &Client,
-    address: &str,
+    nameserver: Servers<'_>,
     namespace: &str,
     key: &str,
 ) -> Result<Option<String>, Failure> {
@@ -78,18 +56,18 @@ pub(super) async fn kv_value(
         key: key.to_owned(),
     };
     let get = RemotingCommand::request(request::GET_KV_CONFIG).with_header(&header);
-    let reply = client.invoke(address, get, CALL_TIMEOUT).await?;
-    match reply.code {
-        response::SUCCESS => Ok(reply.ext_fields.get("value").map(str::to_owned)),
-        response::QUERY_NOT_FOUND | response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
-        _ => Err(Failure::rejected(reply)),
-    }
+    let absent = [
+        response::QUERY_NOT_FOUND,
+        response::REQUEST_CODE_NOT_SUPPORTED,
+    ];
+    let found = nameserver.find(get, &absent).await?;
+    Ok(found.and_then(|it| it.1.ext_fields.get("value").map(str::to_owned)))
 }
 
 /// Whether the nameserver keeps the topics that a registration omits. This can change at run time.
-pub(super) async fn merges_topics(client: &Client, address: &str) -> Result<bool, Failure> {
+pub(super) async fn merges_topics(nameserver: Servers<'_>) -> Result<bool, Failure> {
     let query = RemotingCommand::request(request::GET_NAMESRV_CONFIG);
-    let reply = client.invoke(address, query, CALL_TIMEOUT).await?;
+    let reply = nameserver.ask(query).await?;
     let config = properties_file::parse(&reply.body.to_bytes());
     let deletes = config.entries.iter().any(|entry| {
         entry.key == "deleteTopicWithBrokerRegistration" && properties_file::boolean(&entry.value)
@@ -99,8 +77,7 @@ pub(super) async fn merges_topics(client: &Client, address: &str) -> Result<bool
 
 /// Whether the nameserver has this topic version for all addresses of this member.
 pub(super) async fn has_version(
-    client: &Client,
-    address: &str,
+    nameserver: Servers<'_>,
     registration: &Registration,
     version: DataVersion,
 ) -> Result<bool, Failure> {
@@ -115,7 +92,7 @@ pub(super) async fn has_version(
         let query = RemotingCommand::request(request::QUERY_DATA_VERSION)
             .with_header(&header)
             .with_body(version.to_json());
-        let reply = client.invoke(address, query, CALL_TIMEOUT).await?;
+        let reply = nameserver.ask(query).await?;
         if reply.ext_fields.get("changed") != Some("false") {
             return Ok(false);
         }
@@ -125,7 +102,7 @@ pub(super) async fn has_version(
 
 /// Takes this member out of the routes of one nameserver.
 pub(super) async fn unregister(
-    address: &str,
+    address: &String,
     info: &BrokerInfo,
     client: &Client,
     role: RegisteredRole,
@@ -147,7 +124,10 @@ pub(super) async fn unregister(
             .with_header(&header)
             .with_field(REGISTRATION_VERSION, registration_version().to_string())
             .with_field("stateVersion", role.term.to_string());
-        match client.invoke(address, command, LEAVE_TIMEOUT).await {
+        match Servers::one(client, address, LEAVE_TIMEOUT)
+            .ask(command)
+            .await
+        {
             Ok(_left) => tracing::info!(nameserver = address, own, "unregistered"),
             Err(error) => {
                 tracing::info!(
@@ -163,8 +143,7 @@ pub(super) async fn unregister(
 
 /// Registers the leader's address first: it matters most.
 pub(super) async fn register(
-    client: &Client,
-    address: &str,
+    nameserver: Servers<'_>,
     registration: &Registration,
     update: &Update,
     permission: i32,
@@ -194,10 +173,12 @@ pub(super) async fn register(
             if let Some(alternate) = info.alternate_of(own) {
                 command = command.with_field("alternateAddr", alternate);
             }
-            match call(client, address, command).await {
+            match nameserver.call(command).await {
                 // A full nameserver still updates the routes that it has, on later pages too.
-                Err(rejected @ Failure::Rejected(..)) => outcome = outcome.and(Err(rejected)),
-                other => other?,
+                Err(it @ servers::Failure::Rejected(..)) => {
+                    outcome = outcome.and_then(|()| Err(it.into()))
+                }
+                other => drop(other?),
             }
         }
     }
@@ -205,13 +186,12 @@ pub(super) async fn register(
 }
 
 /// Returns once the nameserver names another member than this one as the group's leader.
-pub(super) async fn until_replaced(address: &str, info: &BrokerInfo, client: &Client) {
+pub(super) async fn until_replaced(address: &String, info: &BrokerInfo, client: &Client) {
     loop {
-        let command = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
-        let answer = client.invoke(address, command, LEAVE_TIMEOUT).await;
-        let cluster = answer
-            .ok()
-            .and_then(|answer| ClusterInfo::from_json(&answer.body.to_bytes()).ok());
+        let cluster = Servers::one(client, address, LEAVE_TIMEOUT)
+            .cluster()
+            .await
+            .ok();
         let leader = cluster.as_ref().and_then(|cluster| {
             let group = cluster.broker_addr_table.get(&info.names.broker)?;
             group.broker_addrs.get(&0)

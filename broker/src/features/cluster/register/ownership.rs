@@ -20,7 +20,7 @@ use raftmq_proto::header::PutKVConfigRequestHeader;
 use raftmq_remoting::{Client, log_limited};
 use tokio::time::timeout;
 
-use super::nameserver::{Failure, call, kv_value};
+use super::nameserver::{Failure, at, kv_value};
 
 /// KV namespace of the bindings. Key: broker name. Value: log ID.
 const NAMESPACE: &str = raftmq_proto::adoption::LOG_IDS;
@@ -37,8 +37,8 @@ pub(super) struct Claim<'a> {
 
 impl Claim<'_> {
     /// The log that a nameserver binds the name to.
-    pub(super) async fn owner(&self, address: &str) -> Result<Option<String>, Failure> {
-        kv_value(self.client, address, NAMESPACE, self.name).await
+    pub(super) async fn owner(&self, address: &String) -> Result<Option<String>, Failure> {
+        kv_value(at(self.client, address), NAMESPACE, self.name).await
     }
 
     /// Binds the name at a nameserver that has no binding, unless the other nameservers know of
@@ -46,7 +46,7 @@ impl Claim<'_> {
     /// power failure could otherwise leave the name bound to an ID that no log has.
     pub(super) async fn acquire(
         &self,
-        address: &str,
+        address: &String,
         nameservers: &[String],
         flush: impl Future<Output = bool>,
     ) -> Result<Option<String>, Failure> {
@@ -64,7 +64,7 @@ impl Claim<'_> {
         let (mut first, mut owners) = (address, Vec::new());
         for (other, reply) in others.iter().zip(join_all(queries).await) {
             if let Ok(Ok(owner)) = reply {
-                first = first.min(other.as_str());
+                first = first.min(*other);
                 owners.extend(owner);
             }
         }
@@ -81,7 +81,7 @@ impl Claim<'_> {
 
     /// Returns the owner after the attempt. Older and RocketMQ's nameservers ignore `ifAbsent`:
     /// of simultaneous claims the last one wins, and the loser notices at its next registration.
-    async fn bind(&self, address: &str, id: &str) -> Result<Option<String>, Failure> {
+    async fn bind(&self, address: &String, id: &str) -> Result<Option<String>, Failure> {
         if let Some(owner) = self.owner(address).await? {
             return Ok(Some(owner));
         }
@@ -94,7 +94,7 @@ impl Claim<'_> {
             .with_header(&header)
             .with_field("ifAbsent", "true");
         // A nameserver with a full or read-only disk must still serve routes.
-        if let Err(error) = call(self.client, address, put).await {
+        if let Err(error) = at(self.client, address).call(put).await {
             log_limited!(
                 warn,
                 nameserver = address,
@@ -106,13 +106,13 @@ impl Claim<'_> {
     }
 
     /// Tells a nameserver whether this group or the adopted broker gets the routes.
-    pub(super) async fn announce(&self, address: &str, stage: Stage) -> Result<(), Failure> {
+    pub(super) async fn announce(&self, address: &String, stage: Stage) -> Result<(), Failure> {
         let owner = if stage >= Stage::Relaying {
             RAFTMQ
         } else {
             ROCKETMQ
         };
-        let known = kv_value(self.client, address, OWNERS, self.name).await?;
+        let known = kv_value(at(self.client, address), OWNERS, self.name).await?;
         if known.as_deref() == Some(owner) {
             return Ok(());
         }
@@ -123,7 +123,7 @@ impl Claim<'_> {
         };
         let put = RemotingCommand::request(request::PUT_KV_CONFIG).with_header(&header);
         // A nameserver that cannot store it still accepts this group once the old one has stopped.
-        if let Err(error) = call(self.client, address, put).await {
+        if let Err(error) = at(self.client, address).call(put).await {
             log_limited!(warn, nameserver = address, %error, "cannot record an adoption");
         }
         Ok(())

@@ -12,12 +12,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::KnownTopics;
-use super::nameserver::{Failure, has_version, merges_topics, register, unregister};
+use super::nameserver::{Failure, at, has_version, merges_topics, register, unregister};
 use super::ownership::Claim;
 use super::pages::Update;
 use super::registration::{RegisteredRole, Registration};
 use crate::base::runtime::spawn_blocking;
 use crate::config::NameserverConfig;
+use crate::features::cluster::servers;
 use crate::features::cluster::{lifecycle, permission};
 
 /// Backoff after a failure. It is short: a restarted nameserver may get a follower's registration
@@ -198,9 +199,10 @@ impl Session {
     }
 
     async fn send(&self, registration: &Registration, last: Option<Sent>) -> Result<Sent, Failure> {
-        let (client, address) = (&*self.client, &*self.address);
+        let (client, address) = (&*self.client, &self.address);
         let (role, state) = (registration.role, &self.group.store().state);
-        let connection = client.connection(address).await?;
+        let connection = client.connection(address).await;
+        let connection = connection.map_err(|it| servers::Failure::Unreachable(it.to_string()))?;
         let permission_now = || permission::effective(&self.group, registration.info.permission);
         let permission = permission_now();
         let mut base = last.filter(|last| {
@@ -209,8 +211,8 @@ impl Session {
         });
         // A nameserver also acknowledges registrations that it ignores as stale.
         if let Some(last) = &base
-            && !(merges_topics(client, address).await?
-                && has_version(client, address, registration, last.version).await?)
+            && !(merges_topics(at(client, address)).await?
+                && has_version(at(client, address), registration, last.version).await?)
         {
             base = None;
         }
@@ -233,13 +235,12 @@ impl Session {
         let update = Update {
             version,
             topics,
-            paged: base.is_some() || (large && merges_topics(client, address).await?),
+            paged: base.is_some() || (large && merges_topics(at(client, address)).await?),
             refresh: base.is_some_and(|base| base.version == version),
         };
         self.standing.listed.store(true, Relaxed);
         register(
-            client,
-            address,
+            at(client, address),
             registration,
             &update,
             permission,

@@ -58,8 +58,6 @@ pub(crate) struct Stats {
     /// Pulls that found messages, and those that found none.
     found: AtomicU64,
     missed: AtomicU64,
-    /// Pulls at an offset beyond the end of their queue, which this member has seen as the leader.
-    pub(crate) beyond_end: AtomicU64,
     /// Messages that all members of the group have stored for consumers.
     stored: Arc<Counter>,
     /// Messages that this member handed to consumers.

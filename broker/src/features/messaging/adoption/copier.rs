@@ -176,10 +176,7 @@ impl Copier {
         self.diverged.clear();
         let address = of_cut.map_or_else(|| term.master(), |it| Ok(it.to_owned()))?;
         let (row, began) = (term.note_master(&address).await?, Instant::now());
-        let master = Broker {
-            client: &term.copies,
-            address: &address,
-        };
+        let master = Broker::new(&term.copies, &address);
         // Consumer offsets are read before the bounds, so the copies will reach all of them.
         let mut metadata = Metadata::of(term, master, &row).await?;
         issues.append(&mut metadata.issues);
@@ -365,10 +362,7 @@ impl Copier {
                 own.clear();
             } else {
                 let address = &term.master().map_err(Refusal::busy)?;
-                let master = Broker {
-                    client: &term.copies,
-                    address,
-                };
+                let master = Broker::new(&term.copies, address);
                 for (id, queue) in own.iter_mut().filter(|it| it.1.progress.cursor.diverged) {
                     let search = about(SEARCH_OFFSET_BY_TIMESTAMP, &topic, id);
                     let found =
@@ -513,7 +507,7 @@ impl Round<'_> {
             .master
             .ask(adoption::pull_request(topic, id, offset, "*"))
             .await;
-        let response = response.inspect_err(|why| drop(self.failure.set(why.clone())))?;
+        let response = response.inspect_err(|why| drop(self.failure.set(why.to_string())))?;
         self.bytes.fetch_add(response.body.len() as u64, Relaxed);
         raftmq_link::Pulled::of(response)
     }

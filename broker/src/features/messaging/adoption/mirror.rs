@@ -106,13 +106,9 @@ impl Metadata {
             let banned = topics.iter().filter(|it| it.1 & READ_BAN != 0);
             bans.extend(banned.map(|it| ban_key(group, it.0)));
         }
-        let own = BTreeSet::from_iter(state.kv_of(FORBIDDEN).iter().map(|it| it.0.to_string()));
+        let own = BTreeSet::from_iter(FORBIDDEN.keys(state).iter().map(ToString::to_string));
         for key in bans.symmetric_difference(&own) {
-            ops.push(Op::set_kv(
-                FORBIDDEN,
-                key,
-                bans.contains(key).then(Vec::new),
-            ));
+            ops.push(FORBIDDEN.write(key, bans.contains(key).then_some(&())));
         }
         for mode in modes
             .message_request_mode_map

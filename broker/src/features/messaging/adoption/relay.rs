@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use super::source::{Broker, RESPONSE_WITHIN};
 use super::{Adoption, Term};
 use crate::base::request::{Outcome, Refusal};
+use crate::features::cluster::servers;
 use crate::features::messaging::pull::farewell::pull_again;
 
 /// How long a request waits at the closed gate. Clients give a send 3 s.
@@ -126,7 +127,7 @@ impl Adoption {
             &self.requests,
             &self.term()?.master().map_err(Refusal::busy)?,
         );
-        let found = Broker { client, address }.call(view).await;
+        let found = Broker::new(client, address).call(view).await;
         Ok(found.map_err(Refusal::error)?.body.into_bytes())
     }
 
@@ -139,13 +140,10 @@ impl Adoption {
         let Some(address) = &relays.then(|| self.row().master).flatten() else {
             return false;
         };
-        (Broker {
-            client: &self.requests,
-            address,
-        })
-        .call(outbound(request))
-        .await
-        .is_ok()
+        Broker::new(&self.requests, address)
+            .call(outbound(request))
+            .await
+            .is_ok()
     }
 }
 
@@ -190,7 +188,7 @@ impl Term {
             self.master.subscribe(),
             &self.master().map_err(Refusal::busy)?,
         );
-        let invoked = Broker { client, address }.invoke(outbound(request), RESPONSE_WITHIN + held);
+        let invoked = servers::invoke(client, address, outbound(request), RESPONSE_WITHIN + held);
         let why = tokio::select! {
             response = invoked => match response {
                 Ok(response) => return Ok(response),
@@ -199,7 +197,7 @@ impl Term {
             },
             _ = masters.changed() => "the source has a new master".to_owned(),
         };
-        Err(Refusal::error(format!("outcome unknown: {why}")))
+        Err(Refusal::unknown(why))
     }
 }
 
@@ -207,7 +205,7 @@ impl Pass {
     pub(crate) async fn relay(&self, request: &RemotingCommand) -> Outcome {
         let client = &self.term.adoption.requests;
         let response = self.term.relay(client, request, Duration::ZERO).await?;
-        let deposed = || Refusal::error("outcome unknown: the leader has changed");
+        let deposed = || Refusal::unknown("the leader has changed");
         self.still_leads()
             .await
             .then_some(response)
@@ -259,14 +257,14 @@ impl Pass {
         );
         let request = RemotingCommand::request(request::GET_CONSUMER_LIST_BY_GROUP);
         let request = request.with_field("consumerGroup", group);
-        let master = Broker {
-            client: &adoption.requests,
-            address,
-        };
+        let master = Broker::new(&adoption.requests, address);
         let list = master
-            .get_unless::<ConsumerListBody>(request, response::SYSTEM_ERROR)
+            .get_unless::<ConsumerListBody>(request, &[response::SYSTEM_ERROR])
             .await;
-        let ids = list.map_err(Refusal::busy)?.consumer_id_list;
+        let ids = list
+            .map_err(Refusal::busy)?
+            .unwrap_or_default()
+            .consumer_id_list;
         let mut known = adoption.transactions.clients.at_source.lock();
         match ids.is_empty() || *self.term.gate.position.borrow() == Position::Removed {
             true => known.remove(group),

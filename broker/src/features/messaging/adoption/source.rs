@@ -8,16 +8,16 @@ use raftmq_link::adoption::{
 };
 use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, KvTable, SubscriptionGroupConfig, SubscriptionGroupWrapper,
-    TopicStatsTable, from_json,
+    TopicStatsTable,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use raftmq_proto::message::record::{RecordRef, records};
-use raftmq_raft::sim;
-use raftmq_remoting::{Client, ClientError};
-use serde::de::DeserializeOwned;
+use raftmq_remoting::Client;
 use tokio::time::{Instant, sleep};
+
+use crate::features::cluster::servers::{Failure, Servers};
 
 pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 /// RocketMQ 5 scans its whole timer wheel for its runtime info, which takes seconds on a busy host.
@@ -27,9 +27,14 @@ const RUNTIME_WITHIN: Duration = Duration::from_secs(40);
 const QUEUES_MAX: usize = 65_536;
 
 #[derive(Clone, Copy)]
-pub(super) struct Broker<'a> {
-    pub(super) client: &'a Client,
-    pub(super) address: &'a str,
+pub(super) struct Broker<'a>(Servers<'a>);
+
+impl<'a> std::ops::Deref for Broker<'a> {
+    type Target = Servers<'a>;
+
+    fn deref(&self) -> &Servers<'a> {
+        &self.0
+    }
 }
 
 pub(super) fn about(code: i32, topic: &str, queue_id: impl ToString) -> RemotingCommand {
@@ -37,72 +42,13 @@ pub(super) fn about(code: i32, topic: &str, queue_id: impl ToString) -> Remoting
     request.with_field("queueId", queue_id.to_string())
 }
 
-impl Broker<'_> {
-    pub(super) async fn invoke(
-        self,
-        request: RemotingCommand,
-        within: Duration,
-    ) -> Result<RemotingCommand, ClientError> {
-        if let Some(world) = sim::world() {
-            return Ok(world.invoke(&request).await);
-        }
-        if request.is_oneway() {
-            self.client
-                .invoke_oneway(self.address, request, within)
-                .await?;
-            return Ok(RemotingCommand::success());
-        }
-        self.client.invoke(self.address, request, within).await
+impl<'a> Broker<'a> {
+    pub(super) fn new(client: &'a Client, address: &'a String) -> Self {
+        Broker(Servers::one(client, address, RESPONSE_WITHIN))
     }
 
-    /// Any response.
-    pub(super) async fn ask(self, request: RemotingCommand) -> Result<RemotingCommand, String> {
-        let within = match request.code {
-            request::GET_BROKER_RUNTIME_INFO => RUNTIME_WITHIN,
-            _ => RESPONSE_WITHIN,
-        };
-        self.invoke(request, within)
-            .await
-            .map_err(|it| it.to_string())
-    }
-
-    fn rejection(self, response: &RemotingCommand) -> String {
-        let remark = response.remark.as_deref().unwrap_or_default();
-        format!(
-            "{} responded with code {}: {remark:.300}",
-            self.address, response.code
-        )
-    }
-
-    /// A successful response.
-    pub(super) async fn call(self, request: RemotingCommand) -> Result<RemotingCommand, String> {
-        let it = self.ask(request).await?;
-        if it.code == response::SUCCESS {
-            Ok(it)
-        } else {
-            Err(self.rejection(&it))
-        }
-    }
-
-    fn parse<T: DeserializeOwned>(self, response: &RemotingCommand) -> Result<T, String> {
-        from_json(&response.body.to_bytes()).map_err(|it| format!("{}: {it}", self.address))
-    }
-
-    pub(super) async fn get<T: DeserializeOwned>(self, code: i32) -> Result<T, String> {
-        self.parse(&self.call(RemotingCommand::request(code)).await?)
-    }
-
-    /// The body of the response, or an empty one if the response has the code `absent`.
-    pub(super) async fn get_unless<T: DeserializeOwned + Default>(
-        self,
-        request: RemotingCommand,
-        absent: i32,
-    ) -> Result<T, String> {
-        match self.ask(request).await? {
-            it if it.code == response::SUCCESS => self.parse(&it),
-            it if it.code == absent => Ok(T::default()),
-            it => Err(self.rejection(&it)),
-        }
+    pub(super) fn address(self) -> &'a String {
+        &self.0.addresses[0]
     }
 
     pub(super) async fn settings(self) -> Result<Settings, String> {
@@ -119,7 +65,7 @@ impl Broker<'_> {
             .get("offset")
             .and_then(|it| it.parse::<i64>().ok());
         Ok(offset
-            .ok_or_else(|| self.rejection(&response))?
+            .ok_or_else(|| Failure::rejected(self.address(), &response))?
             .max(0)
             .cast_unsigned())
     }
@@ -132,7 +78,10 @@ impl Broker<'_> {
             ));
         }
         let request = about(request::GET_TOPIC_STATS_INFO, topic, 0);
-        let stats: TopicStatsTable = self.get_unless(request, response::TOPIC_NOT_EXIST).await?;
+        let stats: TopicStatsTable = self
+            .get_unless(request, &[response::TOPIC_NOT_EXIST])
+            .await?
+            .unwrap_or_default();
         let listed = (0..)
             .zip(stats.offset_table)
             .take_while(|(id, it)| it.0.queue_id == *id);
@@ -187,7 +136,7 @@ impl Broker<'_> {
             .ext_fields
             .get("queueOffset")
             .and_then(|it| it.parse().ok());
-        let offset = offset.ok_or_else(|| self.rejection(&sent))?;
+        let offset = offset.ok_or_else(|| Failure::rejected(self.address(), &sent))?;
         while began.elapsed() < RESPONSE_WITHIN {
             if let Ok(record) = RecordRef::parse(&self.pull(topic, 0, offset, "*").await?.records) {
                 return Ok(record.store_timestamp());
@@ -196,7 +145,7 @@ impl Broker<'_> {
         }
         Err(format!(
             "{} does not add new messages to its queues",
-            self.address
+            self.address()
         ))
     }
 
@@ -243,7 +192,7 @@ impl Broker<'_> {
             let update = RemotingCommand::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
             self.call(update.with_body(group.to_json()))
                 .await
-                .map_err(problem)?;
+                .map_err(|it| problem(it.into()))?;
         }
         Ok(())
     }
@@ -255,9 +204,13 @@ impl Broker<'_> {
             .count();
         let revived = name::revive_topic(setting(&settings, "brokerClusterName"));
         let offsets = self.get::<ConsumerOffsetSerializeWrapper>(request::GET_ALL_CONSUMER_OFFSET);
+        let slow = Servers {
+            within: RUNTIME_WITHIN,
+            ..self.0
+        };
         let mut pending = Pending {
             settings,
-            runtime: self
+            runtime: slow
                 .get::<KvTable>(request::GET_BROKER_RUNTIME_INFO)
                 .await?
                 .table,

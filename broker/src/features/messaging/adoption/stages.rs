@@ -106,13 +106,7 @@ impl Term {
         let Ok(address) = &self.master() else {
             return false;
         };
-        (Broker {
-            client: &self.copies,
-            address,
-        })
-        .settings()
-        .await
-        .is_ok()
+        Broker::new(&self.copies, address).settings().await.is_ok()
     }
 
     /// The abandoned issues, if the last round and `more` have left nothing else.
@@ -148,12 +142,7 @@ impl Term {
         let quiesced = timeout(within, async {
             self.gate.close().await;
             let address = self.master()?;
-            let cut_ms = (Broker {
-                client: &self.copies,
-                address: &address,
-            })
-            .barrier()
-            .await?;
+            let cut_ms = Broker::new(&self.copies, &address).barrier().await?;
             Ok((address, cut_ms))
         });
         let (address, cut_ms) = match quiesced.await {
@@ -231,14 +220,7 @@ impl Term {
     async fn undrained(&self, copier: &mut Copier, change: &Change) -> Vec<Issue> {
         // A slow count says nothing about the time that it has taken.
         let asked = Instant::now();
-        let counted = async {
-            Broker {
-                client: &self.copies,
-                address: &self.master()?,
-            }
-            .pending()
-            .await
-        };
+        let counted = async { Broker::new(&self.copies, &self.master()?).pending().await };
         let (quiet, (counted, ())) = (copier.quiet.take(), tokio::join!(counted, self.visit_all()));
         let pending = match counted {
             Ok(pending) => pending,
@@ -276,10 +258,8 @@ impl Term {
             &self.adoption.cx.names,
             self.adoption.row(),
         );
-        let master = Broker {
-            client: &self.copies,
-            address: &self.master()?,
-        };
+        let address = self.master()?;
+        let master = Broker::new(&self.copies, &address);
         let listed = Metadata::of(self, master, &row).await?.topics;
         let mut topics = BTreeMap::new();
         for group in state.groups() {

@@ -124,14 +124,11 @@ impl Term {
     /// `sealed` if it serves no consumers.
     async fn visit(
         &self,
-        address: &str,
+        address: &String,
         stage: Stage,
         sealed: &AtomicUsize,
     ) -> (Option<bool>, Option<String>) {
-        let broker = Broker {
-            client: &self.adoption.requests,
-            address,
-        };
+        let broker = Broker::new(&self.adoption.requests, address);
         let settings = match broker.settings().await {
             Ok(settings) => settings,
             Err(why) => {
@@ -175,7 +172,7 @@ impl Term {
             }))
         };
         let master = self.master.borrow().clone();
-        let Some(address) = master.as_deref().filter(|_| !producer_data_set.is_empty()) else {
+        let Some(address) = master.as_ref().filter(|_| !producer_data_set.is_empty()) else {
             return;
         };
         let heartbeat = HeartbeatData {
@@ -184,12 +181,12 @@ impl Term {
             ..HeartbeatData::default()
         };
         let request = RemotingCommand::request(request::HEART_BEAT).with_body(heartbeat.to_json());
-        if let Err(cause) = (Broker { client, address }).call(request).await {
+        if let Err(cause) = Broker::new(client, address).call(request).await {
             log_limited!(
-                warn,
-                cause,
-                "the adopted broker cannot check its transactions"
-            );
+                            warn,
+            %cause,
+                            "the adopted broker cannot check its transactions"
+                        );
         }
     }
 }

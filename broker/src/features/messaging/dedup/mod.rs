@@ -138,8 +138,8 @@ impl Dedup {
                 Needs::Records(reads) => self.compare(&mut undecided, reads).await?,
                 Needs::Outcome(released) => {
                     if timeout_at(deadline, released).await.is_err() {
-                        return Err(Refusal::error(
-                            "outcome unknown: an earlier attempt of this send is still in flight",
+                        return Err(Refusal::unknown(
+                            "an earlier attempt of this send is still in flight",
                         ));
                     }
                 }

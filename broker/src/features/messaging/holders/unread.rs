@@ -29,8 +29,6 @@ use crate::base::time::next_tick;
 use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
 use crate::features::messaging::offsets::KNOWN_CONSUMERS;
 
-/// Key: `topic@group`. Value: [`Unread`] as JSON.
-const NAMESPACE: &str = KNOWN_CONSUMERS;
 /// Precedes a link's rule in the place of a topic. No topic has this character.
 const RULE_MARK: &str = "*";
 /// Rows of deleted topics may fill half of this, and are dropped beyond that.
@@ -89,10 +87,8 @@ impl Rows {
         Some(row.or_insert_with(|| Unread::new(topic, group)))
     }
 
-    fn operation(&self, key: &Key) -> Result<Op, Refusal> {
-        let row = self.all.get(key).map(serde_json::to_vec).transpose();
-        let key = format!("{}@{}", key.0, key.1);
-        Ok(Op::set_kv(NAMESPACE, &key, row.map_err(failed)?))
+    fn operation(&self, key: &Key) -> Op {
+        KNOWN_CONSUMERS.write(&format!("{}@{}", key.0, key.1), self.all.get(key))
     }
 }
 
@@ -107,9 +103,10 @@ impl Holders {
         let mut rows = self.ledger.rows.lock();
         let term = self.leadership();
         if rows.term != term {
-            let stored = term.iter().flat_map(|_| self.cx.state().kv_of(NAMESPACE));
-            let stored = stored.filter_map(|(_, it)| serde_json::from_slice::<Unread>(&it).ok());
-            let keyed = |it: Unread| ((it.topic.clone(), it.group.clone()), it);
+            let stored = term
+                .iter()
+                .flat_map(|_| KNOWN_CONSUMERS.rows(self.cx.state()));
+            let keyed = |(_, it): (_, Unread)| ((it.topic.clone(), it.group.clone()), it);
             *rows = Rows {
                 term,
                 all: stored.map(keyed).collect(),
@@ -311,8 +308,8 @@ impl Holders {
                 };
                 let keys = std::iter::from_fn(|| rows.unsaved.pop_first()).take(ROWS_PER_ENTRY);
                 let keys = Vec::from_iter(keys);
-                let ops: Result<Vec<_>, _> = keys.iter().map(|it| rows.operation(it)).collect();
-                (term, keys, ops?)
+                let ops = keys.iter().map(|it| rows.operation(it)).collect();
+                (term, keys, ops)
             };
             if let Err(error) = propose_in_term(&self.cx.group, term, ops).await {
                 self.rows().unsaved.extend(keys);

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use raftmq_link::{Pull, Pulled};
 use raftmq_proto::absent::Listing;
-use raftmq_proto::body::{
-    ClusterInfo, EXPRESSION_TAG, MASTER_ID, TopicConfig, TopicList, from_json, to_json,
-};
+use raftmq_proto::body::{EXPRESSION_TAG, MASTER_ID, TopicConfig, TopicList, to_json};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{
@@ -16,15 +14,14 @@ use raftmq_proto::header::{
 use raftmq_proto::link::{PULL_FIELD, SourceQueue};
 use raftmq_proto::message::pull_sys_flag::{COMMIT_OFFSET, SUBSCRIPTION, SUSPEND};
 use raftmq_proto::signature::Credentials;
-use raftmq_raft::sim;
-use raftmq_remoting::{Client, ClientError, ClientOptions};
+use raftmq_remoting::{Client, ClientOptions};
 use raftmq_tls::Connector;
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::own_cluster::LEADER_FIELD;
 use super::rows::StoredLink;
 use crate::base::request::{V5_0_0, wire};
+use crate::features::cluster::servers::{self, Failure, Servers};
 
 pub(super) const NO_TLS: &str = "the link uses TLS, which needs tls.enable = true and the \
     tls.client.* keys on every member";
@@ -34,8 +31,6 @@ pub(super) const HOLD: Duration = Duration::from_secs(5);
 pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(3);
 /// For a response that waits behind those of all other queues, on a slow line.
 const PULL_WITHIN: Duration = Duration::from_secs(60);
-/// Characters of a remark of the source that are kept.
-const REMARK_MAX: usize = 300;
 
 /// A source broker group that has a leader.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,15 +48,13 @@ pub(super) struct Source {
     pub(super) leaders: watch::Sender<BTreeMap<String, Leader>>,
 }
 
-fn rejection(address: &str, response: &RemotingCommand) -> String {
-    let remark = response.remark.as_deref().unwrap_or_default();
-    let remark = String::from_iter(remark.chars().take(REMARK_MAX));
-    format!("{address} responded with code {}: {remark}", response.code)
-}
-
 fn offset(value: i64) -> Result<u64, String> {
     u64::try_from(value)
         .map_err(|_negative| format!("the source responded with the invalid offset {value}"))
+}
+
+fn of_nameserver(failure: Failure) -> String {
+    format!("the source's nameserver: {failure}")
 }
 
 pub(super) fn no_leader(broker: &str) -> String {
@@ -114,44 +107,16 @@ impl Source {
         self.client.as_ref().ok_or_else(|| NO_TLS.to_owned())
     }
 
-    /// The outcomes at the nameservers that were asked, each with its index.
-    async fn invoke_any(
-        &self,
-        request: &RemotingCommand,
-        is_final: fn(&RemotingCommand) -> bool,
-    ) -> Result<Vec<(usize, Result<RemotingCommand, ClientError>)>, String> {
-        if let Some(world) = sim::world() {
-            return Ok(vec![(0, Ok(world.invoke(request).await))]);
-        }
-        let client = self.client()?;
-        let outcomes = client.invoke_any(&self.nameservers, request, RESPONSE_WITHIN, is_final);
-        Ok(outcomes.await)
-    }
-
-    /// `None` if the nameservers do not know the request's topic.
-    async fn ask_nameservers<T: DeserializeOwned>(
-        &self,
-        request: RemotingCommand,
-    ) -> Result<Option<T>, String> {
-        let is_final = |it: &RemotingCommand| it.code == response::SUCCESS;
-        let mut result = Err("no nameserver of the source responds".to_owned());
-        for (nth, outcome) in self.invoke_any(&request, is_final).await? {
-            let address = &self.nameservers[nth];
-            result = match outcome {
-                Ok(it) if is_final(&it) => from_json(&it.body.to_bytes())
-                    .map(Some)
-                    .map_err(|error| format!("nameserver {address}: {error}")),
-                Ok(it) if it.code == response::TOPIC_NOT_EXIST => Ok(None),
-                Ok(it) => result.or(Err(rejection(address, &it))),
-                Err(error) => result.or(Err(format!("the source's nameserver: {error}"))),
-            };
-        }
-        result
+    fn nameservers(&self) -> Result<Servers<'_>, String> {
+        Ok(Servers::new(
+            self.client()?,
+            &self.nameservers,
+            RESPONSE_WITHIN,
+        ))
     }
 
     pub(super) async fn find_leaders(&self) -> Result<(), String> {
-        let request = RemotingCommand::request(request::GET_BROKER_CLUSTER_INFO);
-        let info: ClusterInfo = self.ask_nameservers(request).await?.unwrap_or_default();
+        let info = self.nameservers()?.cluster().await.map_err(of_nameserver)?;
         let groups = info.broker_addr_table.into_iter();
         let leaders = groups.filter_map(|(name, mut group)| {
             let (address, cluster) = (group.broker_addrs.remove(&MASTER_ID)?, group.cluster);
@@ -168,9 +133,10 @@ impl Source {
 
     /// All topics, except for those that brokers name after themselves and their cluster.
     pub(super) async fn topics(&self) -> Result<Vec<String>, String> {
-        let request = RemotingCommand::request(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER);
-        let list: TopicList = self.ask_nameservers(request).await?.unwrap_or_default();
-        let mut topics = list.topic_list;
+        let list = self
+            .nameservers()?
+            .get::<TopicList>(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER);
+        let mut topics = list.await.map_err(of_nameserver)?.topic_list;
         for (broker, leader) in self.leaders.borrow().iter() {
             topics.remove(broker);
             topics.remove(&leader.cluster);
@@ -179,10 +145,8 @@ impl Source {
     }
 
     pub(super) async fn route(&self, topic: &str) -> Result<Listing, String> {
-        let request = Listing::request(topic);
-        let outcomes = self.invoke_any(&request, Listing::is_final).await?;
-        Listing::of(outcomes.into_iter().flat_map(|(_, it)| it))
-            .ok_or_else(|| format!("no nameserver of the source tells the route of {topic}"))
+        let listing = self.nameservers()?.listing(topic).await;
+        listing.ok_or_else(|| format!("no nameserver of the source tells the route of {topic}"))
     }
 
     /// Gives up as soon as another leader is known, as the old one may hang.
@@ -195,13 +159,10 @@ impl Source {
         let mut leaders = self.leaders.subscribe();
         let leader = leaders.borrow().get(broker).cloned();
         let leader = leader.ok_or_else(|| no_leader(broker))?;
-        if let Some(world) = sim::world() {
-            return Ok((leader, world.invoke(&request).await));
-        }
         let client = self.client()?;
         let is_replaced = |all: &BTreeMap<_, _>| all.get(broker).is_some_and(|it| *it != leader);
         let response = tokio::select! {
-            response = client.invoke(&leader.address, request, within) => response,
+            response = servers::invoke(client, &leader.address, request, within) => response,
             _ = async { leaders.wait_for(is_replaced).await.map(drop) } => {
                 return Err(format!("{broker} has a new leader"));
             }
@@ -242,7 +203,7 @@ impl Source {
         match it.code {
             response::SUCCESS => Ok(TopicConfig::from_json(&it.body.to_bytes()).ok()),
             response::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
-            _ => Err(rejection(&leader.address, &it)),
+            _ => Err(Failure::rejected(&leader.address, &it).into()),
         }
     }
 
@@ -280,7 +241,7 @@ impl Source {
         let header = header.filter(|_| it.code == response::SUCCESS);
         offset(
             header
-                .ok_or_else(|| rejection(&leader.address, &it))?
+                .ok_or_else(|| Failure::rejected(&leader.address, &it))?
                 .offset,
         )
     }
@@ -304,14 +265,15 @@ impl Source {
         next: u64,
     ) -> Result<Result<(), String>, String> {
         let request = pull_request(group, queue, (next, 1, 0), (Some(next), 1));
+        let request = request.with_field(PULL_FIELD, "true");
         let asked = self.ask_leader(&queue.broker_name, request, RESPONSE_WITHIN);
         let (leader, it) = asked.await?;
         match it.code {
             code if Pulled::is_served(code) => Ok(Ok(())),
             response::NO_PERMISSION | response::SUBSCRIPTION_GROUP_NOT_EXIST => {
-                Ok(Err(rejection(&leader.address, &it)))
+                Ok(Err(Failure::rejected(&leader.address, &it).into()))
             }
-            _ => Err(rejection(&leader.address, &it)),
+            _ => Err(Failure::rejected(&leader.address, &it).into()),
         }
     }
 

@@ -27,6 +27,7 @@ use tokio::time::timeout;
 
 use crate::base::limits::{self, Usage};
 use crate::base::request::Refusal;
+use crate::base::tables::Table;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::refusal_of;
 
@@ -46,8 +47,12 @@ const SETTLED_WITHIN: Duration = Duration::from_millis(500);
 /// How often expired locks are freed.
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 
-/// KV namespace of the locks. The key is made by [`key_of`], the value is the owner's client id.
-const NAMESPACE: &str = "orderLock";
+/// The client ID of each lock's owner, by [`key_of`].
+const OWNERS: Table<String> = Table {
+    namespace: "orderLock",
+    encode: |it| it.clone().into_bytes(),
+    decode: |it| Some(String::from_utf8_lossy(it).into_owned()),
+};
 /// Separates the parts of a key; no name contains it.
 const BETWEEN: char = '\u{1}';
 
@@ -317,8 +322,8 @@ impl Locks {
             return None;
         }
         if table.term != role.term {
-            let rows = self.group.store().state.kv_of(NAMESPACE);
-            let rows = rows.iter().map(|(key, owner)| (&**key, &**owner));
+            let rows = Vec::from_iter(OWNERS.rows(&self.group.store().state));
+            let rows = rows.iter().map(|(key, owner)| (&**key, owner.as_bytes()));
             *table = LockTable::begin(role.term, rows, Instant::now());
         }
         Some(table)
@@ -349,10 +354,7 @@ impl Locks {
                 table.lock(&group, &client, &queues, Instant::now())?,
             )
         };
-        let take = |queue: &MessageQueue| {
-            let holder = client.clone().into_bytes();
-            Op::set_kv(NAMESPACE, &key_of(&group, queue), Some(holder))
-        };
+        let take = |queue: &MessageQueue| OWNERS.put(&key_of(&group, queue), &client);
         let ops = marked.iter().map(take).collect();
         let marked = marked.into_iter().map(|queue| (group.clone(), queue));
         self.change(term, ops, marked.collect()).await?;
@@ -423,9 +425,7 @@ impl Locks {
         term: u64,
         marked: Vec<(String, MessageQueue)>,
     ) -> Result<(), Refusal> {
-        let free = |(group, queue): &(String, MessageQueue)| {
-            Op::set_kv(NAMESPACE, &key_of(group, queue), None)
-        };
+        let free = |(group, queue): &(String, MessageQueue)| OWNERS.delete(&key_of(group, queue));
         let ops = marked.iter().map(free).collect();
         self.change(term, ops, marked).await
     }
@@ -465,8 +465,7 @@ impl Locks {
         }
         let state = &self.group.store().state;
         for (group, queue) in marked {
-            let owner = state.kv(NAMESPACE, &key_of(group, queue));
-            let owner = owner.map(|owner| String::from_utf8_lossy(&owner).into_owned());
+            let owner = OWNERS.get(state, &key_of(group, queue));
             table.settle(group, queue, owner, now);
         }
         drop(table);

@@ -46,9 +46,10 @@ impl Offsets {
 
     /// Ends an open reset: its cursor was deleted, so pops continue at the new offset.
     pub(crate) fn follow_reset(self: &Arc<Self>, group: &Arc<str>, topic: &Arc<str>, queue: i32) {
-        if let Some(offset) = self.reset_of(&OffsetKey::new(group, topic, queue)) {
+        let key = OffsetKey::new(group, topic, queue);
+        if let Some(offset) = self.resets.get(&key) {
             self.note_next(group, topic, queue, offset);
-            self.redirected_offset(group, topic, queue, offset, None);
+            self.pulled_during_reset(key, offset, None);
         }
     }
 

@@ -12,7 +12,7 @@ use super::pending_offsets::OffsetKey;
 use super::reset::DELETES_PER_ENTRY;
 use super::{Offsets, rows_with_prefix};
 use crate::base::request::Refusal;
-use crate::features::cluster::lifecycle::set_resize;
+use crate::features::cluster::lifecycle::RESIZES;
 use crate::features::cluster::metadata_writer::{Change, refusal_of};
 
 impl Offsets {
@@ -39,7 +39,7 @@ impl Offsets {
                 ops.extend(this.delete_pop_rows(table, &[], is_hit)?);
             }
             ops.extend(this.delete_lite_ids(|parent, _| parent == topic)?);
-            ops.push(set_resize(&topic, None));
+            ops.push(RESIZES.delete(&topic));
             let changes = ops.into_iter().map(Change::Do).collect();
             this.cx.metadata.apply_in_term(term, changes).await?;
             tracing::info!(topic, resets = resets.len(), "topic deleted");

@@ -4,14 +4,15 @@
 /// How long a member that hands leadership over tries to save the pending offsets first.
 pub(crate) const SAVE_WITHIN: Duration = Duration::from_secs(1);
 mod broadcast;
+mod commits;
 mod cursors;
 mod delete;
 mod lookups;
-mod marks;
 mod pass_on;
-mod passed;
 pub(crate) mod pending_offsets;
 mod pulled;
+mod pulls;
+mod redirects;
 mod reset;
 mod reset_state;
 mod starts;
@@ -19,41 +20,29 @@ mod strangers;
 mod usage;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use raftmq_proto::code::response;
+use raftmq_positions::{Commit, Effect, Sender};
 use raftmq_proto::command::{Op, SaveOffsets};
-use raftmq_proto::frame::{LanguageCode, RemotingCommand};
-use raftmq_proto::header::{
-    IS_PROGRESS_FIELD, QueryConsumerOffsetRequestHeader, QueryConsumerOffsetResponseHeader,
-    UpdateConsumerOffsetRequestHeader,
-};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::base::limits::Usage;
-use crate::base::request::{Outcome, Refusal, V5_0_0, header};
+use crate::base::request::{Refusal, wire};
 use crate::base::runtime::spawn;
 use crate::base::time::next_tick;
+use crate::features::clients::Clients;
 use crate::features::cluster::context::Context;
-use crate::queues;
 pub(crate) use cursors::rows_with_prefix;
-pub(crate) use marks::{add_client_id, client_id, mark_progress, mark_rewind};
-use pending_offsets::{OffsetKey, PendingOffsets, Saved};
+use pending_offsets::{OffsetKey, PendingOffsets};
 use pulled::Pulled;
+pub(crate) use pulls::Pulling;
 use reset_state::Resets;
-pub(crate) use starts::KNOWN_CONSUMERS;
+pub(crate) use starts::{KNOWN_CONSUMERS, zero_offsets};
 use strangers::Strangers;
-pub(crate) use strangers::{Admission, Consumer};
 use usage::OffsetQuota;
-
-/// Marks a commit that may move its group back: see [`Offsets::is_rewind`].
-const REWINDS_FIELD: &str = "raftmqRewinds";
-/// Marks a commit that has no effect: see [`Offsets::is_foreign_commit`].
-const FOREIGN_FIELD: &str = "raftmqForeign";
 
 /// A saved offset waits at most this long for its batch.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
@@ -72,6 +61,7 @@ pub(crate) type Commits = Arc<[(OffsetKey, i64)]>;
 /// The offsets of all groups, as the leader knows them.
 pub(crate) struct Offsets {
     pub(crate) cx: Arc<Context>,
+    clients: Arc<Clients>,
     pending_offsets: Mutex<PendingOffsets>,
     /// Locked after `pending_offsets`.
     quota: Mutex<OffsetQuota>,
@@ -87,18 +77,17 @@ pub(crate) struct Offsets {
     /// Changes whenever a batch was applied, or the pending offsets were given up.
     settled: watch::Sender<()>,
     pulled: Mutex<Pulled>,
-    passed: Mutex<passed::Passed>,
+    redirects: redirects::Redirects,
     lookups: Mutex<lookups::Lookups>,
     resets: Resets,
     strangers: Strangers,
 }
 
 impl Offsets {
-    /// `recent_bytes`: how far behind the end of the log a message counts as recent. `broker_name`: the name in the queues that tools
-    /// are sent.
-    pub(crate) fn new(cx: Arc<Context>) -> Offsets {
+    pub(crate) fn new(cx: Arc<Context>, clients: Arc<Clients>) -> Offsets {
         Offsets {
             cx,
+            clients,
             pending_offsets: Mutex::new(PendingOffsets::new(WAITING_MAX)),
             quota: Mutex::default(),
             committing: tokio::sync::Mutex::default(),
@@ -108,7 +97,7 @@ impl Offsets {
             hurry: Notify::new(),
             settled: watch::Sender::default(),
             pulled: Mutex::default(),
-            passed: Mutex::default(),
+            redirects: redirects::Redirects::default(),
             lookups: Mutex::default(),
             resets: Resets::default(),
             strangers: Strangers::default(),
@@ -118,7 +107,7 @@ impl Offsets {
     /// The offset of a group in a queue, applied or still pending. While a reset is open it is the offset of the reset.
     pub(crate) fn known(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let key = OffsetKey::new(group, topic, queue_id);
-        if let Some(offset) = self.reset_of(&key) {
+        if let Some(offset) = self.resets.get(&key) {
             return Some(offset);
         }
         // Under the lock, or a rewind could be applied and forgotten between the two reads.
@@ -153,68 +142,44 @@ impl Offsets {
         queue_id: i32,
         offset: i64,
     ) -> Result<(), Refusal> {
-        self.commit(group, topic, queue_id, offset, false)
-    }
-
-    /// Whether a commit is below the group's offset, and comes from the queue's current owner.
-    pub(crate) fn is_rewind(
-        &self,
-        commit: &UpdateConsumerOffsetRequestHeader,
-        client: SocketAddr,
-        is_only_consumer: impl FnOnce() -> bool,
-    ) -> bool {
-        let (group, topic) = (&commit.consumer_group, &commit.topic);
-        if self.known(group, topic, commit.queue_id) <= Some(commit.commit_offset) {
-            return false;
-        }
-        let pulled = self.pulled.lock();
-        let position = pulled.get(group, topic, commit.queue_id);
-        let (is_owner, floor) = position.map_or((false, 0), |at| (at.is_owner(client), at.floor));
-        drop(pulled);
-        commit.commit_offset >= floor && (is_owner || is_only_consumer())
-    }
-
-    fn commit(
-        &self,
-        group: &str,
-        topic: &str,
-        queue_id: i32,
-        offset: i64,
-        rewinds: bool,
-    ) -> Result<(), Refusal> {
-        let state = self.cx.state();
-        let max = state.queue_bounds(topic, queue_id).max;
-        check_range(offset, max)?;
         let key = OffsetKey::new(group, topic, queue_id);
-        if self.is_overruled(&key, offset) {
-            return Ok(());
-        }
+        self.commit(&key, offset, Sender::Consumer).map(drop)
+    }
+
+    /// Decides a commit, and makes it pending if it counts. A reset is left to the caller.
+    fn commit(&self, key: &OffsetKey, offset: i64, sender: Sender) -> Result<Effect, Refusal> {
+        let max = wire(self.cx.state().queue_bounds(&key.topic, key.queue_id).max);
+        let reset = self.reset_stage(key);
         let mut pending = self.pending_offsets.lock();
-        let applied = state.consumer_offset(group, topic, queue_id);
-        if applied.is_none() && pending.get(&key).is_none() {
-            self.admit(&pending, key.usage())?;
-        }
-        let saved = match rewinds {
-            true => pending.rewind(key, offset),
-            false => pending.save(key, offset, applied),
+        let committed = pending.known(key, self.stored(key));
+        let facts = Commit {
+            sender,
+            offset,
+            committed,
+            max,
+            reset,
         };
-        match saved {
-            Saved::Taken | Saved::Same => Ok(()),
-            Saved::Behind(known) => {
-                tracing::debug!(
-                    group,
-                    topic,
-                    queue_id,
-                    offset,
-                    known,
-                    "ignoring an offset commit below the current offset"
-                );
-                Ok(())
+        let effect = raftmq_positions::commit(&facts);
+        match effect {
+            Effect::Reject => {
+                return Err(Refusal::invalid(format!(
+                    "commitOffset = {offset} is out of range for the queue: 0 to {max}"
+                )));
             }
-            Saved::Full => Err(Refusal::busy(format!(
-                "more than {WAITING_MAX} consumer offset commits are pending"
-            ))),
+            Effect::Advance | Effect::Rewind => {
+                if committed.is_none() {
+                    self.admit(&pending, key.usage())?;
+                }
+                if !pending.insert(key, offset, effect == Effect::Rewind) {
+                    return Err(Refusal::busy(format!(
+                        "more than {WAITING_MAX} consumer offset commits are pending"
+                    )));
+                }
+            }
+            _ if committed == Some(offset) => {}
+            _ => tracing::debug!(?key, ?facts, ?effect, "an offset commit is not stored"),
         }
+        Ok(effect)
     }
 
     /// Reserves space for offsets that are neither applied nor pending.
@@ -235,22 +200,6 @@ impl Offsets {
         state.consumer_offset(&key.group, &key.topic, key.queue_id)
     }
 
-    /// Notes the offset at which a consumer pulls.
-    pub(crate) fn note_pull(
-        &self,
-        group: &Arc<str>,
-        topic: &Arc<str>,
-        queue_id: i32,
-        offset: i64,
-        client: SocketAddr,
-        now: Instant,
-    ) {
-        let mut pulled = self.pulled.lock();
-        pulled.update(group, topic, queue_id, |at| {
-            at.pulled_by(client, offset, now)
-        });
-    }
-
     /// Notes the offset at which a group continues after a response.
     pub(crate) fn note_next(&self, group: &Arc<str>, topic: &Arc<str>, queue_id: i32, offset: i64) {
         let mut pulled = self.pulled.lock();
@@ -262,65 +211,17 @@ impl Offsets {
         Some(self.pulled.lock().get(group, topic, queue_id)?.offset)
     }
 
-    /// Answers `UPDATE_CONSUMER_OFFSET` (15) for a client that waits: once the group has applied the offset, or a larger one.
-    ///
-    /// Java consumers save their progress without waiting for an answer. So a Java client that waits is a tool, and the group gets
-    /// the offset that it names, also if that moves the group back. An exception are requests that are marked as a consumer's
-    /// progress (see `Dispatch::mark_progress`).
-    pub(crate) async fn update_for_sure(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
-        let header: UpdateConsumerOffsetRequestHeader = header(request)?;
-        let (group, topic) = (&header.consumer_group, &header.topic);
-        let key = OffsetKey::new(group, topic, header.queue_id);
-        let is_tool = request.language == LanguageCode::JAVA
-            && request.ext_fields.get(IS_PROGRESS_FIELD).is_none();
-        let known = self.known(group, topic, header.queue_id);
-        // A reset may end right after it has made `update` ignore the offset, which is then never
-        // applied. So this is read before the update, as well as after it.
-        let was_overruled = self.is_overruled(&key, header.commit_offset);
-        // An offset below the known one moves the group back, which takes a reset. While an older reset is open, a tool's newer
-        // offset replaces it, also if it lies ahead.
-        if is_tool && (known > Some(header.commit_offset) || was_overruled) {
-            self.check(&header)?;
-            self.send_to(vec![(key, header.commit_offset)]).await?;
-            return Ok(RemotingCommand::success());
-        }
-        let answer = self.update(request)?;
-        let is_foreign = request.ext_fields.get(FOREIGN_FIELD).is_some();
-        if is_foreign || was_overruled || self.is_overruled(&key, header.commit_offset) {
-            return Ok(answer);
-        }
-        let applied = self
-            .applied(group, topic, header.queue_id, header.commit_offset)
-            .await;
-        match applied {
-            Ok(()) => Ok(answer),
-            // The offset may be in the log although this member does not lead any more.
-            Err(refusal) if refusal.ask_leader => Err(Refusal {
-                ask_leader: true,
-                ..Refusal::error("outcome unknown: the leader has changed")
-            }),
-            Err(refusal) => Err(refusal),
-        }
-    }
-
     /// Waits until the group has applied an offset that was saved, or a larger one.
-    async fn applied(
-        &self,
-        group: &str,
-        topic: &str,
-        queue_id: i32,
-        offset: i64,
-    ) -> Result<(), Refusal> {
+    async fn applied(&self, key: &OffsetKey, offset: i64) -> Result<(), Refusal> {
         let mut settled = self.settled.subscribe();
         self.hurry.notify_one();
-        let key = OffsetKey::new(group, topic, queue_id);
         let term = self.cx.role().term;
         let applied = async {
             let mut rewound = false;
             loop {
                 let (rewinds, stored) = {
                     let pending = self.pending_offsets.lock();
-                    (pending.rewinds(&key), self.stored(&key))
+                    (pending.rewinds(key), self.stored(key))
                 };
                 let role = self.cx.role();
                 // A pending rewind disappears when it is applied, or when leadership ends.
@@ -338,135 +239,12 @@ impl Offsets {
             }
         };
         tokio::select! {
-            outcome = timeout(SAVED_WITHIN, applied) => outcome.unwrap_or_else(|_elapsed| {
-                Err(Refusal::error(format!(
-                    "outcome unknown: not acknowledged by a quorum within {} ms",
-                    SAVED_WITHIN.as_millis()
-                )))
-            }),
+            outcome = timeout(SAVED_WITHIN, applied) => outcome.unwrap_or_else(|_| Err(Refusal::late(SAVED_WITHIN))),
             loss = self.cx.group.lost() => {
                 let name = self.cx.group.name();
-                Err(Refusal::error(format!("outcome unknown: group {name} has {loss}")))
+                Err(Refusal::unknown(format!("group {name} has {loss}")))
             }
         }
-    }
-
-    /// Answers `UPDATE_CONSUMER_OFFSET` (15).
-    pub(crate) fn update(&self, request: &RemotingCommand) -> Outcome {
-        let header: UpdateConsumerOffsetRequestHeader = header(request)?;
-        if request.ext_fields.get(FOREIGN_FIELD).is_some() {
-            return Ok(RemotingCommand::success());
-        }
-        self.check(&header)?;
-        self.commit(
-            &header.consumer_group,
-            &header.topic,
-            header.queue_id,
-            header.commit_offset,
-            request.ext_fields.get(REWINDS_FIELD).is_some(),
-        )?;
-        Ok(RemotingCommand::success())
-    }
-
-    /// Whether the group, the queue and the offset in it exist.
-    fn check(&self, header: &UpdateConsumerOffsetRequestHeader) -> Result<(), Refusal> {
-        let state = self.cx.state();
-        if state.group(&header.consumer_group).is_none() {
-            let text = format!("Group {} not exist!", header.consumer_group);
-            return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, text));
-        }
-        let Some(topic) = state.topic(&header.topic) else {
-            return Err(Refusal::new(
-                response::TOPIC_NOT_EXIST,
-                format!("Topic {} not exist!", header.topic),
-            ));
-        };
-        let queues = topic.read_queue_nums.max(topic.write_queue_nums);
-        // A queue may still be consumed to its end after its topic was given fewer queues. RocketMQ accepts any queue id.
-        if !(0..queues).contains(&header.queue_id)
-            && state.queue_bounds(&header.topic, header.queue_id).max == 0
-        {
-            return Err(Refusal::error(format!(
-                "queueId = {} is out of range for topic {}: 0 to {}",
-                header.queue_id,
-                header.topic,
-                queues.saturating_sub(1)
-            )));
-        }
-        let max = state.queue_bounds(&header.topic, header.queue_id).max;
-        check_range(header.commit_offset, max)
-    }
-
-    /// Answers `QUERY_CONSUMER_OFFSET` (14). The caller has confirmed that this member still leads.
-    ///
-    /// A pending offset could be lost with this member, so the answer waits until the group has applied it.
-    pub(crate) async fn query(&self, request: &RemotingCommand) -> Outcome {
-        let header: QueryConsumerOffsetRequestHeader = header(request)?;
-        let (group, topic) = (&header.consumer_group, &header.topic);
-        let key = OffsetKey::new(group, topic, header.queue_id);
-        let wants_start = header.set_zero_if_not_found != Some(false);
-        if wants_start && self.known(group, topic, header.queue_id).is_none() {
-            self.start_if_known(group, topic)?;
-        }
-        let offset = match self.known(group, topic, header.queue_id) {
-            // The offset of an open reset needs no wait: it was applied when the reset began.
-            Some(offset) if self.reset_of(&key).is_some() => offset,
-            Some(offset) => {
-                let saved = self.applied(group, topic, header.queue_id, offset).await;
-                match saved {
-                    Err(refusal) if !refusal.ask_leader => {
-                        return self.query_applied(request, refusal);
-                    }
-                    saved => saved?,
-                }
-                offset
-            }
-            // A new group on a young queue starts at its beginning, whatever its consumers ask for.
-            None if wants_start && self.is_young(topic, header.queue_id) => 0,
-            None => {
-                let text = "Not found, maybe this group consumer boot first";
-                return Err(Refusal::new(response::QUERY_NOT_FOUND, text));
-            }
-        };
-        Ok(RemotingCommand::success().with_header(&QueryConsumerOffsetResponseHeader { offset }))
-    }
-
-    /// Answers `QUERY_CONSUMER_OFFSET` (14) without a quorum, with the offset that this member has applied. It may be a little old,
-    /// so that some messages are consumed again.
-    ///
-    /// Only for clients that take a refusal for "never consumed", and begin with the whole history or at the end. All others ask
-    /// again until the leader answers.
-    pub(crate) fn query_applied(&self, request: &RemotingCommand, refusal: Refusal) -> Outcome {
-        let asks_again = match request.language {
-            LanguageCode::JAVA => request.version >= V5_0_0,
-            LanguageCode::CPP | LanguageCode::PYTHON | LanguageCode::GO => false,
-            _ => true,
-        };
-        if asks_again {
-            return Err(refusal);
-        }
-        let header: QueryConsumerOffsetRequestHeader = header(request)?;
-        let state = self.cx.state();
-        let offset = state.consumer_offset(&header.consumer_group, &header.topic, header.queue_id);
-        let offset = offset.ok_or(refusal)?;
-        Ok(RemotingCommand::success().with_header(&QueryConsumerOffsetResponseHeader { offset }))
-    }
-
-    /// Whether the queue has never had a message, or its first message is still there and recent.
-    pub(crate) fn is_young(&self, topic: &str, queue_id: i32) -> bool {
-        let store = self.cx.group.store();
-        let bounds = store.state.queue_bounds(topic, queue_id);
-        if bounds.min > 0 || bounds.max == 0 {
-            return bounds.max == 0;
-        }
-        let first = queues::units(&store.state, topic, queue_id, 0, 1);
-        let recent =
-            |offset: u64| store.log.end_position().saturating_sub(offset) <= self.cx.recent_bytes;
-        first.is_ok_and(|units| {
-            units
-                .first()
-                .is_some_and(|unit| recent(unit.physical_offset))
-        })
     }
 
     /// Drops the pending offsets that `gone` picks.
@@ -538,34 +316,6 @@ impl Offsets {
                     return;
                 }
             }
-        }
-    }
-}
-
-/// Refuses an offset beyond the end of the queue. As saves never move a group back, the group would skip the messages that arrive
-/// next.
-fn check_range(offset: i64, max: u64) -> Result<(), Refusal> {
-    match u64::try_from(offset) {
-        Ok(offset) if offset <= max => Ok(()),
-        _ => Err(Refusal::invalid(format!(
-            "commitOffset = {offset} is out of range for the queue: 0 to {max}"
-        ))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_offsets_within_the_queue_are_saved() {
-        assert_eq!(check_range(0, 0), Ok(()));
-        assert_eq!(check_range(7, 7), Ok(()));
-        for offset in [8, -1, i64::MIN, i64::MAX] {
-            assert_eq!(
-                check_range(offset, 7).unwrap_err().code,
-                response::INVALID_PARAMETER
-            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Passes a deposed leader's pending offsets on to the next leader, as clients do not repeat one-way saves.
+//! Passes offsets on to the leader: those that a deposed leader had pending, as clients do not
+//! repeat one-way commits, and those that come with a pull at a follower.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +7,7 @@ use std::time::Duration;
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{IS_PROGRESS_FIELD, UpdateConsumerOffsetRequestHeader};
+use raftmq_raft::QuorumState;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::Instrument as _;
@@ -25,7 +27,35 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How many offsets are on their way to the next leader at a time.
 const AT_A_TIME: usize = 64;
 
+/// A commit that never moves its group back.
+fn progress(key: &OffsetKey, offset: i64) -> RemotingCommand {
+    let header = UpdateConsumerOffsetRequestHeader {
+        consumer_group: key.group.to_string(),
+        topic: key.topic.to_string(),
+        queue_id: key.queue_id,
+        commit_offset: offset,
+    };
+    let request = RemotingCommand::request(request::UPDATE_CONSUMER_OFFSET).with_header(&header);
+    request.with_field(IS_PROGRESS_FIELD, "true")
+}
+
 impl Offsets {
+    /// Forwards the offset of a pull. Without a leader it is dropped; the client commits it again.
+    pub(super) fn pass_to_leader(&self, key: &OffsetKey, offset: i64) {
+        let group = self.cx.group.clone();
+        if self.stored(key) >= Some(offset) || *group.quorum_state().borrow() != QuorumState::Led {
+            return;
+        }
+        let request = progress(key, offset);
+        self.cx.runtime.spawn(async move {
+            // Not in the client's name: this commit may be overtaken, so it must not be a rewind.
+            let forwarded = group.forward(request, group.local_addr(), super::SAVED_WITHIN);
+            if let Err(error) = forwarded.await {
+                tracing::debug!(%error, "cannot commit the offset of a pull");
+            }
+        });
+    }
+
     /// Saves the pending offsets `left` at the next leader.
     pub(super) async fn pass_on(self: Arc<Self>, left: Vec<(OffsetKey, i64)>) {
         let deadline = Instant::now() + PASSED_WITHIN;
@@ -55,15 +85,7 @@ impl Offsets {
     /// Saves one offset at the next leader, which may be this member again. Returns whether it was saved. Like any save it never
     /// moves a group back.
     async fn pass_one(&self, key: &OffsetKey, offset: i64, deadline: Instant) -> bool {
-        let header = UpdateConsumerOffsetRequestHeader {
-            consumer_group: key.group.to_string(),
-            topic: key.topic.to_string(),
-            queue_id: key.queue_id,
-            commit_offset: offset,
-        };
-        let request = RemotingCommand::request(request::UPDATE_CONSUMER_OFFSET)
-            .with_header(&header)
-            .with_field(IS_PROGRESS_FIELD, "true");
+        let request = progress(key, offset);
         let own = self.cx.group.local_addr();
         while Instant::now() < deadline {
             if self.cx.role().serving {

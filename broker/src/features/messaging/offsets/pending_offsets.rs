@@ -34,19 +34,6 @@ impl OffsetKey {
     }
 }
 
-/// What became of an update.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Saved {
-    /// Taken; it will be in the next batch.
-    Taken,
-    /// Equal to what is known: nothing to do.
-    Same,
-    /// Below what is known. Late commits of a former owner of the queue arrive like this; they never move a group back.
-    Behind(i64),
-    /// Too many offsets wait to be saved.
-    Full,
-}
-
 /// The saved offsets that are not applied yet: the newest one for each group and queue.
 #[derive(Debug)]
 pub(crate) struct PendingOffsets {
@@ -71,37 +58,18 @@ impl PendingOffsets {
         }
     }
 
-    /// Takes an update; `applied` is what the group has applied for this offset.
-    pub(crate) fn save(&mut self, key: OffsetKey, offset: i64, applied: Option<i64>) -> Saved {
-        match self.known(&key, applied) {
-            Some(known) if known == offset => Saved::Same,
-            Some(known) if known > offset => Saved::Behind(known),
-            _ => {
-                let rewinds = self.rewinds(&key);
-                self.insert(key, offset, rewinds)
-            }
+    /// Takes an offset, unless the table is full. With `rewinds`, it may move the group back.
+    pub(crate) fn insert(&mut self, key: &OffsetKey, offset: i64, rewinds: bool) -> bool {
+        let row = Row {
+            offset,
+            saved: Instant::now(),
+            rewinds: rewinds || self.rewinds(key),
+        };
+        let fits = self.rows.len() < self.max || self.rows.contains_key(key);
+        if fits {
+            self.rows.insert(key.clone(), row);
         }
-    }
-
-    /// Takes an update that may move the group back.
-    pub(crate) fn rewind(&mut self, key: OffsetKey, offset: i64) -> Saved {
-        self.insert(key, offset, true)
-    }
-
-    fn insert(&mut self, key: OffsetKey, offset: i64, rewinds: bool) -> Saved {
-        if self.rows.len() >= self.max && !self.rows.contains_key(&key) {
-            return Saved::Full;
-        }
-        let saved = Instant::now();
-        self.rows.insert(
-            key,
-            Row {
-                offset,
-                saved,
-                rewinds,
-            },
-        );
-        Saved::Taken
+        fits
     }
 
     /// The offset once the pending one is applied. That may be the older one: another member may
@@ -191,16 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_offset_is_seen_at_once_and_never_goes_back() {
+    fn a_full_table_still_takes_the_queues_that_it_has() {
         let mut pending_offsets = PendingOffsets::new(2);
-        assert_eq!(pending_offsets.save(key(0), 5, Some(3)), Saved::Taken);
-        assert_eq!(pending_offsets.get(&key(0)), Some(5));
-        assert_eq!(pending_offsets.save(key(0), 5, Some(3)), Saved::Same);
-        assert_eq!(pending_offsets.save(key(0), 4, Some(3)), Saved::Behind(5));
-        assert_eq!(pending_offsets.save(key(1), 2, Some(9)), Saved::Behind(9));
-        assert_eq!(pending_offsets.save(key(1), 10, Some(9)), Saved::Taken);
-        assert_eq!(pending_offsets.save(key(2), 1, None), Saved::Full);
-        assert_eq!(pending_offsets.save(key(1), 11, Some(9)), Saved::Taken);
+        assert!(pending_offsets.insert(&key(0), 5, false));
+        assert_eq!(pending_offsets.known(&key(0), Some(3)), Some(5));
+        assert_eq!(pending_offsets.known(&key(0), Some(9)), Some(9));
+        assert!(pending_offsets.insert(&key(1), 10, false));
+        assert!(!pending_offsets.insert(&key(2), 1, false));
+        assert!(pending_offsets.insert(&key(1), 11, false));
         assert!(pending_offsets.topics("g").all(|topic| **topic == *"t"));
         assert_eq!(pending_offsets.topics("g").count(), 2);
         assert_eq!(pending_offsets.topics("h").count(), 0);
@@ -209,14 +175,14 @@ mod tests {
     #[test]
     fn a_newer_value_survives_the_batch_that_carried_the_older() {
         let mut pending_offsets = PendingOffsets::new(10);
-        pending_offsets.save(key(0), 5, None);
+        pending_offsets.insert(&key(0), 5, false);
         let batch = pending_offsets.batch(10);
-        pending_offsets.save(key(0), 6, None);
+        pending_offsets.insert(&key(0), 6, false);
         pending_offsets.applied(&batch);
         assert_eq!(pending_offsets.get(&key(0)), Some(6));
         pending_offsets.applied(&pending_offsets.batch(10));
         assert!(pending_offsets.rows.is_empty());
-        pending_offsets.save(key(1), 1, None);
+        pending_offsets.insert(&key(1), 1, false);
         pending_offsets.forget(|key| &*key.topic == "t");
         assert!(pending_offsets.rows.is_empty());
     }
@@ -224,25 +190,25 @@ mod tests {
     #[test]
     fn progress_after_a_rewind_still_replaces_the_applied_offset() {
         let mut pending = PendingOffsets::new(10);
-        pending.rewind(key(0), 5);
-        assert_eq!(pending.save(key(0), 7, Some(20)), Saved::Taken);
+        pending.insert(&key(0), 5, true);
+        pending.insert(&key(0), 7, false);
         assert_eq!(pending.known(&key(0), Some(20)), Some(7));
         let batch = pending.batch(10);
         assert!(pending.rows_of(&batch)[0].reset);
         pending.applied(&batch);
-        assert_eq!(pending.save(key(0), 6, Some(7)), Saved::Behind(7));
+        assert_eq!(pending.known(&key(0), Some(9)), Some(9));
     }
 
     #[test]
     fn what_is_left_is_taken_out_unless_it_is_old() {
         let mut pending_offsets = PendingOffsets::new(10);
-        pending_offsets.save(key(0), 5, None);
+        pending_offsets.insert(&key(0), 5, false);
         assert_eq!(
             pending_offsets.take(Duration::from_secs(60)),
             vec![(key(0), 5)]
         );
         assert!(pending_offsets.rows.is_empty());
-        pending_offsets.save(key(0), 6, None);
+        pending_offsets.insert(&key(0), 6, false);
         assert_eq!(pending_offsets.take(Duration::ZERO), vec![]);
         assert!(pending_offsets.rows.is_empty());
     }

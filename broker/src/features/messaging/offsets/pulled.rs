@@ -31,8 +31,7 @@ pub(super) struct Position {
     owner_pulled: Instant,
     /// When any consumer last pulled.
     pub(super) last_pull: Option<Instant>,
-    /// The offset of an operator's reset, until a consumer pulls below it. Some consumers keep
-    /// committing the position that they had before, which must not undo a skip.
+    /// See [`Arrival::floor`](raftmq_positions::Arrival::floor).
     pub(super) floor: i64,
 }
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use raftmq_positions::{PullDuringReset, Reason, ResetStage, SWEEP_PERIOD};
 use raftmq_proto::body::{MessageQueue, ResetOffsetBody};
 use raftmq_proto::code::response;
 use raftmq_proto::command::{Op, SaveOffsets, Step, Write};
@@ -26,16 +27,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::pending_offsets::{self, OffsetKey};
-use super::reset_state::{PullDuringReset, SWEEP_PERIOD};
 use super::usage::MeteredMap;
 use super::{Offsets, broadcast};
 use crate::base::limits;
-use crate::base::request::{Outcome, Refusal, header};
+use crate::base::request::{Outcome, Refusal, header, wire};
 use crate::base::runtime::spawn;
-use crate::features::clients::Clients;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
-use crate::queues::{self, History};
+use crate::queues::{self};
 
 /// Queues whose offsets are searched concurrently: each may need a request to the archive.
 const QUEUES_AT_ONCE: usize = 16;
@@ -51,63 +50,47 @@ pub(super) const DELETES_PER_ENTRY: usize = 2048;
 const AT_THE_END: i64 = -1;
 
 impl Offsets {
-    /// The new offset of a group in a queue, while a reset is open.
-    pub(super) fn reset_of(&self, key: &OffsetKey) -> Option<i64> {
-        self.resets.get(key)
-    }
-
-    /// Whether a save changes nothing, as the group was sent to another offset. Consumers still save their old position until they pull at the
-    /// new one. Java's lite pull consumers go on until they have consumed a message there, and C++ consumers save it again whenever they have
-    /// consumed all that they have pulled. So until the group has come as far as before, only what it has pulled can be saved.
-    pub(super) fn is_overruled(&self, key: &OffsetKey, offset: i64) -> bool {
-        if self.reset_of(key).is_some() {
-            return true;
+    /// How far a group has come with a reset. One that it has caught up with is forgotten.
+    pub(super) fn reset_stage(&self, key: &OffsetKey) -> ResetStage {
+        if self.resets.get(key).is_some() {
+            return ResetStage::Open;
         }
         let Some(old) = self.resets.old_position(key) else {
-            return false;
+            return ResetStage::None;
         };
         match self.pulled(&key.group, &key.topic, key.queue_id) {
-            Some(pulled) if pulled < old => offset > pulled,
+            Some(pulled) if pulled < old => ResetStage::Rereading(pulled),
             _ => {
                 self.resets.forget_old_position(key);
-                false
+                ResetStage::None
             }
         }
     }
 
-    /// Whether a reset is open, so that this member, a follower, must leave a pull to the leader.
-    pub(crate) fn is_reset_by_leader(&self, group: &str, topic: &str, queue_id: i32) -> bool {
-        let key = row_key(&OffsetKey::new(group, topic, queue_id));
-        let row = self.cx.state().row(table::RESETS, &key);
-        row.is_ok_and(|row| row.is_some())
+    /// The offset of an open reset, as a follower knows it.
+    pub(super) fn replicated_reset(&self, key: &OffsetKey) -> Option<(i64, Reason)> {
+        let row = row_key(key);
+        let value = self.cx.state().row(table::RESETS, &row).ok()??;
+        Some((parse(&row, &value)?.1, Reason::Reset))
     }
 
-    /// The offset at which a consumer has to pull instead of `offset`, if a reset is open.
-    pub(crate) fn redirected_offset(
+    /// Notes a pull on the leader. Returns the open reset, if the consumer has yet to follow it.
+    pub(super) fn pulled_during_reset(
         self: &Arc<Self>,
-        group: &Arc<str>,
-        topic: &Arc<str>,
-        queue_id: i32,
+        key: OffsetKey,
         offset: i64,
         client: Option<SocketAddr>,
-    ) -> Option<i64> {
-        if self.resets.is_empty() {
-            return None;
-        }
-        let key = OffsetKey {
-            group: Arc::clone(group),
-            topic: Arc::clone(topic),
-            queue_id,
-        };
+    ) -> Option<(i64, Reason)> {
         self.resets.get(&key)?;
         // Only the reset of a deleted topic has no stored offset. It is for consumers that remember
         // an offset of that topic, unlike an operator's reset, which is for all.
-        let is_exempt = client.is_some_and(|it| self.has_looked_up(it, topic, queue_id, offset))
-            && self.stored(&key).is_none();
+        let reason = (self.stored(&key)).map_or(Reason::TopicDeleted, |_| Reason::Reset);
+        let is_exempt = reason == Reason::TopicDeleted
+            && client.is_some_and(|it| self.has_looked_up(it, &key.topic, key.queue_id, offset));
         let comes = (self.resets.rows.lock().get_mut(&key)?).pulled_from(offset, is_exempt);
         match comes {
             PullDuringReset::Unaffected => None,
-            PullDuringReset::Elsewhere(offset) => Some(offset),
+            PullDuringReset::Elsewhere(offset) => Some((offset, reason)),
             PullDuringReset::Ends => {
                 let _task = spawn(Arc::clone(self).end_reset(key));
                 None
@@ -121,12 +104,7 @@ impl Offsets {
     }
 
     /// Answers `INVOKE_BROKER_TO_RESET_OFFSET` (222).
-    pub(crate) async fn reset(
-        self: &Arc<Self>,
-        request: &RemotingCommand,
-        clients: &Clients,
-        history: &History,
-    ) -> Outcome {
+    pub(crate) async fn reset(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let header: ResetOffsetRequestHeader = header(request)?;
         let state = self.cx.state();
         let Some(topic) = state.topic(&header.topic) else {
@@ -156,9 +134,7 @@ impl Offsets {
             }
         };
         let mut offsets = Vec::new();
-        let meant = queues
-            .clone()
-            .map(|id| self.offset_meant(&header, id, history));
+        let meant = queues.clone().map(|id| self.offset_meant(&header, id));
         let mut meant = stream::iter(meant)
             .buffered(QUEUES_AT_ONCE)
             .zip(stream::iter(queues));
@@ -177,7 +153,7 @@ impl Offsets {
                 })
                 .collect::<BTreeMap<_, _>>(),
         };
-        match &broadcast::consumers(clients, &header.group)?[..] {
+        match &broadcast::consumers(&self.clients, &header.group)?[..] {
             [] => self.send_to(offsets).await?,
             consumers => broadcast::notify(consumers, &header, body.to_json())?,
         }
@@ -189,11 +165,9 @@ impl Offsets {
         &self,
         header: &ResetOffsetRequestHeader,
         queue_id: i32,
-        history: &History,
     ) -> Result<i64, Refusal> {
         let state = self.cx.state();
         let bounds = queues::bounds(state, &header.topic, queue_id);
-        let wire = |offset: u64| i64::try_from(offset).unwrap_or(i64::MAX);
         let (min, max) = (wire(bounds.min), wire(bounds.max));
         // The request names either an offset in one queue, or a time.
         if let Some(offset) = header
@@ -210,7 +184,10 @@ impl Offsets {
         let at_time = match header.timestamp {
             AT_THE_END => max,
             time => {
-                let offset = history.search(&header.topic, queue_id, time, Boundary::Lower);
+                let offset = self
+                    .cx
+                    .history
+                    .search(&header.topic, queue_id, time, Boundary::Lower);
                 wire(offset.await?)
             }
         };

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use bytes::Bytes;
 use raftmq_pop::rows::{self, RETRY_QUEUES};
 use raftmq_pop::{Now, Source, Subscription};
+use raftmq_positions::{Begin, Wish};
 use raftmq_proto::body::{PopLag, TopicConfig};
 use raftmq_proto::table;
 use raftmq_remoting::log_limited;
@@ -42,7 +43,6 @@ impl Owner {
             return Ok(());
         }
         let (offsets, stored) = (&self.pops.offsets, self.stored());
-        offsets.start_if_known(&self.group, &self.topic)?;
         // A queue that was added later has only messages that the group has not seen.
         let from_min = poll.starts_at_min || core.queue_ids().next().is_some();
         for id in (0..topic.read_queue_nums).chain(self.retry_queues(poll.is_from_front)) {
@@ -50,12 +50,17 @@ impl Owner {
                 continue;
             }
             let (min, max) = stored.bounds(id);
-            let start = match self.saved(id) {
-                Some(saved) => saved.clamp(min, max),
-                None if from_min || id >= RETRY_QUEUES || offsets.is_young(&self.topic, id) => min,
-                // As in RocketMQ, with the last message.
-                None => min.max(max.saturating_sub(1)),
+            let wish = match from_min || id >= RETRY_QUEUES {
+                true => Wish::First,
+                false => Wish::Last,
             };
+            let start =
+                match stored.with(id, |topic, id| offsets.start(&self.group, topic, id, wish))? {
+                    Begin::Committed(at) | Begin::Known(at) | Begin::New(at) => {
+                        at.unsigned_abs().clamp(min, max)
+                    }
+                    Begin::ClientChooses => min,
+                };
             if id < RETRY_QUEUES {
                 // This also applies the limit on offsets to cursors.
                 offsets.save(&self.group, &self.topic, id, start.cast_signed())?;

@@ -1,24 +1,89 @@
 //! Answers a pull with the messages that were read, or with the offset at which the client goes on.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use raftmq_positions::{Queue, Reason, Verdict};
+use raftmq_proto::body::MASTER_ID;
 use raftmq_proto::code::response;
 use raftmq_proto::frame::{LanguageCode, RemotingCommand};
 use raftmq_proto::header::PullMessageResponseHeader;
 use raftmq_remoting::log_limited;
 
+use super::farewell::pull_again;
 use super::read::{Reading, Status};
 use super::{Pull, PullProcessor, Role};
-use crate::base::request::Refusal;
+use crate::base::request::{Refusal, wire};
 use crate::features::cluster::addresses::with_store_host;
+use crate::features::cluster::lifecycle;
+use crate::queues;
 
 /// How often a queue with damaged messages is read again before the pull is refused, and the time between two tries.
 const REPAIR_TRIES: u32 = 20;
 const REPAIR_PAUSE: Duration = Duration::from_millis(50);
 
 impl PullProcessor {
+    /// Returns the pull if it is to be served, and otherwise responds to it.
+    #[inline]
+    pub(super) fn unless_redirected(
+        self: &Arc<Self>,
+        pull: Pull,
+        verdict: Verdict,
+    ) -> Option<Pull> {
+        match verdict {
+            Verdict::Serve | Verdict::ServeUntil(_) | Verdict::AskLeader => return Some(pull),
+            Verdict::Retry(remark) => pull.pending.refuse(Refusal::busy(remark)),
+            Verdict::Move(next, reason) => self.move_to(pull, next, reason),
+            Verdict::Continue(next, reason) => {
+                self.offsets
+                    .note_redirect(pull.position(false), next, reason);
+                pull.pending.answer(pull_again(next, "OFFSET_RESET"));
+            }
+        }
+        None
+    }
+
+    /// Responds with `PULL_OFFSET_MOVED`, if this member still leads.
+    fn move_to(self: &Arc<Self>, mut pull: Pull, next: i64, reason: Reason) {
+        let processor = Arc::clone(self);
+        self.cx.runtime.spawn(async move {
+            if processor.cx.group.confirm_leadership().await.is_err() {
+                pull.role = Role::Follower;
+                return processor.read_again(pull, false);
+            }
+            processor
+                .offsets
+                .note_redirect(pull.position(false), next, reason);
+            let bounds = queues::bounds(processor.cx.state(), &pull.topic, pull.header.queue_id);
+            let header = pull.response_header(MASTER_ID, next, bounds.min, bounds.max);
+            let remark = Some("OFFSET_RESET".to_owned());
+            let answer = RemotingCommand::response(response::PULL_OFFSET_MOVED, remark);
+            pull.pending.answer(answer.with_header(&header));
+        });
+    }
+
+    /// The verdict on what was read. Only a resize, or an offset outside the queue, changes it.
+    fn confine(&self, pull: &Pull, reading: &Reading) -> Verdict {
+        let gate = match reading.status {
+            Status::Found | Status::NoMatchedMessage => {
+                match lifecycle::gate(
+                    self.cx.state(),
+                    &pull.group,
+                    &pull.topic,
+                    pull.header.queue_id,
+                ) {
+                    None => return Verdict::Serve,
+                    gate => gate.map(wire),
+                }
+            }
+            _ if reading.moves(pull.header.queue_offset) => None,
+            _ => return Verdict::Serve,
+        };
+        let (min, max) = (wire(reading.min), wire(reading.max));
+        self.offsets
+            .confine_pull(pull.position(false), Queue { min, max, gate })
+    }
+
     /// Answers a pull. Before an answer that moves the client's offset, a ReadIndex round confirms that this member still leads and has
     /// applied what was committed. A deposed leader, or one that has applied less than a follower from which the consumer has read, would
     /// send the consumer back.
@@ -32,8 +97,7 @@ impl PullProcessor {
                 return self.wait_for_repair(pull, error);
             }
         };
-        let moves = reading.status.code(pull.header.queue_offset) == response::PULL_OFFSET_MOVED;
-        if pull.role == Role::Follower || !moves {
+        if pull.role == Role::Follower || !reading.moves(pull.header.queue_offset) {
             return self.reply(pull, reading);
         }
         let processor = Arc::clone(self);
@@ -64,7 +128,15 @@ impl PullProcessor {
     }
 
     pub(super) fn reply(self: &Arc<Self>, mut pull: Pull, mut reading: Reading) {
-        if let Some(until) = self.stop_at_cut(&pull, &mut reading) {
+        let is_deposed = pull.role == Role::Leader && !self.cx.group.serves();
+        if is_deposed {
+            pull.role = Role::Follower;
+        }
+        let verdict = self.confine(&pull, &reading);
+        if let Verdict::ServeUntil(cut) = verdict
+            && let Some(until) = self.stop_at_cut(&pull, &mut reading, cut.unsigned_abs())
+            && !is_deposed
+        {
             return self.hold_from(pull, u64::MAX, until);
         }
         if self.subscriptions.quotas.is_on()
@@ -72,64 +144,38 @@ impl PullProcessor {
         {
             return self.hold_from(pull, u64::MAX, until);
         }
-        if reading.status == Status::OffsetOverflowBadly {
-            reading.next = self.return_point(&pull, &reading);
+        if let Verdict::Move(next, reason) = verdict {
+            reading.next = next.unsigned_abs();
+            self.offsets
+                .note_redirect(pull.position(false), next, reason);
         }
         let Pull {
-            pending,
             header,
             allowed,
             group,
             topic,
             role,
             ..
-        } = pull;
-        let role = match self.cx.group.serves() {
-            true => role,
-            false => Role::Follower,
-        };
+        } = &pull;
         let (code, next) = match role {
             Role::Leader => (reading.status.code(header.queue_offset), reading.next),
-            Role::Follower => reading.status.answer_of_follower(&reading, &header),
+            Role::Follower => reading.status.answer_of_follower(&reading, header),
         };
         let suggest = match role {
             Role::Leader => self.suggested_by_leader(&allowed.group, &reading),
             Role::Follower => self.suggested_by_follower(&allowed.group, &reading),
         };
-        let next = i64::try_from(next).unwrap_or(i64::MAX);
-        if role == Role::Leader && next != header.queue_offset {
+        let next = wire(next);
+        if *role == Role::Leader && next != header.queue_offset {
             // The client may save this offset before it pulls again.
-            self.offsets
-                .note_next(&group, &topic, header.queue_id, next);
-        }
-        if role == Role::Leader && code == response::PULL_OFFSET_MOVED && reading.status.is_behind()
-        {
-            self.cx.stats.beyond_end.fetch_add(1, Relaxed);
-            log_limited!(
-                warn,
-                %group,
-                %topic,
-                queue_id = header.queue_id,
-                offset = header.queue_offset,
-                end = reading.max,
-                next,
-                "a consumer has pulled beyond the end of its queue"
-            );
-        }
-        if role == Role::Leader
-            && reading.status == Status::OffsetTooSmall
-            && (self.clients.registry().is_broadcasting(&group)
-                || (self.offsets.known(&group, &topic, header.queue_id)).is_none())
-        {
-            self.offsets
-                .note_passed(&group, &topic, header.queue_offset, next);
+            self.offsets.note_next(group, topic, header.queue_id, next);
         }
         match reading.status {
-            Status::Found => self.cx.stats.found(&group, &topic, &reading.records),
+            Status::Found => self.cx.stats.found(group, topic, &reading.records),
             _ => self.cx.stats.missed(),
         }
         let mut is_mapped = reading.is_mapped;
-        if pending.request.language == LanguageCode::GO && !reading.records.is_empty() {
+        if pull.pending.request.language == LanguageCode::GO && !reading.records.is_empty() {
             // Go's orderly consumer sends a failed message back to its store host, and suspends the
             // queue for as long as that former leader is down.
             let host = self.cx.addresses.reachable();
@@ -139,22 +185,34 @@ impl PullProcessor {
                 is_mapped &= record.as_ptr() == mapped;
             }
         }
-        let answer_header = PullMessageResponseHeader {
-            suggest_which_broker_id: suggest,
-            next_begin_offset: next,
-            min_offset: i64::try_from(reading.min).unwrap_or(i64::MAX),
-            max_offset: i64::try_from(reading.max).unwrap_or(i64::MAX),
-            topic_sys_flag: Some(allowed.topic.topic_sys_flag),
-            group_sys_flag: Some(allowed.group.group_sys_flag),
-            ..PullMessageResponseHeader::default()
-        };
+        let answer_header = pull.response_header(suggest, next, reading.min, reading.max);
         let answer = RemotingCommand::response(code, Some(reading.status.name().to_owned()))
             .with_header(&answer_header)
             .with_body(reading.records);
         // Copies count against the memory budget.
         match is_mapped {
-            true => pending.answer_mapped(answer),
-            false => pending.answer(answer),
+            true => pull.pending.answer_mapped(answer),
+            false => pull.pending.answer(answer),
+        }
+    }
+}
+
+impl Pull {
+    fn response_header(
+        &self,
+        broker_id: i64,
+        next: i64,
+        min: u64,
+        max: u64,
+    ) -> PullMessageResponseHeader {
+        PullMessageResponseHeader {
+            suggest_which_broker_id: broker_id,
+            next_begin_offset: next,
+            min_offset: wire(min),
+            max_offset: wire(max),
+            topic_sys_flag: Some(self.allowed.topic.topic_sys_flag),
+            group_sys_flag: Some(self.allowed.group.group_sys_flag),
+            ..PullMessageResponseHeader::default()
         }
     }
 }

@@ -6,28 +6,19 @@ use raftmq_proto::message::pull_sys_flag;
 use raftmq_proto::message::record::RecordRef;
 
 use super::read::{Reading, Status};
-use super::{Pull, PullProcessor, Role};
-use crate::features::cluster::lifecycle;
+use super::{Pull, PullProcessor};
 
 /// How often a held pull checks whether its consumer group was released.
 const RECHECK: Duration = Duration::from_millis(500);
 
 impl PullProcessor {
     /// Ends a reading at the cut. If that leaves nothing, returns when to read again.
-    pub(super) fn stop_at_cut(&self, pull: &Pull, reading: &mut Reading) -> Option<Instant> {
-        if !matches!(reading.status, Status::Found | Status::NoMatchedMessage) {
-            return None;
-        }
-        let cut = lifecycle::gate(
-            self.cx.state(),
-            &pull.group,
-            &pull.topic,
-            pull.header.queue_id,
-        )?;
-        // These keep their own offsets, so they would never be released.
-        if pull.is_link() || self.clients.registry().is_broadcasting(&pull.group) {
-            return None;
-        }
+    pub(super) fn stop_at_cut(
+        &self,
+        pull: &Pull,
+        reading: &mut Reading,
+        cut: u64,
+    ) -> Option<Instant> {
         let from = u64::try_from(pull.header.queue_offset).unwrap_or(0);
         reading.next = reading.next.min(cut.max(from));
         reading
@@ -40,11 +31,8 @@ impl PullProcessor {
             return None;
         }
         reading.status = Status::OffsetOverflowOne;
-        let is_deposed = pull.role == Role::Leader && !self.cx.group.serves();
         let again = Instant::now() + RECHECK;
-        (pull_sys_flag::has_suspend(pull.header.sys_flag)
-            && again < self.deadline(pull)
-            && !is_deposed)
+        (pull_sys_flag::has_suspend(pull.header.sys_flag) && again < self.deadline(pull))
             .then_some(again)
     }
 }

@@ -99,11 +99,6 @@ impl PullProcessor {
         }
     }
 
-    /// Reads the queue of a held pull once more and answers the pull, even if there is still no message.
-    pub(super) fn resume(self: &Arc<Self>, pull: Pull) {
-        self.read_again(pull, false);
-    }
-
     /// Reads the queue of a held pull once more. With `may_hold`, a message has woken the pull: it is held again if its SQL92 expression,
     /// which the table does not know, excludes that message. Otherwise its client would pull again for each message that it does not want.
     pub(super) fn read_again(self: &Arc<Self>, pull: Pull, may_hold: bool) {
@@ -130,7 +125,7 @@ impl PullProcessor {
     }
 
     /// Applies what has changed while a pull waited. `None` if that has answered it.
-    pub(super) fn check_again(self: &Arc<Self>, mut pull: Pull) -> Option<Pull> {
+    pub(super) fn check_again(self: &Arc<Self>, pull: Pull) -> Option<Pull> {
         // The next pull waits for fresh rules, whereas an error would pause the consumer for 3 s.
         if self.clients.guard.is_outdated() {
             let offset = pull.header.queue_offset;
@@ -142,10 +137,8 @@ impl PullProcessor {
             pull.pending.refuse(refusal);
             return None;
         }
-        if let Some(offset) = self.reset_offset(&pull) {
-            self.answer_reset(pull, offset);
-            return None;
-        }
+        let verdict = self.offsets.readmit_pull(pull.position(false));
+        let mut pull = self.unless_redirected(pull, verdict)?;
         self.renew_filter(&mut pull);
         Some(pull)
     }

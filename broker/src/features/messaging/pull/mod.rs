@@ -15,9 +15,7 @@ mod gate;
 pub(crate) mod hold;
 mod long_polling;
 mod next_broker;
-mod offsets;
 pub(crate) mod read;
-mod strangers;
 #[cfg(test)]
 pub(crate) mod tests;
 mod throttle;
@@ -26,6 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftmq_positions::{Member, Verdict};
 use raftmq_proto::body::{CheckClientRequestBody, SubscriptionGroupConfig};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -40,7 +39,7 @@ use crate::features::clients::Clients;
 use crate::features::cluster::context::Context;
 use crate::features::cluster::metadata_writer::Change;
 use crate::features::messaging::bounds::check_no_lite_topic;
-use crate::features::messaging::offsets::{Offsets, add_client_id};
+use crate::features::messaging::offsets::{Offsets, Pulling};
 use crate::features::messaging::quota::Turn;
 use crate::features::messaging::subscriptions::Subscriptions;
 use crate::queues::{self, Readers};
@@ -75,9 +74,23 @@ pub(crate) struct Pull {
 }
 
 impl Pull {
-    fn is_link(&self) -> bool {
-        let fields = &self.pending.request.ext_fields;
-        fields.get(link::PULL_FIELD).is_some()
+    fn has_flag(&self, field: &str) -> bool {
+        self.pending.request.ext_fields.get(field) == Some("true")
+    }
+
+    /// With `may_return`, a follower can leave the pull to the leader.
+    fn position(&self, may_return: bool) -> Pulling<'_> {
+        Pulling {
+            pending: &self.pending,
+            header: &self.header,
+            group: &self.group,
+            topic: &self.topic,
+            member: match self.role {
+                Role::Leader => Member::Leader,
+                Role::Follower if may_return => Member::Follower,
+                Role::Follower => Member::Alone,
+            },
+        }
     }
 }
 
@@ -225,7 +238,7 @@ impl PullProcessor {
             Arc::from(header.consumer_group.as_str()),
             Arc::from(header.topic.as_str()),
         );
-        let mut pull = Pull {
+        let pull = Pull {
             pending,
             header,
             allowed,
@@ -234,28 +247,14 @@ impl PullProcessor {
             role,
             turn: None,
         };
-        if let Some(offset) = self.reset_offset(&pull) {
-            self.answer_reset(pull, offset);
-            return None;
-        }
-        if may_return
-            && self
-                .offsets
-                .is_reset_by_leader(&pull.group, &pull.topic, pull.header.queue_id)
-        {
-            return Some(pull.pending);
-        }
-        if self.offsets.has_forks() {
-            add_client_id(&self.clients, &mut pull.pending);
-            if may_return && !self.is_settled(&pull) {
-                return Some(pull.pending);
+        let pull = match self.offsets.admit_pull(pull.position(may_return)) {
+            Ok(Verdict::AskLeader) => return Some(pull.pending),
+            Ok(verdict) => self.unless_redirected(pull, verdict)?,
+            Err(refusal) => {
+                pull.pending.refuse(refusal);
+                return None;
             }
-            pull = self.admit(pull)?;
-        }
-        if let Err(refusal) = self.save_offset(&pull) {
-            pull.pending.refuse(refusal);
-            return None;
-        }
+        };
         if !may_return
             && self.has_backlog(&pull)
             && let Some(permit) = self.readers.try_task()
@@ -359,10 +358,9 @@ impl PullProcessor {
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0);
         let config = self.cx.config.pull.get();
-        let has = |field| pull.pending.request.ext_fields.get(field) == Some("true");
-        let ((messages_max, bytes_max), examine_max) = if has(link::PULL_FIELD) {
+        let ((messages_max, bytes_max), examine_max) = if pull.has_flag(link::PULL_FIELD) {
             (config.link_max, config.link_max.0)
-        } else if has(LARGE_PULL_FIELD) {
+        } else if pull.has_flag(LARGE_PULL_FIELD) {
             (
                 (config.large_messages_max, config.bytes_max),
                 config.examine_max,
@@ -383,7 +381,7 @@ impl PullProcessor {
     /// Writes the group's subscription into a pull that is about to be forwarded: the leader may not have had a heartbeat of the
     /// client yet. It may also need the client's ID.
     pub(crate) fn add_subscription(&self, pending: &mut PendingRequest) {
-        add_client_id(&self.clients, pending);
+        self.offsets.mark_client(pending);
         let Ok(mut header) = pending.header::<PullMessageRequestHeader>() else {
             return;
         };

@@ -161,6 +161,11 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
+    /// Whether a pull from `offset` is outside the queue.
+    pub(crate) fn moves(&self, offset: i64) -> bool {
+        self.status.code(offset) == response::PULL_OFFSET_MOVED
+    }
+
     /// One without messages.
     pub(crate) fn empty(status: Status, next: u64, (min, max): (u64, u64)) -> Reading {
         Reading {

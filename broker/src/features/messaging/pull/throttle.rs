@@ -32,7 +32,11 @@ impl PullProcessor {
             Admission::Unlimited => {}
             Admission::Now(turn) => {
                 // A link reads its last message again, and would never get past it.
-                shorten(reading, turn.count() + usize::from(pull.is_link()), pull);
+                shorten(
+                    reading,
+                    turn.count() + usize::from(pull.has_flag(raftmq_proto::link::PULL_FIELD)),
+                    pull,
+                );
                 turn.used(reading.records.len(), bytes(reading));
             }
             Admission::Later(_) if is_deposed || until <= Instant::now() => {

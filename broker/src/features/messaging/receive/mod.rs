@@ -30,23 +30,14 @@ pub(crate) async fn replied<T>(
 ) -> Result<T, Refusal> {
     match tokio::time::timeout(held + OUTCOME_WITHIN, reply).await {
         Ok(outcome) => outcome.unwrap_or_else(|_ended| Err(deposed())),
-        Err(_elapsed) => Err(Refusal::error(format!(
-            "outcome unknown: not acknowledged by a quorum within {} ms",
-            OUTCOME_WITHIN.as_millis()
-        ))),
+        Err(_elapsed) => Err(Refusal::late(OUTCOME_WITHIN)),
     }
 }
 
 /// Waits for the outcome of a change, which a deposed leader may have applied.
 pub(crate) async fn changed<T>(reply: oneshot::Receiver<Result<T, Refusal>>) -> Result<T, Refusal> {
     let outcome = replied(reply, Duration::ZERO).await;
-    outcome.map_err(|refusal| match refusal.ask_leader {
-        true => Refusal {
-            ask_leader: true,
-            ..Refusal::error("outcome unknown: the leader has changed")
-        },
-        false => refusal,
-    })
+    outcome.map_err(Refusal::after_proposal)
 }
 
 /// What a failed step means for its requests.

@@ -22,7 +22,8 @@ impl SendProcessor {
         if let Err(refusal) = self.cx.lifecycle.check_unsealed() {
             return Some(self.attach_trace(refusal.into_response()));
         }
-        lifecycle::resize(self.cx.state(), topic)?
+        lifecycle::RESIZES
+            .get(self.cx.state(), topic)?
             .rejects(is_from_front(send), self.cx.now_ms())
             .then(|| self.with_layout(topic, "is being resized"))
     }
@@ -69,8 +70,8 @@ impl SendProcessor {
             .zip(current)
             .is_some_and(|(then, now)| then < now);
         match has_switched || self.cx.lifecycle.check_unsealed().is_err() {
-            true => Err(Refusal::error(
-                "outcome unknown: the queue was closed during the send; send again",
+            true => Err(Refusal::unknown(
+                "the queue was closed during the send; send again",
             )),
             false => Ok(()),
         }

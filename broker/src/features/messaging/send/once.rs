@@ -134,8 +134,7 @@ impl SendProcessor {
         let named: Option<Vec<Named>> = duplicates.copies.iter().map(name).collect();
         let Some(named @ [first, others @ ..]) = named.as_deref() else {
             debug_assert!(false, "each copy was compared, or has just been stored");
-            let refusal =
-                Refusal::error("outcome unknown: the first copy of a duplicate cannot be read");
+            let refusal = Refusal::unknown("the first copy of a duplicate cannot be read");
             return self.attach_trace(refusal.into_response());
         };
         let ids: Vec<&str> = named.iter().map(|it| it.id.as_str()).collect();

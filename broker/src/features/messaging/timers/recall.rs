@@ -153,8 +153,8 @@ impl Timers {
         } else if adoption_stage(self.cx.state()) == Some(Stage::Draining) {
             return illegal("the message may be pending in the adopted broker, which delivers it");
         } else if may_be_delivered {
-            return Err(Refusal::error(
-                "outcome unknown: the message is not pending, and a clock correction may have \
+            return Err(Refusal::unknown(
+                "the message is not pending, and a clock correction may have \
                  caused its delivery",
             ));
         }

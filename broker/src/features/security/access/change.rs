@@ -38,7 +38,7 @@ impl AccessRules {
     pub(crate) async fn change(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let applied = timeout(APPLIED_WITHIN, self.apply(parse(request)?)).await;
         let version = applied.map_err(|_elapsed| {
-            Refusal::error("outcome unknown: no quorum has acknowledged the change; try again")
+            Refusal::unknown("no quorum has acknowledged the change; try again")
         })??;
         let confirmed = Peers(&self.cx.group)
             .await_rules(version, ENFORCED_WITHIN)
@@ -74,7 +74,7 @@ impl AccessRules {
         // A task of its own keeps the lock until the outcome is known, even if the caller gives
         // up. The next change would otherwise be planned on outdated rows.
         let applied = spawn(Arc::clone(self).apply_locked(change)).await;
-        applied.unwrap_or_else(|error| Err(Refusal::error(format!("outcome unknown: {error}"))))
+        applied.unwrap_or_else(|error| Err(Refusal::unknown(error)))
     }
 
     async fn apply_locked(self: Arc<Self>, change: Change) -> Result<u64, Refusal> {
