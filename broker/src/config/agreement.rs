@@ -24,9 +24,7 @@ pub type MemberSettings = BTreeMap<String, String>;
 /// a key: it is left out of the comparison.
 pub fn differences(members: &[MemberSettings]) -> BTreeMap<&'static str, String> {
     // Members of earlier versions report secrets unmasked.
-    let shared = |key: &&keys::Key| {
-        key.is_obeyed() && !keys::OWN.contains(&key.name) && !mentions_secret(key.name)
-    };
+    let shared = |key: &&keys::Key| key.is_obeyed() && !key.is_own && !mentions_secret(key.name);
     let region = members.first().and_then(|member| member.get("regionId"));
     let differs = |key: &keys::Key| {
         let known = members

@@ -8,6 +8,7 @@ use std::time::Duration;
 use raftmq_proto::body::MessageRequestMode;
 use raftmq_proto::link::{PULL_BYTES_MAX, PULL_MESSAGES_MAX};
 use raftmq_proto::{address, properties_file, table};
+use raftmq_raft::{GroupOptions, Peer};
 use raftmq_store::inspect::Marks;
 
 use super::advertised::advertised;
@@ -23,8 +24,8 @@ use super::running::{Changeable, Live, LiveSettings};
 use super::values::Values;
 use super::{
     ClientConfig, Config, ConfigError, EndpointConfig, FlushDisk, GroupConfig, ListenConfig,
-    LogConfig, MetricsConfig, NameserverConfig, NodeConfig, PullSettings, QuerySettings,
-    RaftConfig, Remedies, SendSettings, StoreConfig, TopicSettings, refused,
+    LogConfig, MetricsConfig, NameserverConfig, NodeConfig, PullSettings, QuerySettings, Remedies,
+    SendSettings, StoreConfig, TopicSettings, refused,
 };
 
 const MIB: i64 = 1024 * 1024;
@@ -119,9 +120,11 @@ fn check(
     }
     let preferred_leaders = preferred_leaders(values, &group.peers)?;
     let shutdown_forward = millis(values, "shutdownForwardMs", 0, 600_000);
-    let raft = RaftConfig {
+    let bind = SocketAddr::new(listen.bind, me.port);
+    let raft = GroupOptions {
+        tls: tls.members.clone(),
         cut_marker: environment.cut_marker.clone(),
-        ..raft(values, &listen, &me)?
+        ..raft(values, &group, self_id, bind)?
     };
     let store = store(values)?;
     let nameservers = nameservers(values)?;
@@ -170,7 +173,6 @@ fn check(
         alternate: super::alternate::read(values)?,
         pods: super::kubernetes::pods(values, self_id)?,
         resolved_host: Arc::default(),
-        fenced: Arc::default(),
         endpoint,
         grpc,
         access,
@@ -356,9 +358,10 @@ fn port_of(values: &Values) -> Result<u16, ConfigError> {
 
 fn raft(
     values: &mut Values,
-    listen: &ListenConfig,
-    me: &PeerAddress,
-) -> Result<RaftConfig, ConfigError> {
+    group: &GroupConfig,
+    self_id: u64,
+    bind: SocketAddr,
+) -> Result<GroupOptions, ConfigError> {
     let heartbeat = millis(values, "raftHeartbeatIntervalMs", 10, 10_000);
     let election_min = millis(values, "raftElectionTimeoutMinMs", 50, 60_000);
     let election_max = millis(values, "raftElectionTimeoutMaxMs", 60, 120_000);
@@ -384,8 +387,12 @@ fn raft(
             &allowed,
         ));
     }
-    Ok(RaftConfig {
-        bind: SocketAddr::new(listen.bind, me.port),
+    let peers = group.peers.iter().map(|peer| Peer {
+        id: peer.id,
+        host: peer.host.clone(),
+        port: peer.port,
+    });
+    Ok(GroupOptions {
         heartbeat,
         election_min,
         election_max,
@@ -400,7 +407,9 @@ fn raft(
             .number("seedRateMax", 64 * 1024, 10 * GIB)
             .unsigned_abs(),
         standby_lag_max: standby_lag_max(values)?,
-        cut_marker: None,
+        scrub_rate: values.number("storeScrubRate", 0, 10 * GIB).unsigned_abs(),
+        flush_stall_max: millis(values, "flushStallMax", 200, 600_000),
+        ..GroupOptions::new(&group.name, self_id, peers.collect(), bind)
     })
 }
 
@@ -482,14 +491,11 @@ fn store(values: &mut Values) -> Result<StoreConfig, ConfigError> {
             return Err(refused("flushDiskType", given, "SYNC_FLUSH or ASYNC_FLUSH"));
         }
     };
-    let scrub_rate = values.number("storeScrubRate", 0, 10 * GIB).unsigned_abs();
     Ok(StoreConfig {
         root,
         commit_log,
         flush,
-        scrub_rate: Some(scrub_rate).filter(|rate| *rate > 0),
         key_index: values.flag("messageIndexEnable"),
-        flush_stall_max: millis(values, "flushStallMax", 200, 600_000),
     })
 }
 

@@ -15,6 +15,7 @@ mod directories;
 mod environment;
 pub(crate) mod group_retention;
 pub mod grpc;
+mod inert;
 pub mod keys;
 mod kubernetes;
 pub mod later;
@@ -100,8 +101,6 @@ pub struct NodeConfig {
     pub advertised: Live<Advertised>,
     /// What its host last resolved to.
     pub resolved_host: ResolvedHost,
-    /// Set while this member is fenced. Shared by the clones of a config.
-    pub fenced: Arc<std::sync::atomic::AtomicBool>,
     /// `leaderEndpoint`: the address that follows leadership, if there is one.
     pub endpoint: Option<EndpointConfig>,
     /// The addresses for clients in a second network.
@@ -114,8 +113,8 @@ pub struct NodeConfig {
     pub access: access::AccessConfig,
     /// TLS on client ports, towards nameservers and between members.
     pub tls: tls::TlsConfig,
-    /// Raft port and timing.
-    pub raft: RaftConfig,
+    /// How this member takes part in its Raft group. Clones of a config share its `fenced` flag.
+    pub raft: raftmq_raft::GroupOptions,
     /// Where and how the store keeps its files.
     pub store: StoreConfig,
     /// What stays in the commit log.
@@ -186,40 +185,6 @@ pub(crate) fn host_port(host: &str, port: u16) -> String {
     }
 }
 
-/// Raft port and timing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RaftConfig {
-    /// The interface and port the Raft transport is bound on.
-    pub bind: SocketAddr,
-    /// `raftHeartbeatIntervalMs`.
-    pub heartbeat: Duration,
-    /// `raftElectionTimeoutMinMs`; at least three heartbeats.
-    pub election_min: Duration,
-    /// `raftElectionTimeoutMaxMs`; above the minimum.
-    pub election_max: Duration,
-    /// `raftQueueCountMax`: sends that may wait to be proposed.
-    pub queue_count_max: usize,
-    /// `raftQueueBytesMax`: total size in bytes of the sends that may wait to be proposed.
-    pub queue_bytes_max: usize,
-    /// `raftPaddingMaxPercent`: the most that an entry grows by, so that flushes can overlap.
-    pub padding_percent: usize,
-    /// `raftForwardMax`: requests being forwarded, in each direction.
-    pub forward_max: usize,
-    /// `raftJoin`: this member does not form a group, it waits to be added to one.
-    pub join: bool,
-    /// `raftVoteDespiteLoss`, an operator's last resort: this member votes even if it may have lost acknowledged messages, and
-    /// truncates its log at damage that no member can repair.
-    pub vote_despite_loss: bool,
-    /// `raftFeatureLevelMax`: the feature level that the group may reach.
-    pub feature_level_max: u32,
-    /// `seedRateMax`, 64 KiB to 10 GiB: bytes per second that this member fetches while it is seeded.
-    pub seed_rate_max: u64,
-    /// `standbyLagMax`: sends are rejected while the standby region is further behind.
-    pub standby_lag_max: Option<Duration>,
-    /// `$RAFTMQ_TRY_CUT`: while this file exists, requests from other regions are rejected.
-    pub cut_marker: Option<PathBuf>,
-}
-
 /// Where and how the store keeps its files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreConfig {
@@ -229,13 +194,8 @@ pub struct StoreConfig {
     pub commit_log: PathBuf,
     /// `flushDiskType`.
     pub flush: FlushDisk,
-    /// `storeScrubRate`: bytes per second at which the store is scrubbed (read again to find damage), up to 10 GiB; `None` (0 in
-    /// the file): never.
-    pub scrub_rate: Option<u64>,
     /// `messageIndexEnable`: whether messages can be found by key.
     pub key_index: bool,
-    /// `flushStallMax`, 200 ms to 10 min: a flush that takes longer makes this member give leadership up.
-    pub flush_stall_max: Duration,
 }
 
 /// When a member acknowledges an append.

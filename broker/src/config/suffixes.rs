@@ -36,7 +36,7 @@ pub(super) fn reconcile(values: &mut Values) -> Result<(), ConfigError> {
             values.set(key, default.to_string());
         }
         let is_older = stored("format").is_some_and(|it| it <= FORMAT_IGNORING);
-        if is_older && value < default && keys::KEEPING.contains(&key) {
+        if is_older && value < default && keys::find(key).is_some_and(|it| it.is_strict) {
             let allowed = format!(
                 "earlier versions have used {default} for this store instead; write {default} to \
                  keep its messages, or {value} to delete them sooner"

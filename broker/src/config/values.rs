@@ -43,7 +43,7 @@ impl Values {
     /// Takes what a parsed file says.
     ///
     /// # Errors
-    /// A flag of [`keys::DECISIVE`] that is neither true nor false, or an invalid retention.
+    /// An invalid value of a strict key.
     pub fn from_file(parsed: &Parsed) -> Result<Values, ConfigError> {
         let mut values = Values::default();
         Warning::of_syntax(parsed).for_each(|warning| values.warn(warning));
@@ -52,7 +52,7 @@ impl Values {
             let quoted = entry.key.strip_prefix('"');
             let quoted = quoted.zip(properties_file::trim_blanks(&entry.value).strip_suffix('"'));
             let (key, value) = quoted.unwrap_or((&entry.key, &entry.value));
-            if let Some(warning) = keys::TABLE.overridden(key, parsed) {
+            if let Some(warning) = keys::table().overridden(key, parsed) {
                 values.warn(warning);
                 continue;
             }
@@ -67,7 +67,7 @@ impl Values {
     /// Takes a setting of the command line.
     ///
     /// # Errors
-    /// A flag of [`keys::DECISIVE`] that is neither true nor false, or an invalid retention.
+    /// An invalid value of a strict key.
     pub fn take_from_command_line(
         &mut self,
         written: &str,
@@ -102,7 +102,7 @@ impl Values {
     /// Takes a setting as it is written in the conf.
     ///
     /// # Errors
-    /// A flag of [`keys::DECISIVE`] that is neither true nor false, or an invalid retention.
+    /// An invalid value of a strict key.
     pub fn take(&mut self, written: &str, value: &str) -> Result<(), ConfigError> {
         let written = properties_file::trim_blanks(written);
         let (name, is_guessed) = keys::resolve(written);
@@ -132,7 +132,7 @@ impl Values {
             },
             Kind::Flag => {
                 if let Some(warning) = Warning::of_flag(name, text) {
-                    if keys::DECISIVE.contains(&key.name) {
+                    if key.is_strict {
                         return Err(refused(key.name, text, "true or false"));
                     }
                     self.warn(warning);
@@ -171,9 +171,7 @@ impl Values {
         let (name, unit) = (key.name, key.kind.unit().unwrap_or(Unit::Count));
         self.with_suffix.remove(name);
         match unit.parse(text) {
-            None | Some(..0) if keys::KEEPING.contains(&name) => {
-                Err(refused(name, text, unit.allowed()))
-            }
+            None | Some(..0) if key.is_strict => Err(refused(name, text, unit.allowed())),
             None => {
                 let default = if key.default.is_empty() {
                     "computed"
@@ -321,7 +319,12 @@ mod tests {
             ["fileReservedTime", "maxMessageSize", "flushStallMax"].map(|it| values.text(it));
         assert_eq!(texts, ["720", "10485760", "120000"]);
         assert_eq!(values.warnings, [""; 0]);
-        for key in keys::KEEPING {
+        for key in [
+            "fileReservedTime",
+            "archiveDeleteDelaySeconds",
+            "minLiteTTl",
+            "transactionCheckMax",
+        ] {
             for text in ["", "-1", "1w", "72O", "1.5"] {
                 let error = Values::default().take(key, text).unwrap_err().to_string();
                 assert!(error.contains(&format!("{key} = '{text}'")), "{error}");

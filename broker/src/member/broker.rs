@@ -98,7 +98,7 @@ impl Broker {
             let (group_config, node) = (&config.group, &config.node);
             let (access_tx, access) = watch::channel(Access::None);
             let addresses = Arc::new(Addresses::resolve(node, access.clone()).await);
-            let options = group_options(group_config, node);
+            let options = group_options(node);
             let directories = store_options(group_config, node);
             prepare_store(&directories);
             let store = open_store(&options, directories.clone()).await?;

@@ -2,7 +2,7 @@
 
 mod owner_only;
 
-use raftmq_raft::{GroupOptions, Peer};
+use raftmq_raft::GroupOptions;
 use raftmq_store::{FlushMode, StateOptions, StoreOptions, budget};
 
 use crate::config::{FlushDisk, GroupConfig, NodeConfig};
@@ -32,33 +32,11 @@ pub fn store_options(group: &GroupConfig, node: &NodeConfig) -> StoreOptions {
     }
 }
 
-/// How a member takes part in its Raft group.
-pub fn group_options(group: &GroupConfig, node: &NodeConfig) -> GroupOptions {
-    let peers = group.peers.iter().map(|peer| Peer {
-        id: peer.id,
-        host: peer.host.clone(),
-        port: peer.port,
-    });
+/// How a member takes part in its Raft group. Its region may have changed since the config was read.
+pub fn group_options(node: &NodeConfig) -> GroupOptions {
     let region = Some(node.send.get().region.clone()).filter(|it| !it.is_empty());
     GroupOptions {
-        tls: node.tls.members.clone(),
-        heartbeat: node.raft.heartbeat,
-        election_min: node.raft.election_min,
-        election_max: node.raft.election_max,
-        queue_count_max: node.raft.queue_count_max,
-        queue_bytes_max: node.raft.queue_bytes_max,
-        padding_percent: node.raft.padding_percent,
-        forward_max: node.raft.forward_max,
-        join: node.raft.join,
-        vote_despite_loss: node.raft.vote_despite_loss,
-        feature_level_max: node.raft.feature_level_max,
-        seed_rate_max: node.raft.seed_rate_max,
-        scrub_rate: node.store.scrub_rate.unwrap_or_default(),
-        flush_stall_max: node.store.flush_stall_max,
         region: region.unwrap_or_else(|| "DefaultRegion".to_owned()),
-        standby_lag_max: node.raft.standby_lag_max,
-        cut_marker: node.raft.cut_marker.clone(),
-        fenced: node.fenced.clone(),
-        ..GroupOptions::new(&group.name, node.self_id, peers.collect(), node.raft.bind)
+        ..node.raft.clone()
     }
 }

@@ -40,9 +40,28 @@ pub struct Key<K> {
     pub default: &'static str,
     /// What is done with it.
     pub usage: Use,
+    /// Whether the members of a broker group may differ in it. In other keys they should agree.
+    pub is_own: bool,
+    /// Whether an invalid value stops the start, because its default could delete messages or
+    /// change who is a member, who votes, or who has access.
+    pub is_strict: bool,
 }
 
 impl<K> Key<K> {
+    /// See [`is_own`](Self::is_own).
+    #[must_use]
+    pub const fn own(mut self) -> Self {
+        self.is_own = true;
+        self
+    }
+
+    /// See [`is_strict`](Self::is_strict).
+    #[must_use]
+    pub const fn strict(mut self) -> Self {
+        self.is_strict = true;
+        self
+    }
+
     /// Whether the key takes effect.
     pub fn is_obeyed(&self) -> bool {
         matches!(self.usage, Use::Applied | Use::Changeable)
@@ -71,6 +90,8 @@ pub const fn key<K>(name: &'static str, kind: K, default: &'static str, usage: U
         kind,
         default,
         usage,
+        is_own: false,
+        is_strict: false,
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn command() -> Command {
 /// False if the takeover has only been shown.
 pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<bool> {
     let conf = read_conf_with(&path(given, "conf"), &[])?;
-    let options = group_options(&conf.group, &conf.node);
+    let options = group_options(&conf.node);
     let (group, region) = (&options.group, &options.region);
     let runtime = raftmq_admin::runtime()?;
     let takeover = Takeover::new(&options, given.get_flag("minority"));

@@ -28,8 +28,8 @@ fn stock_dledger_file_reads_without_a_warning() {
     assert_eq!(config.node.advertised.get().address(), "127.0.0.1:30911");
     assert_eq!(config.node.advertised.get().ha_address(), "127.0.0.1:30912");
     assert_eq!(config.node.send.get().body_max, 4_194_304);
-    assert_eq!(config.node.store.scrub_rate, Some(20 << 20));
-    assert_eq!(config.node.store.flush_stall_max, Duration::from_secs(5));
+    assert_eq!(config.node.raft.scrub_rate, 20 << 20);
+    assert_eq!(config.node.raft.flush_stall_max, Duration::from_secs(5));
     assert_eq!(config.node.raft.seed_rate_max, 100 << 20);
 }
 

@@ -58,7 +58,7 @@ impl ProcessFigures {
 
     /// For the members with these configurations.
     pub(crate) fn of<'a>(configs: impl Iterator<Item = &'a Config>) -> ProcessFigures {
-        let fences = configs.map(|it| (it.group.name.clone(), it.node.fenced.clone()));
+        let fences = configs.map(|it| (it.group.name.clone(), it.node.raft.fenced.clone()));
         let fences: Vec<_> = fences.collect();
         let figures = ProcessFigures::new(fences.iter().map(|(group, _)| group.clone()));
         ProcessFigures { fences, ..figures }

@@ -53,7 +53,7 @@ pub(crate) fn create(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()>
         tls.push(("raftTlsMode", "enforcing"));
     }
     let conf = read_conf_with(&path(given, "conf"), &tls)?;
-    let options = group_options(&conf.group, &conf.node);
+    let options = group_options(&conf.node);
     let number = |name: &str| given.get_one::<u64>(name).copied();
     let rate = number("rate").unwrap_or(options.seed_rate_max);
     let dir = path(given, "to");

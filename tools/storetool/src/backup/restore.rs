@@ -78,7 +78,7 @@ impl Target {
             },
             ..store_options(&conf.group, &conf.node)
         };
-        let peers = group_options(&conf.group, &conf.node).peers;
+        let peers = group_options(&conf.node).peers;
         let members = first_membership(&peers).map_err(anyhow::Error::msg)?;
         let broker_name = conf.group.broker_name.clone();
         let salt = hash(&[

@@ -40,7 +40,7 @@ impl Member {
         )
         .unwrap();
         let conf = read_conf(&member.path("conf")).unwrap();
-        let members = first_membership(&group_options(&conf.group, &conf.node).peers).unwrap();
+        let members = first_membership(&group_options(&conf.node).peers).unwrap();
         member.entry(EntryKind::Membership, &members, &[]);
         let level = table::FEATURE_LEVEL_NEWEST.to_be_bytes();
         member.step(

@@ -62,7 +62,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options, out: &mut Output) -> anyhow::Result<()> {
     let conf = read_conf(&options.conf)?;
     let target = store_options(&conf.group, &conf.node);
-    let peers = group_options(&conf.group, &conf.node).peers;
+    let peers = group_options(&conf.node).peers;
     let source = Source::find(
         &options.from,
         options.log.as_deref(),
