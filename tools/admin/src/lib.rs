@@ -4,6 +4,9 @@
 //! Beyond RocketMQ: a failure is one line on standard error and a non-zero exit code, and every
 //! command has `--json`.
 
+#[macro_use]
+pub mod options;
+
 pub mod command;
 pub mod completion;
 pub mod example;
@@ -11,7 +14,6 @@ pub mod explain;
 pub mod known_groups;
 pub mod moment;
 pub mod nearest;
-pub mod options;
 pub mod program;
 pub mod security;
 pub mod text;

@@ -83,6 +83,23 @@ impl Opt {
     }
 }
 
+/// Declares an option: its short and long name, a [`Need`] or `Flag`, and its description.
+macro_rules! option {
+    ($short:literal $long:literal Flag $text:literal) => {
+        $crate::options::Opt::flag($short, $long, $text)
+    };
+    ($short:literal $long:literal $need:ident $text:literal) => {
+        $crate::options::Opt::value($short, $long, $crate::options::Need::$need, $text)
+    };
+}
+
+/// Declares a command's options, each as in [`option`], or as `use` and one that is shared.
+macro_rules! options {
+    ($($($short:literal $long:literal $need:ident $text:literal)? $(use $shared:expr)?,)*) => {
+        &[$($(option!($short $long $need $text))? $($shared)?),*]
+    };
+}
+
 /// Options that every command of `mqadmin` has.
 pub const COMMON: [Opt; 2] = [
     Opt::flag("h", "help", "Print help"),

@@ -5,18 +5,13 @@ use raftmq_proto::body::KvTable;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Call, Command, Running, clusters, one_line};
-use crate::options::{Need, Opt};
+use super::{Call, Command, clusters, one_line};
 
-pub(crate) const COMMAND: Command = Command {
-    name: "brokerStatus",
-    class: "BrokerStatusSubCommand",
-    description: "Fetch broker runtime status data.",
-    own_options: &[
-        Opt::value("b", "brokerAddr", Need::OneOf, "Broker address"),
-        Opt::value("c", "clusterName", Need::OneOf, "which cluster"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "brokerStatus" as "BrokerStatusSubCommand" => run,
+    "Fetch broker runtime status data.",
+    "b" "brokerAddr" OneOf "Broker address",
+    "c" "clusterName" OneOf "which cluster",
 };
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {

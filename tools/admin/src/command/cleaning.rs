@@ -27,10 +27,10 @@ pub(super) const UNUSED_TOPIC: Command = Command {
     name: "cleanUnusedTopic",
     class: "CleanUnusedTopicCommand",
     description: "Clean unused topic on broker.",
-    own_options: &[
-        BROKER,
-        Opt::value("c", "cluster", Need::Optional, "cluster name"),
-    ],
+    own_options: options! {
+        use BROKER,
+        "c" "cluster" Optional "cluster name",
+    },
     run: |call| -> Running<'_> {
         Box::pin(clusters::on_brokers(call, request::CLEAN_UNUSED_TOPIC))
     },

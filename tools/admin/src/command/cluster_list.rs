@@ -9,24 +9,14 @@ use raftmq_proto::body::{ClusterInfo, KvTable};
 use raftmq_proto::units::Unit;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running, one_line};
-use crate::options::{Need, Opt};
+use super::{Call, Command, one_line};
 
-pub(crate) const COMMAND: Command = Command {
-    name: "clusterList",
-    class: "ClusterListSubCommand",
-    description: "List cluster infos.",
-    own_options: &[
-        Opt::flag("m", "moreStats", "Print more stats"),
-        Opt::value(
-            "i",
-            "interval",
-            Need::Optional,
-            "specify intervals numbers, it is in seconds",
-        ),
-        Opt::value("c", "clusterName", Need::Optional, "which cluster"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "clusterList" as "ClusterListSubCommand" => run,
+    "List cluster infos.",
+    "m" "moreStats" Flag "Print more stats",
+    "i" "interval" Optional "specify intervals numbers, it is in seconds",
+    "c" "clusterName" Optional "which cluster",
 };
 
 /// A member and its runtime numbers, `None` if it did not answer.

@@ -15,7 +15,7 @@ use super::rollout::{Rollout, invoke, servers};
 use super::standbys::Standbys;
 use super::{Call, one_line};
 use crate::known_groups;
-use crate::options::{Given, Need, Opt};
+use crate::options::{Given, Opt};
 
 /// RocketMQ's words for a cluster that is not there.
 const NO_CLUSTER: &str =
@@ -174,44 +174,29 @@ pub(crate) async fn brokers(admin: &Admin, given: &Given) -> anyhow::Result<BTre
 }
 
 /// `-b` of commands that change topics: see [`chosen`].
-pub(crate) const OF_TOPIC_BROKER: Opt = Opt::value(
-    "b",
-    "brokerAddr",
-    Need::OneOf,
-    "create topic to which broker",
-);
+pub(crate) const OF_TOPIC_BROKER: Opt = option! {
+    "b" "brokerAddr" OneOf "create topic to which broker"
+};
 
 /// `-c` of commands that change topics: see [`chosen`].
-pub(crate) const OF_TOPIC_CLUSTER: Opt = Opt::value(
-    "c",
-    "clusterName",
-    Need::OneOf,
-    "create topic to which cluster",
-);
+pub(crate) const OF_TOPIC_CLUSTER: Opt = option! {
+    "c" "clusterName" OneOf "create topic to which cluster"
+};
 
 /// Names a broker group by one of its members.
-pub(crate) const MEMBER: Opt = Opt::value(
-    "b",
-    "brokerAddr",
-    Need::OneOf,
-    "address of any member of the broker group",
-);
+pub(crate) const MEMBER: Opt = option! {
+    "b" "brokerAddr" OneOf "address of any member of the broker group"
+};
 
 /// Names all broker groups of a cluster.
-pub(crate) const CLUSTER: Opt = Opt::value(
-    "c",
-    "clusterName",
-    Need::OneOf,
-    "all broker groups of this cluster",
-);
+pub(crate) const CLUSTER: Opt = option! {
+    "c" "clusterName" OneOf "all broker groups of this cluster"
+};
 
 /// Names a broker group.
-pub(crate) const GROUP: Opt = Opt::value(
-    "g",
-    "brokerName",
-    Need::OneOf,
-    "name of the broker group, as registered at the nameserver",
-);
+pub(crate) const GROUP: Opt = option! {
+    "g" "brokerName" OneOf "name of the broker group, as registered at the nameserver"
+};
 
 /// A member of the broker group that `-b` or `-g` names. Of a group the first one that answers, the leader before others.
 pub(crate) async fn any_member(admin: &Admin, given: &Given) -> anyhow::Result<String> {

@@ -13,26 +13,16 @@ use std::collections::BTreeMap;
 use super::lite::progress::Progress;
 use super::query_msg_by_key::ROUTE_CLUSTER;
 use super::scaling::Losses;
-use super::{Call, Command, Running, clusters, one_line};
-use crate::options::{Need, Opt};
+use super::{Call, Command, clusters, one_line};
 use crate::text::{front, version_name};
 
-pub(crate) const COMMAND: Command = Command {
-    name: "consumerProgress",
-    class: "ConsumerProgressSubCommand",
-    description: "Query consumer's progress, speed.",
-    own_options: &[
-        Opt::value("g", "groupName", Need::Optional, "consumer group name"),
-        Opt::value("t", "topicName", Need::Optional, "topic name"),
-        Opt::value(
-            "s",
-            "showClientIP",
-            Need::Optional,
-            "Show Client IP per Queue",
-        ),
-        ROUTE_CLUSTER,
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "consumerProgress" as "ConsumerProgressSubCommand" => run,
+    "Query consumer's progress, speed.",
+    "g" "groupName" Optional "consumer group name",
+    "t" "topicName" Optional "topic name",
+    "s" "showClientIP" Optional "Show Client IP per Queue",
+    use ROUTE_CLUSTER,
 };
 
 type Clients = BTreeMap<MessageQueue, String>;

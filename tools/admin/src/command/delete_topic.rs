@@ -9,27 +9,17 @@ use raftmq_proto::header::DeleteTopicFromNamesrvRequestHeader;
 use raftmq_proto::retention::PURGED_FIELD;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::rollout::{Rollout, naming};
-use crate::options::{Need, Opt};
 
 const DELETED_WITHIN: Duration = Duration::from_secs(5);
 const TURN_WITHIN: Duration = Duration::from_secs(60);
 
-pub(crate) const COMMAND: Command = Command {
-    name: "deleteTopic",
-    class: "DeleteTopicSubCommand",
-    description: "Delete topic from broker and NameServer.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::Required,
-            "delete topic from which cluster",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "deleteTopic" as "DeleteTopicSubCommand" => run,
+    "Delete topic from broker and NameServer.",
+    "t" "topic" Required "topic name",
+    "c" "clusterName" Required "delete topic from which cluster",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

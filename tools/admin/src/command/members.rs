@@ -12,17 +12,12 @@ use super::{Call, Command, Running, clusters, member_id, regions};
 use crate::options::{Need, Opt};
 
 const ID: Opt = Opt::value("i", "memberId", Need::Required, "the member, such as n3");
-const ADDRESS: Opt = Opt::value(
-    "a",
-    "address",
-    Need::Required,
-    "its Raft address, such as 192.168.0.4:40911",
-);
-const ACROSS: Opt = Opt::flag(
-    "",
-    "acrossRegions",
-    "allow promoting a member of a standby region",
-);
+const ADDRESS: Opt = option! {
+    "a" "address" Required "its Raft address, such as 192.168.0.4:40911"
+};
+const ACROSS: Opt = option! {
+    "" "acrossRegions" Flag "allow promoting a member of a standby region"
+};
 /// How often the status of a member that catches up is asked for.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Entries by which a new member may be behind when it gets the vote.
@@ -78,35 +73,15 @@ pub(crate) const COMMANDS: [Command; 6] = [
         "replaceMember",
         "ReplaceMemberCommand",
         "Replace a failed member with a new one, started with raftJoin=true.",
-        &[
-            clusters::MEMBER,
-            clusters::GROUP,
-            Opt::value(
-                "i",
-                "memberId",
-                Need::Required,
-                "the failed member, such as n1",
-            ),
-            Opt::value(
-                "r",
-                "replacement",
-                Need::Required,
-                "the new member, such as n3",
-            ),
-            Opt::value(
-                "a",
-                "address",
-                Need::Optional,
-                "the new member's Raft address, unless it is already a learner",
-            ),
-            Opt::value(
-                "t",
-                "timeoutSeconds",
-                Need::Optional,
-                "time limit for catching up, in seconds (default: 600)",
-            ),
-            ACROSS,
-        ],
+        options! {
+            use clusters::MEMBER,
+            use clusters::GROUP,
+            "i" "memberId" Required "the failed member, such as n1",
+            "r" "replacement" Required "the new member, such as n3",
+            "a" "address" Optional "the new member's Raft address, unless it is already a learner",
+            "t" "timeoutSeconds" Optional "time limit for catching up, in seconds (default: 600)",
+            use ACROSS,
+        },
         |call| Box::pin(replace(call)),
     ),
     command(

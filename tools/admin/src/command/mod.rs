@@ -1,5 +1,18 @@
 //! The commands of `mqadmin`. Each module holds one: its options, what it asks and how it prints.
 
+/// Declares a command: its name, its class, its function, its description and its options.
+macro_rules! command {
+    ($name:literal as $class:literal => $run:path, $description:literal, $($options:tt)*) => {
+        $crate::command::Command {
+            name: $name,
+            class: $class,
+            description: $description,
+            own_options: options! { $($options)* },
+            run: |call| Box::pin($run(call)),
+        }
+    };
+}
+
 mod access;
 mod adoption;
 mod alter;

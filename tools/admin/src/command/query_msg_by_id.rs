@@ -11,32 +11,23 @@ use serde_json::{Value, json};
 
 use super::message_text::{self, Charset, visible};
 use super::query_msg_by_key::ROUTE_CLUSTER;
-use super::{Call, Command, Running, tracks};
-use crate::options::{Given, Need, Opt};
+use super::{Call, Command, tracks};
+use crate::options::Given;
 
 /// How far back a unique key is looked for, as in RocketMQ.
 const UNIQUE_KEY_DAYS: i64 = 3;
 
-pub(crate) const COMMAND: Command = Command {
-    name: "queryMsgById",
-    class: "QueryMsgByIdSubCommand",
-    description: "Query Message by Id.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value("i", "msgId", Need::Required, "Message Id"),
-        Opt::value("g", "consumerGroup", Need::Optional, "consumer group name"),
-        Opt::value("d", "clientId", Need::Optional, "The consumer's client id"),
-        Opt::value("s", "sendMessage", Need::Optional, "resend message"),
-        Opt::value("u", "unitName", Need::Optional, "unit name"),
-        Opt::value(
-            "f",
-            "bodyFormat",
-            Need::Optional,
-            "print message body by the specified format",
-        ),
-        ROUTE_CLUSTER,
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "queryMsgById" as "QueryMsgByIdSubCommand" => run,
+    "Query Message by Id.",
+    "t" "topic" Required "topic name",
+    "i" "msgId" Required "Message Id",
+    "g" "consumerGroup" Optional "consumer group name",
+    "d" "clientId" Optional "The consumer's client id",
+    "s" "sendMessage" Optional "resend message",
+    "u" "unitName" Optional "unit name",
+    "f" "bodyFormat" Optional "print message body by the specified format",
+    use ROUTE_CLUSTER,
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

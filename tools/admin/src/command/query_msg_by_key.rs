@@ -3,51 +3,33 @@
 use raftmq_client::{KeyQuery, MessageExt};
 
 use super::message_text::{self, visible};
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
+use crate::options::Opt;
 
 /// The cluster, or the topic, whose route leads to the brokers.
-pub(crate) const ROUTE_CLUSTER: Opt = Opt::value(
-    "c",
-    "cluster",
-    Need::Optional,
-    "Cluster name or lmq parent topic, lmq is used to find the route.",
-);
+pub(crate) const ROUTE_CLUSTER: Opt = option! {
+    "c" "cluster" Optional "Cluster name or lmq parent topic, lmq is used to find the route."
+};
 
 /// The earliest store time of the messages looked for.
-pub(crate) const BEGIN: Opt = Opt::value(
-    "b",
-    "beginTimestamp",
-    Need::Optional,
-    "Begin timestamp(ms). default:0, eg:1676730526212",
-);
+pub(crate) const BEGIN: Opt = option! {
+    "b" "beginTimestamp" Optional "Begin timestamp(ms). default:0, eg:1676730526212"
+};
 
 /// The latest store time of the messages looked for.
-pub(crate) const END: Opt = Opt::value(
-    "e",
-    "endTimestamp",
-    Need::Optional,
-    "End timestamp(ms). default:Long.MAX_VALUE, eg:1676730526212",
-);
+pub(crate) const END: Opt = option! {
+    "e" "endTimestamp" Optional "End timestamp(ms). default:Long.MAX_VALUE, eg:1676730526212"
+};
 
-pub(crate) const COMMAND: Command = Command {
-    name: "queryMsgByKey",
-    class: "QueryMsgByKeySubCommand",
-    description: "Query Message by Key.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "Topic name"),
-        Opt::value("k", "msgKey", Need::Required, "Message Key"),
-        BEGIN,
-        END,
-        Opt::value(
-            "m",
-            "maxNum",
-            Need::Optional,
-            "The maximum number of messages returned by the query, default:64",
-        ),
-        ROUTE_CLUSTER,
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "queryMsgByKey" as "QueryMsgByKeySubCommand" => run,
+    "Query Message by Key.",
+    "t" "topic" Required "Topic name",
+    "k" "msgKey" Required "Message Key",
+    use BEGIN,
+    use END,
+    "m" "maxNum" Optional "The maximum number of messages returned by the query, default:64",
+    use ROUTE_CLUSTER,
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -3,26 +3,16 @@
 use raftmq_client::{MessageQueue, PullStatus};
 
 use super::message_text::{self, Charset};
-use super::{Call, Command, Running, query_msg_by_id};
-use crate::options::{Need, Opt};
+use super::{Call, Command, query_msg_by_id};
 
-pub(crate) const COMMAND: Command = Command {
-    name: "queryMsgByOffset",
-    class: "QueryMsgByOffsetSubCommand",
-    description: "Query Message by offset.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value("b", "brokerName", Need::Required, "Broker Name"),
-        Opt::value("i", "queueId", Need::Required, "Queue Id"),
-        Opt::value("o", "offset", Need::Required, "Queue Offset"),
-        Opt::value(
-            "f",
-            "bodyFormat",
-            Need::Optional,
-            "print message body by the specified format",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "queryMsgByOffset" as "QueryMsgByOffsetSubCommand" => run,
+    "Query Message by offset.",
+    "t" "topic" Required "topic name",
+    "b" "brokerName" Required "Broker Name",
+    "i" "queueId" Required "Queue Id",
+    "o" "offset" Required "Queue Offset",
+    "f" "bodyFormat" Optional "print message body by the specified format",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -3,25 +3,20 @@
 use raftmq_client::{KeyQuery, MessageExt};
 
 use super::query_msg_by_key::ROUTE_CLUSTER;
-use super::{Call, Command, Running, message_text, query_msg_by_id, tracks};
-use crate::options::{Need, Opt};
+use super::{Call, Command, message_text, query_msg_by_id, tracks};
 
 /// Most messages of one unique key that are looked at, as in RocketMQ.
 const MAX: i32 = 32;
 
-pub(crate) const COMMAND: Command = Command {
-    name: "queryMsgByUniqueKey",
-    class: "QueryMsgByUniqueKeySubCommand",
-    description: "Query Message by Unique key.",
-    own_options: &[
-        Opt::value("i", "msgId", Need::Required, "Message Id"),
-        Opt::value("g", "consumerGroup", Need::Optional, "consumer group name"),
-        Opt::value("d", "clientId", Need::Optional, "The consumer's client id"),
-        Opt::value("t", "topic", Need::Required, "The topic of msg"),
-        Opt::flag("a", "showAll", "Print all message, the limit is 32"),
-        ROUTE_CLUSTER,
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "queryMsgByUniqueKey" as "QueryMsgByUniqueKeySubCommand" => run,
+    "Query Message by Unique key.",
+    "i" "msgId" Required "Message Id",
+    "g" "consumerGroup" Optional "consumer group name",
+    "d" "clientId" Optional "The consumer's client id",
+    "t" "topic" Required "The topic of msg",
+    "a" "showAll" Flag "Print all message, the limit is 32",
+    use ROUTE_CLUSTER,
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -19,12 +19,11 @@ use crate::options::{Need, Opt};
 
 const RESPOND_WITHIN: Duration = Duration::from_secs(5);
 
-const SUBJECT: Opt = Opt::value(
-    "s",
-    "subject",
-    Need::Required,
-    "User:NAME, User:* (each user without a quota), Topic:NAME, Group:NAME or Group:NAME@TOPIC",
-);
+const SUBJECT: Opt = option! {
+    "s" "subject" Required
+        "User:NAME, User:* (each user without a quota), Topic:NAME, Group:NAME or \
+         Group:NAME@TOPIC"
+};
 
 const fn rate(nth: usize, description: &'static str) -> Opt {
     Opt::value("", RATE_FIELDS[nth], Need::Optional, description)
@@ -53,17 +52,10 @@ pub(super) const COMMANDS: [Command; 3] = [
         own_options: &[clusters::MEMBER, clusters::CLUSTER, SUBJECT],
         run: |call| -> Running<'_> { Box::pin(change(call, true)) },
     },
-    Command {
-        name: "listQuota",
-        class: "ListQuotaCommand",
-        description: "Show the quotas, and how often each has delayed or rejected a request.",
-        own_options: &[Opt::value(
-            "c",
-            "clusterName",
-            Need::Optional,
-            "only this cluster",
-        )],
-        run: |call| -> Running<'_> { Box::pin(list(call)) },
+    command! {
+        "listQuota" as "ListQuotaCommand" => list,
+        "Show the quotas, and how often each has delayed or rejected a request.",
+        "c" "clusterName" Optional "only this cluster",
     },
 ];
 

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::live::unchecked::Unchecked;
 use super::message_text::visible;
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::findings::{Finding, catalog};
 use crate::options::{Given, Need, Opt};
 
@@ -43,36 +43,23 @@ const fn cluster(need: Need) -> Opt {
 }
 
 pub(super) const COMMANDS: [Command; 2] = [
-    Command {
-        name: "regionStatus",
-        class: "RegionStatusCommand",
-        description: "Show the regions of broker groups, and the lag of their standby members.",
-        own_options: &[group(Need::Optional), cluster(Need::Optional)],
-        run: |call| -> Running<'_> { Box::pin(status(call)) },
+    command! {
+        "regionStatus" as "RegionStatusCommand" => status,
+        "Show the regions of broker groups, and the lag of their standby members.",
+        use group(Need::Optional),
+        use cluster(Need::Optional),
     },
-    Command {
-        name: "switchRegion",
-        class: "SwitchRegionCommand",
-        description: "Move the voters and the leader of broker groups to their standby region.",
-        own_options: &[
-            group(Need::OneOf),
-            cluster(Need::OneOf),
-            Opt::value("r", "region", Need::Required, "the target's regionId"),
-            Opt::value(
-                "w",
-                "waitSeconds",
-                Need::Optional,
-                "seconds for clients to find the new members, and again to leave the old ones \
-                 (default: 65)",
-            ),
-            Opt::value(
-                "t",
-                "timeoutSeconds",
-                Need::Optional,
-                "further seconds to wait for the switchover (default: 600)",
-            ),
-        ],
-        run: |call| -> Running<'_> { Box::pin(switch(call)) },
+    command! {
+        "switchRegion" as "SwitchRegionCommand" => switch,
+        "Move the voters and the leader of broker groups to their standby region.",
+        use group(Need::OneOf),
+        use cluster(Need::OneOf),
+        "r" "region" Required "the target's regionId",
+        "w" "waitSeconds" Optional
+            "seconds for clients to find the new members, and again to leave the old ones \
+             (default: 65)",
+        "t" "timeoutSeconds" Optional
+            "further seconds to wait for the switchover (default: 600)",
     },
 ];
 

@@ -4,16 +4,13 @@ use raftmq_proto::body::ClusterInfo;
 use raftmq_proto::message::name;
 use serde_json::json;
 
-use super::{Call, Command, Running};
-use crate::options::Opt;
+use super::{Call, Command};
 use crate::text::front;
 
-pub(crate) const COMMAND: Command = Command {
-    name: "topicList",
-    class: "TopicListSubCommand",
-    description: "Fetch all topic list from name server.",
-    own_options: &[Opt::flag("c", "clusterModel", "clusterModel")],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "topicList" as "TopicListSubCommand" => run,
+    "Fetch all topic list from name server.",
+    "c" "clusterModel" Flag "clusterModel",
 };
 
 struct Row {

@@ -4,19 +4,14 @@ use raftmq_proto::body::{TopicRouteData, to_json};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 use crate::text::pretty;
 
-pub(crate) const COMMAND: Command = Command {
-    name: "topicRoute",
-    class: "TopicRouteSubCommand",
-    description: "Examine topic route info.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::flag("l", "list", "Use list format to print data"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "topicRoute" as "TopicRouteSubCommand" => run,
+    "Examine topic route info.",
+    "t" "topic" Required "topic name",
+    "l" "list" Flag "Use list format to print data",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -4,24 +4,14 @@ use raftmq_client::local_time::LocalTime;
 use raftmq_proto::body::TopicStatsTable;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running, clusters};
-use crate::options::{Need, Opt};
+use super::{Call, Command, clusters};
 use crate::text::front;
 
-pub(crate) const COMMAND: Command = Command {
-    name: "topicStatus",
-    class: "TopicStatusSubCommand",
-    description: "Examine topic Status info.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "c",
-            "cluster",
-            Need::Optional,
-            "cluster name or lmq parent topic, lmq is used to find the route.",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "topicStatus" as "TopicStatusSubCommand" => run,
+    "Examine topic Status info.",
+    "t" "topic" Required "topic name",
+    "c" "cluster" Optional "cluster name or lmq parent topic, lmq is used to find the route.",
 };
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {

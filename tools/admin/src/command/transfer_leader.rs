@@ -2,24 +2,15 @@
 
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters, member_id};
-use crate::options::{Need, Opt};
+use super::{Call, Command, clusters, member_id};
 
-pub(crate) const COMMAND: Command = Command {
-    name: "transferLeader",
-    class: "TransferLeaderCommand",
-    description: "Transfer the leadership of a broker group to another member.",
-    own_options: &[
-        clusters::MEMBER,
-        clusters::GROUP,
-        Opt::value(
-            "i",
-            "memberId",
-            Need::Optional,
-            "the new leader, such as n1 (default: the member with the longest log)",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "transferLeader" as "TransferLeaderCommand" => run,
+    "Transfer the leadership of a broker group to another member.",
+    use clusters::MEMBER,
+    use clusters::GROUP,
+    "i" "memberId" Optional
+        "the new leader, such as n1 (default: the member with the longest log)",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -8,49 +8,25 @@ use raftmq_proto::body::{
 use raftmq_proto::code::request;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Call, Command, Running, clusters, order_conf};
+use super::{Call, Command, clusters, order_conf};
 use crate::command::dedup::Windows;
 use crate::command::resets::{WARNING_WITHIN, warn_of_resets};
 use crate::command::rollout::{Rollout, naming, servers};
-use crate::options::{Given, Need, Opt};
+use crate::options::Given;
 
-pub(crate) const COMMAND: Command = Command {
-    name: "updateTopic",
-    class: "UpdateTopicSubCommand",
-    description: "Update or create topic.",
-    own_options: &[
-        clusters::OF_TOPIC_BROKER,
-        clusters::OF_TOPIC_CLUSTER,
-        Opt::value("a", "attributes", Need::Optional, "attribute(+a=b,+c=d,-e)"),
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value("r", "readQueueNums", Need::Optional, "set read queue nums"),
-        Opt::value(
-            "w",
-            "writeQueueNums",
-            Need::Optional,
-            "set write queue nums",
-        ),
-        Opt::value(
-            "p",
-            "perm",
-            Need::Optional,
-            "set topic's permission(2|4|6), intro[2:W 4:R; 6:RW]",
-        ),
-        Opt::value(
-            "o",
-            "order",
-            Need::Optional,
-            "set topic's order(true|false)",
-        ),
-        Opt::value("u", "unit", Need::Optional, "is unit topic (true|false)"),
-        Opt::value(
-            "s",
-            "hasUnitSub",
-            Need::Optional,
-            "has unit sub (true|false)",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(crate) const COMMAND: Command = command! {
+    "updateTopic" as "UpdateTopicSubCommand" => run,
+    "Update or create topic.",
+    use clusters::OF_TOPIC_BROKER,
+    use clusters::OF_TOPIC_CLUSTER,
+    "a" "attributes" Optional "attribute(+a=b,+c=d,-e)",
+    "t" "topic" Required "topic name",
+    "r" "readQueueNums" Optional "set read queue nums",
+    "w" "writeQueueNums" Optional "set write queue nums",
+    "p" "perm" Optional "set topic's permission(2|4|6), intro[2:W 4:R; 6:RW]",
+    "o" "order" Optional "set topic's order(true|false)",
+    "u" "unit" Optional "is unit topic (true|false)",
+    "s" "hasUnitSub" Optional "has unit sub (true|false)",
 };
 
 /// A warning if an update leaves messages in queues that consumers no longer read. Omitting `-r`

@@ -19,73 +19,29 @@ use raftmq_proto::units::Unit;
 
 use crate::command::one_line;
 use crate::explain::explain;
-use crate::options::{self, COMMON, Given, Need, Opt};
+use crate::options::{self, COMMON, Given, Opt};
 use crate::security;
 
 /// The options of `benchmark producer`.
 pub const OPTIONS: [Opt; 12] = [
     COMMON[0],
     COMMON[1],
-    Opt::value(
-        "t",
-        "topic",
-        Need::Optional,
-        "Topic name, Default: BenchmarkTest",
-    ),
-    Opt::value(
-        "w",
-        "threadCount",
-        Need::Optional,
-        "Concurrent sends, Default: 64",
-    ),
-    Opt::value(
-        "s",
-        "messageSize",
-        Need::Optional,
-        "Message Size, Default: 128",
-    ),
-    Opt::value(
-        "k",
-        "keyEnable",
-        Need::Optional,
-        "Message Key Enable, Default: false",
-    ),
-    Opt::value(
-        "q",
-        "messageQuantity",
-        Need::Optional,
-        "Send message quantity, Default: 0, running forever",
-    ),
-    Opt::value(
-        "ri",
-        "reportInterval",
-        Need::Optional,
-        "The number of ms between reports, Default: 10000",
-    ),
-    Opt::value(
-        "a",
-        "aclEnable",
-        Need::Optional,
-        "Sign requests, Default: true if there are credentials",
-    ),
-    Opt::value(
-        "ak",
-        "accessKey",
-        Need::Optional,
-        "Acl access key, Default: $RAFTMQ_ACCESS_KEY, else from $ROCKETMQ_HOME/conf/tools.yml",
-    ),
-    Opt::value(
-        "sk",
-        "secretKey",
-        Need::Optional,
-        "Acl secret key, Default: $RAFTMQ_SECRET_KEY, else from the same file",
-    ),
-    Opt::value(
-        "",
-        "duration",
-        Need::Optional,
-        "Run time in seconds, Default: 0, running forever",
-    ),
+    option! { "t" "topic" Optional "Topic name, Default: BenchmarkTest" },
+    option! { "w" "threadCount" Optional "Concurrent sends, Default: 64" },
+    option! { "s" "messageSize" Optional "Message Size, Default: 128" },
+    option! { "k" "keyEnable" Optional "Message Key Enable, Default: false" },
+    option! { "q" "messageQuantity" Optional "Send message quantity, Default: 0, running forever" },
+    option! { "ri" "reportInterval" Optional "The number of ms between reports, Default: 10000" },
+    option! { "a" "aclEnable" Optional "Sign requests, Default: true if there are credentials" },
+    option! {
+        "ak" "accessKey" Optional
+            "Acl access key, Default: $RAFTMQ_ACCESS_KEY, else from $ROCKETMQ_HOME/conf/tools.yml"
+    },
+    option! {
+        "sk" "secretKey" Optional
+            "Acl secret key, Default: $RAFTMQ_SECRET_KEY, else from the same file"
+    },
+    option! { "" "duration" Optional "Run time in seconds, Default: 0, running forever" },
 ];
 
 /// Runs `benchmark` with the arguments of a command line, without the program's name.

@@ -34,19 +34,12 @@ const OPTIONS: [Opt; 5] = [
     COMMON[1],
     Opt::value("t", "topic", Need::Optional, "Topic, default TopicTest"),
     Opt::value("g", "group", Need::Optional, "Producer or consumer group"),
-    Opt::value(
-        "c",
-        "count",
-        Need::Optional,
-        "Messages to send (default 1000) or to wait for",
-    ),
+    option! { "c" "count" Optional "Messages to send (default 1000) or to wait for" },
 ];
-const DEADLINE: Opt = Opt::value(
-    "d",
-    "deadline",
-    Need::Optional,
-    "Timeout in seconds, after which the exit code is 1 (default 120 with -c)",
-);
+const DEADLINE: Opt = option! {
+    "d" "deadline" Optional
+        "Timeout in seconds, after which the exit code is 1 (default 120 with -c)"
+};
 
 /// The options of `quickstart producer` or `quickstart consumer`.
 #[must_use]

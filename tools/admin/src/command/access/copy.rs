@@ -41,16 +41,12 @@ pub(super) const COPY_USER: Command = Command {
     run: |call| -> Running<'_> { Box::pin(copy_users(call)) },
 };
 
-pub(super) const COPY_ACL: Command = Command {
-    name: "copyAcl",
-    class: "CopyAclsSubCommand",
-    description: "Copy acl to cluster.",
-    own_options: &[
-        FROM,
-        TO,
-        Opt::value("s", "subjects", Optional, "only these, eg: User:alice"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(copy_acls(call)) },
+pub(super) const COPY_ACL: Command = command! {
+    "copyAcl" as "CopyAclsSubCommand" => copy_acls,
+    "Copy acl to cluster.",
+    use FROM,
+    use TO,
+    use Opt::value("s", "subjects", Optional, "only these, eg: User:alice"),
 };
 
 fn get_user(name: &str) -> RemotingCommand {

@@ -37,38 +37,34 @@ pub(super) const COMMAND: Command = Command {
     name: "initSecurity",
     class: "InitSecurityCommand",
     description: "Generate CAs, certificates, a first admin and the config lines that use them.",
-    own_options: &[
-        Opt::value(
+    own_options: options! {
+        use Opt::value(
             "d",
             "dir",
             Required,
             "where to write; a rerun adds what is missing, and keeps CAs and passwords",
         ),
-        Opt::value(
+        use Opt::value(
             "",
             "hosts",
             Optional,
             "names or IP addresses of brokers and nameservers that clients connect to, eg: \
              mq1,10.0.0.2; default: those already in the directory",
         ),
-        Opt::value(
+        use Opt::value(
             "",
             "alt-names",
             Optional,
             "further names for every new certificate, such as a load balancer's",
         ),
-        Opt::value(
+        use Opt::value(
             "",
             "install-dir",
             Optional,
             "where each host's directory will be on its host; default: where it is written",
         ),
-        Opt::flag(
-            "",
-            "renew",
-            "reissue the hosts' certificates, for two years",
-        ),
-    ],
+        "" "renew" Flag "reissue the hosts' certificates, for two years",
+    },
     run: |call| -> Running<'_> { Box::pin(async { run(call) }) },
 };
 

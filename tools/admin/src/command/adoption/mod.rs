@@ -46,16 +46,8 @@ pub(super) const COMMAND: Command = Command {
             "how far to go: shadow, relay, cut or finish (default: only check)",
         ),
         Opt::flag("", "verify", "compare both sides, message by message"),
-        Opt::flag(
-            "",
-            "cancel",
-            "before the cut: give the routes back, and stop copying",
-        ),
-        Opt::flag(
-            "",
-            "recopy",
-            "discard the copies of topics that no longer match the source",
-        ),
+        option! { "" "cancel" Flag "before the cut: give the routes back, and stop copying" },
+        option! { "" "recopy" Flag "discard the copies of topics that no longer match the source" },
         optional(
             "",
             "abandon",

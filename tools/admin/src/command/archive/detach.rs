@@ -10,25 +10,17 @@ use serde_json::json;
 use super::status::write_topics;
 use super::{ask, place, size};
 use crate::command::message_text::visible;
-use crate::command::{Call, Command, Running, clusters};
-use crate::options::Opt;
+use crate::command::{Call, Command, clusters};
 
 const DETACHED_WITHIN: Duration = Duration::from_secs(60);
 
-pub(super) const COMMAND: Command = Command {
-    name: "detachArchive",
-    class: "DetachArchiveCommand",
-    description: "Make a broker group forget its archive and backup. The objects stay.",
-    own_options: &[
-        clusters::GROUP,
-        clusters::MEMBER,
-        Opt::flag(
-            "",
-            "confirm",
-            "detach the archive, which cannot be undone; without it, only show the effect",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "detachArchive" as "DetachArchiveCommand" => run,
+    "Make a broker group forget its archive and backup. The objects stay.",
+    use clusters::GROUP,
+    use clusters::MEMBER,
+    "" "confirm" Flag
+        "detach the archive, which cannot be undone; without it, only show the effect",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -8,26 +8,16 @@ use serde_json::{Value, json};
 
 use super::{Group, Member, place, size, survey, time, within};
 use crate::command::message_text::visible;
-use crate::command::{Call, Command, Running, clusters, regions};
-use crate::options::{Need, Opt};
+use crate::command::{Call, Command, clusters, regions};
 
-pub(super) const COMMAND: Command = Command {
-    name: "archiveStatus",
-    class: "ArchiveStatusCommand",
-    description: "Show the archive and the continuous backup of broker groups.",
-    own_options: &[
-        Opt::value("g", "brokerName", Need::Optional, "only this broker group"),
-        Opt::value("c", "clusterName", Need::Optional, "only this cluster"),
-        Opt::value(
-            "b",
-            "brokerAddr",
-            Need::Optional,
-            "only this member, such as a standby",
-        ),
-        Opt::value("t", "topic", Need::Optional, "list only this topic"),
-        Opt::flag("s", "summary", "list no topics"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "archiveStatus" as "ArchiveStatusCommand" => run,
+    "Show the archive and the continuous backup of broker groups.",
+    "g" "brokerName" Optional "only this broker group",
+    "c" "clusterName" Optional "only this cluster",
+    "b" "brokerAddr" Optional "only this member, such as a standby",
+    "t" "topic" Optional "list only this topic",
+    "s" "summary" Flag "list no topics",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -7,26 +7,16 @@ use raftmq_proto::body::ConsumeStatsList;
 use raftmq_proto::units::Unit;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 use crate::text::front;
 
-pub(super) const COMMAND: Command = Command {
-    name: "brokerConsumeStats",
-    class: "BrokerConsumeStatsSubCommad",
-    description: "Fetch broker consume stats data.",
-    own_options: &[
-        Opt::value("b", "brokerAddr", Need::Required, "Broker address"),
-        Opt::value(
-            "t",
-            "timeoutMillis",
-            Need::Optional,
-            "request timeout Millis",
-        ),
-        Opt::value("l", "level", Need::Optional, "threshold of print diff"),
-        Opt::value("o", "order", Need::Optional, "order topic"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "brokerConsumeStats" as "BrokerConsumeStatsSubCommad" => run,
+    "Fetch broker consume stats data.",
+    "b" "brokerAddr" Required "Broker address",
+    "t" "timeoutMillis" Optional "request timeout Millis",
+    "l" "level" Optional "threshold of print diff",
+    "o" "order" Optional "order topic",
 };
 
 /// A consumer group's offset in a queue, and the queue's end.

@@ -5,20 +5,15 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::message_text::visible;
 use crate::command::standbys::Standbys;
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "getBrokerConfig",
-    class: "GetBrokerConfigCommand",
-    description: "Get broker config by cluster or special broker.",
-    own_options: &[
-        Opt::value("b", "brokerAddr", Need::OneOf, "get which broker"),
-        Opt::value("c", "clusterName", Need::OneOf, "get which cluster"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "getBrokerConfig" as "GetBrokerConfigCommand" => run,
+    "Get broker config by cluster or special broker.",
+    "b" "brokerAddr" OneOf "get which broker",
+    "c" "clusterName" OneOf "get which cluster",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -5,7 +5,7 @@ mod get_broker_config;
 mod send_times;
 mod update_broker_config;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 
 /// In RocketMQ's order.
 pub(super) const COMMANDS: &[Command] = &[

@@ -7,77 +7,28 @@ use raftmq_client::{Message, Producer, ProducerOptions};
 use raftmq_proto::units::Unit;
 use serde_json::json;
 
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 
 /// Most messages of one round; `benchmark` is for more.
 const COUNT_MAX: usize = 100_000;
 
-pub(super) const OF_A_BROKER: Command = Command {
-    name: "sendMsgStatus",
-    class: "SendMsgStatusCommand",
-    description: "Send msg to broker.",
-    own_options: &[
-        Opt::value("b", "brokerName", Need::Required, "Broker Name"),
-        Opt::value(
-            "s",
-            "messageSize",
-            Need::Optional,
-            "Message Size, Default: 128",
-        ),
-        Opt::value(
-            "c",
-            "count",
-            Need::Optional,
-            "send message count, Default: 50",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(of_a_broker(call)) },
+pub(super) const OF_A_BROKER: Command = command! {
+    "sendMsgStatus" as "SendMsgStatusCommand" => of_a_broker,
+    "Send msg to broker.",
+    "b" "brokerName" Required "Broker Name",
+    "s" "messageSize" Optional "Message Size, Default: 128",
+    "c" "count" Optional "send message count, Default: 50",
 };
 
-pub(super) const OF_CLUSTERS: Command = Command {
-    name: "clusterRT",
-    class: "CLusterSendMsgRTCommand",
-    description: "List All clusters Message Send RT.",
-    own_options: &[
-        Opt::value(
-            "a",
-            "amount",
-            Need::Optional,
-            "message amount | default 100",
-        ),
-        Opt::value(
-            "s",
-            "size",
-            Need::Optional,
-            "message size | default 128 Byte",
-        ),
-        Opt::value(
-            "c",
-            "cluster",
-            Need::Optional,
-            "cluster name | default display all cluster",
-        ),
-        Opt::value(
-            "p",
-            "printLog",
-            Need::Optional,
-            "print as tlog | default false",
-        ),
-        Opt::value(
-            "m",
-            "machineRoom",
-            Need::Optional,
-            "machine room name | default noname",
-        ),
-        Opt::value(
-            "i",
-            "interval",
-            Need::Optional,
-            "print interval | default 10 seconds, 0 prints once",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(of_clusters(call)) },
+pub(super) const OF_CLUSTERS: Command = command! {
+    "clusterRT" as "CLusterSendMsgRTCommand" => of_clusters,
+    "List All clusters Message Send RT.",
+    "a" "amount" Optional "message amount | default 100",
+    "s" "size" Optional "message size | default 128 Byte",
+    "c" "cluster" Optional "cluster name | default display all cluster",
+    "p" "printLog" Optional "print as tlog | default false",
+    "m" "machineRoom" Optional "machine room name | default noname",
+    "i" "interval" Optional "print interval | default 10 seconds, 0 prints once",
 };
 
 async fn of_a_broker(call: Call<'_>) -> anyhow::Result<()> {

@@ -7,34 +7,19 @@ use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::message_text::visible;
 use crate::command::rollout::{Rollout, servers};
 use crate::command::standbys::Standbys;
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "updateBrokerConfig",
-    class: "UpdateBrokerConfigSubCommand",
-    description: "Update broker's config.",
-    own_options: &[
-        Opt::value("b", "brokerAddr", Need::OneOf, "update which broker"),
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::OneOf,
-            "update which cluster: all members, as any of them may lead",
-        ),
-        Opt::value(
-            "a",
-            "updateAllBroker",
-            Need::Optional,
-            "update all brokers include slave; -c always does",
-        ),
-        Opt::value("k", "key", Need::Required, "config key"),
-        Opt::value("v", "value", Need::Required, "config value"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "updateBrokerConfig" as "UpdateBrokerConfigSubCommand" => run,
+    "Update broker's config.",
+    "b" "brokerAddr" OneOf "update which broker",
+    "c" "clusterName" OneOf "update which cluster: all members, as any of them may lead",
+    "a" "updateAllBroker" Optional "update all brokers include slave; -c always does",
+    "k" "key" Required "config key",
+    "v" "value" Required "config value",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -86,11 +86,11 @@ findings! {
         "some servers have a second set of addresses, but {key} is not set on {addresses}",
         "set it there and restart them; until then, clients of the second network get no usable \
          routes for them";
-    pod_withdrawal_fails(group, address, report):
+    pod_withdrawal_fails(group, address, report) from "podWithdrawalFails":
         "{group} at {address} cannot take the pod of a lost node out of its Services: {report}",
         "let the pods reach the API server, and grant their service account get and patch on \
          pods/status of this group";
-    event_loop_saturated(group, address, report):
+    event_loop_saturated(group, address, report) from "eventLoopSaturated":
         "the event loop of {group} at {address} has lately been busy for {report} of the time",
         "send in batches, or add a broker group; if the host has no idle core, add cores first";
     fork_active(group, forks):
@@ -106,24 +106,24 @@ findings! {
     disk_high(group, address, percent):
         "the disk of {group} at {address} is {percent} % full",
         "free space, enlarge the disk, or lower fileReservedTime";
-    store_full(group, address, report):
+    store_full(group, address, report) from "storeFull":
         "{group} at {address}: {report}",
         "free space, enlarge the disk, or shorten fileReservedTime; sends resume automatically";
-    retention_pinned(group, address, report):
+    retention_pinned(group, address, report) from "retentionPinned":
         "{group} at {address}: {report}",
         "remove the cause named above, or enlarge the disks; the log is then trimmed \
          automatically";
-    retention_overruled(group, address, report):
+    retention_overruled(group, address, report) from "retentionOverruled":
         "{group} at {address}: {report}",
         "correct the config file, or change the broker group's value with updateBrokerConfig";
-    reserve_time_inert(group, address, report):
+    reserve_time_inert(group, address, report) from "reserveTimeInert":
         "{group} at {address}: {report}",
         "alterTopic -a +reserve.time=HOURS enforces it, which deletes older messages; -a \
          -reserve.time removes it";
-    reserve_time_too_long(group, address, report):
+    reserve_time_too_long(group, address, report) from "reserveTimeTooLong":
         "{group} at {address}: {report}",
         "raise fileReservedTime, or lower the attribute with alterTopic";
-    pending_full(group, address, report):
+    pending_full(group, address, report) from "pendingFull":
         "{group} at {address}: {report}",
         "new ones are rejected: wait for deliveries, recall timers, end transactions, or enlarge \
          the disks";
@@ -191,19 +191,19 @@ findings! {
         "to check it too, run doctor with an account of its namesrvAclFile";
 
     // Quotas
-    quota_inert(group, address, report):
+    quota_inert(group, address, report) from "quotaInert":
         "{group} at {address}: {report}",
         "turn on authenticationEnabled, or remove the quota with deleteQuota";
-    quota_rejects(group, address, report):
+    quota_rejects(group, address, report) from "quotaRejects":
         "{group} at {address}: {report}",
         "raise the rate with updateQuota, or have its producers keep fewer sends in flight";
 
     // Deduplication
-    dedup_full(group, address, report):
+    dedup_full(group, address, report) from "dedupFull":
         "{group} at {address}: {report}",
         "at the limit, new messages to these topics are rejected: raise dedupMemoryMax with \
          updateBrokerConfig, or shorten the window";
-    dedup_trimmed(group, address, report):
+    dedup_trimmed(group, address, report) from "dedupTrimmed":
         "{group} at {address}: {report}",
         "keep messages for longer than the window: raise fileReservedTime, or enlarge the disks";
     dedup_windows_differ(topic, windows, longest):
@@ -215,19 +215,19 @@ findings! {
         "keep the topic in one broker group, send to a fixed queue, or use a gRPC client";
 
     // Lite topics
-    lite_topics_near_limit(group, address, report):
+    lite_topics_near_limit(group, address, report) from "liteTopicsNearLimit":
         "{group} at {address}: {report}",
         "at the limit, new names are rejected: set lite.topic.expiration, or raise \
          maxLmqConsumeQueueNum with enableLmqQuota";
-    lite_subscriptions_near_limit(group, address, report):
+    lite_subscriptions_near_limit(group, address, report) from "liteSubscriptionsNearLimit":
         "{group} at {address}: {report}",
         "at the limit, new ones are rejected: have clients unsubscribe, or raise \
          maxLiteSubscriptionCount";
-    lite_overflow(group, address, report):
+    lite_overflow(group, address, report) from "liteOverflow":
         "{group} at {address}: {report}",
         "add consumers, or raise liteActiveMax; until then the group's lag is understated in \
          metrics and lists";
-    lite_fault(group, address, report):
+    lite_fault(group, address, report) from "liteFault":
         "{group} at {address}: {report}",
         "see the leader's log; the messages are stored, and are delivered once the cause is gone";
     lite_parent_missing(consumer_group, topic):
@@ -292,7 +292,7 @@ findings! {
         "check the bandwidth to the bucket; a restore would lose that much";
 
     // Standby regions
-    other_log(group, address, report):
+    other_log(group, address, report) from "otherLog":
         "{group} at {address}: {report}",
         "if a standby has the original log, stop the new members and take over with the standby";
     absent_after_takeover(member, group, region):

@@ -7,13 +7,16 @@ use serde_json::{Value, json};
 
 use super::message_text::visible;
 
-/// Defines a function for each finding, whose name is its identifier.
+/// Defines a function for each finding, whose name is its identifier. With `from`, members describe
+/// the problem themselves, under that key of their runtime information.
 macro_rules! findings {
-    ($($id:ident($($value:ident),*): $what:literal, $remedy:literal;)*) => {
+    ($($id:ident($($value:ident),*) $(from $key:literal)?: $what:literal, $remedy:literal;)*) => {
         $(pub(crate) fn $id($($value: &dyn std::fmt::Display),*) -> super::Finding {
             let values = [$((stringify!($value), $value)),*];
             super::Finding::new(stringify!($id), format_args!($what), format_args!($remedy), &values)
         })*
+
+        pub(crate) const REPORTED: &[(&str, super::Reported)] = &[$($(($key, $id),)?)*];
 
         /// Each identifier with the names of its values.
         #[cfg(test)]
@@ -22,6 +25,9 @@ macro_rules! findings {
 }
 
 pub(crate) mod catalog;
+
+/// Makes a finding from a broker group, a member's address, and that member's description.
+type Reported = fn(&dyn Display, &dyn Display, &dyn Display) -> Finding;
 
 /// Something wrong, and its remedy. Its texts are safe to print on a terminal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,31 +5,16 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::CloneGroupOffsetRequestHeader;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::rollout::Rollout;
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "cloneGroupOffset",
-    class: "CloneGroupOffsetCommand",
-    description: "Clone offset from other group.",
-    own_options: &[
-        Opt::value("s", "srcGroup", Need::Required, "set source consumer group"),
-        Opt::value(
-            "d",
-            "destGroup",
-            Need::Required,
-            "set destination consumer group",
-        ),
-        Opt::value("t", "topic", Need::Required, "set the topic"),
-        Opt::value(
-            "o",
-            "offline",
-            Need::Optional,
-            "the group or the topic is offline; has no effect in RaftMQ",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "cloneGroupOffset" as "CloneGroupOffsetCommand" => run,
+    "Clone offset from other group.",
+    "s" "srcGroup" Required "set source consumer group",
+    "d" "destGroup" Required "set destination consumer group",
+    "t" "topic" Required "set the topic",
+    "o" "offline" Optional "the group or the topic is offline; has no effect in RaftMQ",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

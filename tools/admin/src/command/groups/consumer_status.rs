@@ -9,23 +9,18 @@ use raftmq_client::local_time::now_ms;
 use raftmq_proto::body::{ConsumerRunningInfo, to_json};
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running, running_info};
+use super::{Call, Command, running_info};
 use crate::command::message_text::visible;
 use crate::command::one_line;
-use crate::options::{Need, Opt};
 use crate::text::version_name;
 
-pub(super) const COMMAND: Command = Command {
-    name: "consumerStatus",
-    class: "ConsumerStatusSubCommand",
-    description: "Query consumer's internal data structure.",
-    own_options: &[
-        Opt::value("g", "consumerGroup", Need::Required, "consumer group name"),
-        Opt::value("i", "clientId", Need::Optional, "The consumer's client id"),
-        Opt::value("b", "brokerAddr", Need::Optional, "broker address"),
-        Opt::flag("s", "jstack", "Run jstack command in the consumer progress"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "consumerStatus" as "ConsumerStatusSubCommand" => run,
+    "Query consumer's internal data structure.",
+    "g" "consumerGroup" Required "consumer group name",
+    "i" "clientId" Optional "The consumer's client id",
+    "b" "brokerAddr" Optional "broker address",
+    "s" "jstack" Flag "Run jstack command in the consumer progress",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

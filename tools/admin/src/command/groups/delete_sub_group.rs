@@ -6,32 +6,17 @@ use raftmq_proto::message::name;
 use raftmq_proto::retention::PURGED_FIELD;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::delete_topic::{delete_in_turn, delete_route};
 use crate::command::rollout::{Rollout, naming, servers};
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "deleteSubGroup",
-    class: "DeleteSubscriptionGroupCommand",
-    description: "Delete subscription group from broker.",
-    own_options: &[
-        Opt::value(
-            "b",
-            "brokerAddr",
-            Need::OneOf,
-            "delete subscription group from which broker",
-        ),
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::OneOf,
-            "delete subscription group from which cluster",
-        ),
-        Opt::value("g", "groupName", Need::Required, "subscription group name"),
-        Opt::value("r", "removeOffset", Need::Optional, "remove offset"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "deleteSubGroup" as "DeleteSubscriptionGroupCommand" => run,
+    "Delete subscription group from broker.",
+    "b" "brokerAddr" OneOf "delete subscription group from which broker",
+    "c" "clusterName" OneOf "delete subscription group from which cluster",
+    "g" "groupName" Required "subscription group name",
+    "r" "removeOffset" Optional "remove offset",
 };
 
 /// Deletes a topic, and returns the number of its messages. RocketMQ does not count them.

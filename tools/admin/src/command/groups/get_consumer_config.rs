@@ -4,21 +4,13 @@ use futures::future::join_all;
 use raftmq_proto::body::{SubscriptionGroupConfig, to_json};
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running, config};
+use super::{Call, Command, config};
 use crate::command::clusters::Done;
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "getConsumerConfig",
-    class: "GetConsumerConfigSubCommand",
-    description: "Get consumer config by subscription group name.",
-    own_options: &[Opt::value(
-        "g",
-        "groupName",
-        Need::Required,
-        "subscription group name",
-    )],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "getConsumerConfig" as "GetConsumerConfigSubCommand" => run,
+    "Get consumer config by subscription group name.",
+    "g" "groupName" Required "subscription group name",
 };
 
 struct Found {

@@ -10,7 +10,7 @@ pub(super) mod running_info;
 mod set_consume_mode;
 pub(super) mod update_sub_group;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 
 /// In RocketMQ's order.
 pub(super) const COMMANDS: &[Command] = &[

@@ -9,7 +9,7 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::ResetOffsetRequestHeader;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::rollout::Rollout;
 use crate::moment;
 use crate::options::{Need, Opt};
@@ -17,65 +17,35 @@ use crate::text::front;
 
 const GROUP: Opt = Opt::value("g", "group", Need::Required, "set the consumer group");
 const TOPIC: Opt = Opt::value("t", "topic", Need::Required, "set the topic");
-const FORCE: Opt = Opt::value(
-    "f",
-    "force",
-    Need::Optional,
-    "allow offsets to move forward too [true|false], default true",
-);
+const FORCE: Opt = option! {
+    "f" "force" Optional "allow offsets to move forward too [true|false], default true"
+};
 /// RocketMQ finds the brokers of its light topics by the cluster.
 const NO_DIFFERENCE: &str = "cluster name; has no effect in RaftMQ";
 /// Stands for the end of the queue where a time is expected.
 const TO_THE_END_MS: i64 = -1;
 
-pub(super) const BY_TIME: Command = Command {
-    name: "resetOffsetByTime",
-    class: "ResetOffsetByTimeCommand",
-    description: "Reset consumer offset by timestamp(without client restart).",
-    own_options: &[
-        GROUP,
-        TOPIC,
-        FORCE,
-        Opt::value(
-            "s",
-            "timestamp",
-            Need::Required,
-            "set the timestamp[now|currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
-        ),
-        Opt::flag(
-            "c",
-            "cplus",
-            "for consumers in C++; has no effect in RaftMQ",
-        ),
-        Opt::value("", "cluster", Need::Optional, NO_DIFFERENCE),
-        Opt::value(
-            "b",
-            "broker",
-            Need::Optional,
-            "address of the broker with the queue of -q",
-        ),
-        Opt::value("q", "queue", Need::Optional, "only this queue"),
-        Opt::value(
-            "o",
-            "offset",
-            Need::Optional,
-            "this offset in the queue of -q, rather than that of the time",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(by_time(call)) },
+pub(super) const BY_TIME: Command = command! {
+    "resetOffsetByTime" as "ResetOffsetByTimeCommand" => by_time,
+    "Reset consumer offset by timestamp(without client restart).",
+    use GROUP,
+    use TOPIC,
+    use FORCE,
+    "s" "timestamp" Required "set the timestamp[now|currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
+    "c" "cplus" Flag "for consumers in C++; has no effect in RaftMQ",
+    use Opt::value("", "cluster", Need::Optional, NO_DIFFERENCE),
+    "b" "broker" Optional "address of the broker with the queue of -q",
+    "q" "queue" Optional "only this queue",
+    "o" "offset" Optional "this offset in the queue of -q, rather than that of the time",
 };
 
-pub(super) const TO_THE_END: Command = Command {
-    name: "skipAccumulatedMessage",
-    class: "SkipAccumulationSubCommand",
-    description: "Skip all messages that are accumulated (not consumed) currently.",
-    own_options: &[
-        GROUP,
-        TOPIC,
-        FORCE,
-        Opt::value("c", "cluster", Need::Optional, NO_DIFFERENCE),
-    ],
-    run: |call| -> Running<'_> { Box::pin(to_the_end(call)) },
+pub(super) const TO_THE_END: Command = command! {
+    "skipAccumulatedMessage" as "SkipAccumulationSubCommand" => to_the_end,
+    "Skip all messages that are accumulated (not consumed) currently.",
+    use GROUP,
+    use TOPIC,
+    use FORCE,
+    use Opt::value("c", "cluster", Need::Optional, NO_DIFFERENCE),
 };
 
 async fn by_time(mut call: Call<'_>) -> anyhow::Result<()> {

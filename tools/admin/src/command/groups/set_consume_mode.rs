@@ -7,28 +7,19 @@ use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
 use super::update_sub_group::{BROKER, CLUSTER};
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::rollout::{Rollout, servers};
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "setConsumeMode",
-    class: "SetConsumeModeSubCommand",
-    description: "Set consume message mode. pull/pop etc.",
-    own_options: &[
-        BROKER,
-        CLUSTER,
-        Opt::value("t", "topicName", Need::Required, "topic name"),
-        Opt::value("g", "groupName", Need::Required, "consumer group name"),
-        Opt::value("m", "mode", Need::Required, "consume mode. PULL/POP"),
-        Opt::value(
-            "q",
-            "popShareQueueNum",
-            Need::Optional,
-            "with POP, each consumer also reads the queues of this many others; default 0: all",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "setConsumeMode" as "SetConsumeModeSubCommand" => run,
+    "Set consume message mode. pull/pop etc.",
+    use BROKER,
+    use CLUSTER,
+    "t" "topicName" Required "topic name",
+    "g" "groupName" Required "consumer group name",
+    "m" "mode" Required "consume mode. PULL/POP",
+    "q" "popShareQueueNum" Optional
+        "with POP, each consumer also reads the queues of this many others; default 0: all",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -11,99 +11,46 @@ use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::name;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running, clusters, config};
+use super::{Call, Command, clusters, config};
 use crate::command::list_file;
 use crate::command::resets::warn_of_resets;
 use crate::command::rollout::{Rollout, servers};
 use crate::command::update_topic::attributes;
-use crate::options::{Given, Need, Opt};
+use crate::options::{Given, Opt};
 
-pub(super) const BROKER: Opt = Opt::value(
-    "b",
-    "brokerAddr",
-    Need::OneOf,
-    "create subscription group to which broker",
-);
-pub(super) const CLUSTER: Opt = Opt::value(
-    "c",
-    "clusterName",
-    Need::OneOf,
-    "create subscription group to which cluster",
-);
-
-pub(crate) const ONE: Command = Command {
-    name: "updateSubGroup",
-    class: "UpdateSubGroupSubCommand",
-    description: "Update or create subscription group.",
-    own_options: &[
-        BROKER,
-        CLUSTER,
-        Opt::value("g", "groupName", Need::Required, "consumer group name"),
-        Opt::value("s", "consumeEnable", Need::Optional, "consume enable"),
-        Opt::value(
-            "m",
-            "consumeFromMinEnable",
-            Need::Optional,
-            "from min offset",
-        ),
-        Opt::value("d", "consumeBroadcastEnable", Need::Optional, "broadcast"),
-        Opt::value(
-            "o",
-            "consumeMessageOrderly",
-            Need::Optional,
-            "consume message orderly",
-        ),
-        Opt::value(
-            "q",
-            "retryQueueNums",
-            Need::Optional,
-            "retry queue nums (0: failed messages are not delivered again)",
-        ),
-        Opt::value("r", "retryMaxTimes", Need::Optional, "retry max times"),
-        Opt::value(
-            "p",
-            "groupRetryPolicy",
-            Need::Optional,
-            "delays between retries, as JSON",
-        ),
-        Opt::value(
-            "i",
-            "brokerId",
-            Need::Optional,
-            "consumer from which broker id",
-        ),
-        Opt::value(
-            "w",
-            "whichBrokerWhenConsumeSlowly",
-            Need::Optional,
-            "which broker id when consume slowly",
-        ),
-        Opt::value(
-            "a",
-            "notifyConsumerIdsChanged",
-            Need::Optional,
-            "notify consumerId changed",
-        ),
-        Opt::value("", "attributes", Need::Optional, "attribute(+a=b,+c=d,-e)"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(one(call)) },
+pub(super) const BROKER: Opt = option! {
+    "b" "brokerAddr" OneOf "create subscription group to which broker"
+};
+pub(super) const CLUSTER: Opt = option! {
+    "c" "clusterName" OneOf "create subscription group to which cluster"
 };
 
-pub(super) const SEVERAL: Command = Command {
-    name: "updateSubGroupList",
-    class: "UpdateSubGroupListSubCommand",
-    description: "Update or create subscription group in batch.",
-    own_options: &[
-        BROKER,
-        CLUSTER,
-        Opt::value(
-            "f",
-            "filename",
-            Need::Required,
-            "path to a file with a list of group configs in json format",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(several(call)) },
+pub(crate) const ONE: Command = command! {
+    "updateSubGroup" as "UpdateSubGroupSubCommand" => one,
+    "Update or create subscription group.",
+    use BROKER,
+    use CLUSTER,
+    "g" "groupName" Required "consumer group name",
+    "s" "consumeEnable" Optional "consume enable",
+    "m" "consumeFromMinEnable" Optional "from min offset",
+    "d" "consumeBroadcastEnable" Optional "broadcast",
+    "o" "consumeMessageOrderly" Optional "consume message orderly",
+    "q" "retryQueueNums" Optional
+        "retry queue nums (0: failed messages are not delivered again)",
+    "r" "retryMaxTimes" Optional "retry max times",
+    "p" "groupRetryPolicy" Optional "delays between retries, as JSON",
+    "i" "brokerId" Optional "consumer from which broker id",
+    "w" "whichBrokerWhenConsumeSlowly" Optional "which broker id when consume slowly",
+    "a" "notifyConsumerIdsChanged" Optional "notify consumerId changed",
+    "" "attributes" Optional "attribute(+a=b,+c=d,-e)",
+};
+
+pub(super) const SEVERAL: Command = command! {
+    "updateSubGroupList" as "UpdateSubGroupListSubCommand" => several,
+    "Update or create subscription group in batch.",
+    use BROKER,
+    use CLUSTER,
+    "f" "filename" Required "path to a file with a list of group configs in json format",
 };
 
 async fn one(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -26,12 +26,7 @@ use crate::options::{Given, Need, Opt};
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 const TIMES: &str = "first, last, milliseconds since 1970 (13 digits) or yyyy-MM-dd#HH:mm:ss:SSS";
 
-const CLUSTER: Opt = Opt::value(
-    "c",
-    "clusterName",
-    Need::Required,
-    "the destination cluster",
-);
+const CLUSTER: Opt = option! { "c" "clusterName" Required "the destination cluster" };
 const LINK: Opt = Opt::value("l", "linkName", Need::Required, "name of the link");
 
 const fn optional(short: &'static str, long: &'static str, description: &'static str) -> Opt {
@@ -92,39 +87,29 @@ pub(super) const UPDATE: Command = Command {
     run: |call| -> Running<'_> { Box::pin(update(call)) },
 };
 
-pub(super) const RESET: Command = Command {
-    name: "resetLink",
-    class: "ResetLinkCommand",
-    description: "Continue the stopped queues of a link at a time, or copy a topic again.",
-    own_options: &[
-        CLUSTER,
-        LINK,
-        Opt::value(
-            "s",
-            "start",
-            Need::Required,
-            "first, last, a time, or next to skip a rejected message",
-        ),
-        optional(
-            "t",
-            "topic",
-            "all queues of this source topic (default: the stopped ones)",
-        ),
-        optional(
-            "g",
-            "brokerName",
-            "all queues of this broker group of the source",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(reset(call)) },
+pub(super) const RESET: Command = command! {
+    "resetLink" as "ResetLinkCommand" => reset,
+    "Continue the stopped queues of a link at a time, or copy a topic again.",
+    use CLUSTER,
+    use LINK,
+    "s" "start" Required "first, last, a time, or next to skip a rejected message",
+    use optional(
+        "t",
+        "topic",
+        "all queues of this source topic (default: the stopped ones)",
+    ),
+    use optional(
+        "g",
+        "brokerName",
+        "all queues of this broker group of the source",
+    ),
 };
 
-pub(super) const DELETE: Command = Command {
-    name: "deleteLink",
-    class: "DeleteLinkCommand",
-    description: "Delete a link and its progress. The copied messages stay.",
-    own_options: &[CLUSTER, LINK],
-    run: |call| -> Running<'_> { Box::pin(delete(call)) },
+pub(super) const DELETE: Command = command! {
+    "deleteLink" as "DeleteLinkCommand" => delete,
+    "Delete a link and its progress. The copied messages stay.",
+    use CLUSTER,
+    use LINK,
 };
 
 fn time_of(text: &str) -> anyhow::Result<i64> {

@@ -7,28 +7,13 @@ use serde_json::json;
 
 use super::Survey;
 use crate::command::message_text::visible;
-use crate::command::{Call, Command, Running, clusters};
-use crate::options::{Need, Opt};
+use crate::command::{Call, Command, clusters};
 
-pub(super) const COMMAND: Command = Command {
-    name: "linkStatus",
-    class: "LinkStatusCommand",
-    description: "Show the lag and errors of all links, or the queues of one.",
-    own_options: &[
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::Optional,
-            "only this destination cluster",
-        ),
-        Opt::value(
-            "l",
-            "linkName",
-            Need::Optional,
-            "only this link, with its queues",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "linkStatus" as "LinkStatusCommand" => run,
+    "Show the lag and errors of all links, or the queues of one.",
+    "c" "clusterName" Optional "only this destination cluster",
+    "l" "linkName" Optional "only this link, with its queues",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -9,36 +9,27 @@ use raftmq_proto::frame::RemotingCommand;
 use serde_json::Value;
 
 use super::{GROUP, PARENT, Responses, row, targets, time_or};
-use crate::command::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use crate::command::{Call, Command};
 
 /// What a broker lists at most.
 const TOP_MAX: usize = 10_000;
 
-pub(super) const INFO: Command = Command {
-    name: "getLiteGroupInfo",
-    class: "GetLiteGroupInfoSubCommand",
-    description: "Get lite group info.",
-    own_options: &[
-        PARENT,
-        GROUP,
-        Opt::value("l", "liteTopic", Need::Optional, "query lite topic detail"),
-        Opt::value("k", "topK", Need::Optional, "topK value of each broker"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(info(call)) },
+pub(super) const INFO: Command = command! {
+    "getLiteGroupInfo" as "GetLiteGroupInfoSubCommand" => info,
+    "Get lite group info.",
+    use PARENT,
+    use GROUP,
+    "l" "liteTopic" Optional "query lite topic detail",
+    "k" "topK" Optional "topK value of each broker",
 };
 
-pub(super) const TRIGGER: Command = Command {
-    name: "triggerLiteDispatch",
-    class: "TriggerLiteDispatchSubCommand",
-    description: "Trigger Lite Dispatch.",
-    own_options: &[
-        PARENT,
-        GROUP,
-        Opt::value("c", "clientId", Need::Optional, "clientId (optional)"),
-        Opt::value("b", "brokerName", Need::Optional, "brokerName (optional)"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(trigger(call)) },
+pub(super) const TRIGGER: Command = command! {
+    "triggerLiteDispatch" as "TriggerLiteDispatchSubCommand" => trigger,
+    "Trigger Lite Dispatch.",
+    use PARENT,
+    use GROUP,
+    "c" "clientId" Optional "clientId (optional)",
+    "b" "brokerName" Optional "brokerName (optional)",
 };
 
 pub(super) fn lag_request(group: &str, top: usize) -> RemotingCommand {

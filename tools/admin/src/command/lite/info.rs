@@ -8,53 +8,38 @@ use serde_json::json;
 
 use super::{GROUP, PARENT, Responses, row, time_or};
 use crate::command::message_text::visible;
-use crate::command::{Call, Command, Running, clusters};
-use crate::options::{Need, Opt};
+use crate::command::{Call, Command, clusters};
 use crate::text::front;
 
-pub(super) const BROKER: Command = Command {
-    name: "getBrokerLiteInfo",
-    class: "GetBrokerLiteInfoSubCommand",
-    description: "Get broker lite info.",
-    own_options: &[
-        Opt::value("b", "brokerAddr", Need::OneOf, "Broker address"),
-        Opt::value("c", "cluster", Need::OneOf, "Cluster name"),
-        Opt::flag("d", "showDetail", "Show topic and group detail info"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(broker(call)) },
+pub(super) const BROKER: Command = command! {
+    "getBrokerLiteInfo" as "GetBrokerLiteInfoSubCommand" => broker,
+    "Get broker lite info.",
+    "b" "brokerAddr" OneOf "Broker address",
+    "c" "cluster" OneOf "Cluster name",
+    "d" "showDetail" Flag "Show topic and group detail info",
 };
 
-pub(super) const PARENT_TOPIC: Command = Command {
-    name: "getParentTopicInfo",
-    class: "GetParentTopicInfoSubCommand",
-    description: "Get parent topic info.",
-    own_options: &[PARENT],
-    run: |call| -> Running<'_> { Box::pin(parent(call)) },
+pub(super) const PARENT_TOPIC: Command = command! {
+    "getParentTopicInfo" as "GetParentTopicInfoSubCommand" => parent,
+    "Get parent topic info.",
+    use PARENT,
 };
 
-pub(super) const TOPIC: Command = Command {
-    name: "getLiteTopicInfo",
-    class: "GetLiteTopicInfoSubCommand",
-    description: "Get lite topic info.",
-    own_options: &[
-        PARENT,
-        Opt::value("l", "liteTopic", Need::Required, "Lite topic name"),
-        Opt::flag("s", "showClientId", "Show all clientId"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(topic(call)) },
+pub(super) const TOPIC: Command = command! {
+    "getLiteTopicInfo" as "GetLiteTopicInfoSubCommand" => topic,
+    "Get lite topic info.",
+    use PARENT,
+    "l" "liteTopic" Required "Lite topic name",
+    "s" "showClientId" Flag "Show all clientId",
 };
 
-pub(super) const CLIENT: Command = Command {
-    name: "getLiteClientInfo",
-    class: "GetLiteClientInfoSubCommand",
-    description: "Get lite client info.",
-    own_options: &[
-        PARENT,
-        GROUP,
-        Opt::value("c", "clientId", Need::Required, "Client id"),
-        Opt::flag("s", "showDetail", "Show details"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(client(call)) },
+pub(super) const CLIENT: Command = command! {
+    "getLiteClientInfo" as "GetLiteClientInfoSubCommand" => client,
+    "Get lite client info.",
+    use PARENT,
+    use GROUP,
+    "c" "clientId" Required "Client id",
+    "s" "showDetail" Flag "Show details",
 };
 
 /// As Java prints a collection.

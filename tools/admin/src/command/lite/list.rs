@@ -7,33 +7,18 @@ use raftmq_proto::lite;
 use serde_json::{Value, json};
 
 use super::{PARENT, Responses, row, time_or};
-use crate::command::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use crate::command::{Call, Command};
 
 /// What a broker lists at most.
 const PAGE_MAX: usize = 1000;
 
-pub(super) const COMMAND: Command = Command {
-    name: "listLiteTopics",
-    class: "ListLiteTopicsSubCommand",
-    description: "List a parent's lite topics, with their subscribers and lag.",
-    own_options: &[
-        PARENT,
-        Opt::value(
-            "",
-            "prefix",
-            Need::Optional,
-            "only names that begin with this",
-        ),
-        Opt::value("a", "after", Need::Optional, "continue after this name"),
-        Opt::value(
-            "m",
-            "maxCount",
-            Need::Optional,
-            "names to list, up to 1000 (default 100)",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "listLiteTopics" as "ListLiteTopicsSubCommand" => run,
+    "List a parent's lite topics, with their subscribers and lag.",
+    use PARENT,
+    "" "prefix" Optional "only names that begin with this",
+    "a" "after" Optional "continue after this name",
+    "m" "maxCount" Optional "names to list, up to 1000 (default 100)",
 };
 
 /// A page of a parent's lite topics in all broker groups.

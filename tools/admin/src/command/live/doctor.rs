@@ -1,10 +1,9 @@
 //! `doctor`: looks for what is wrong in a cluster, and says what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join_all};
+use futures::future::{BoxFuture, FutureExt as _, OptionFuture, join_all};
 use raftmq_client::Admin;
 use raftmq_client::local_time::now_ms;
 use raftmq_proto::address::is_loopback;
@@ -18,13 +17,12 @@ use super::lag::Sample;
 use super::production::{Facts, Report};
 use super::trouble::Troubles;
 use super::unchecked::Unchecked;
-use super::{Call, Command, Running, absent_groups, alternates};
+use super::{Call, Command, absent_groups, alternates};
 use crate::command::dedup::Windows;
 use crate::command::findings::{Finding, catalog};
 use crate::command::regions::Absent;
 use crate::command::{adoption, archive, concurrently, links, lite, one_line, regions, scaling};
 use crate::known_groups::Survey;
-use crate::options::Opt;
 use crate::security;
 
 /// Prefix of the keys in a leader's configuration that name a setting in which its members differ.
@@ -38,43 +36,10 @@ const ENTRIES_BEHIND_MAX: u64 = 10_000;
 const CONSUMERS: &str = "consumers";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes a finding from a broker group, a member's address, and that member's description.
-type Reported = fn(&dyn Display, &dyn Display, &dyn Display) -> Finding;
-
-/// Keys of the runtime information in which a member describes a problem.
-const REPORTED: [(&str, Reported); 17] = [
-    ("eventLoopSaturated", catalog::event_loop_saturated),
-    ("podWithdrawalFails", catalog::pod_withdrawal_fails),
-    ("otherLog", catalog::other_log),
-    ("retentionOverruled", catalog::retention_overruled),
-    ("quotaInert", catalog::quota_inert),
-    ("quotaRejects", catalog::quota_rejects),
-    ("reserveTimeInert", catalog::reserve_time_inert),
-    ("reserveTimeTooLong", catalog::reserve_time_too_long),
-    ("dedupFull", catalog::dedup_full),
-    ("dedupTrimmed", catalog::dedup_trimmed),
-    ("storeFull", catalog::store_full),
-    ("retentionPinned", catalog::retention_pinned),
-    ("pendingFull", catalog::pending_full),
-    ("liteTopicsNearLimit", catalog::lite_topics_near_limit),
-    (
-        "liteSubscriptionsNearLimit",
-        catalog::lite_subscriptions_near_limit,
-    ),
-    ("liteOverflow", catalog::lite_overflow),
-    ("liteFault", catalog::lite_fault),
-];
-
-pub(super) const COMMAND: Command = Command {
-    name: "doctor",
-    class: "DoctorCommand",
-    description: "Check the cluster for problems, and suggest remedies.",
-    own_options: &[Opt::flag(
-        "",
-        "production",
-        "also check the setup against the production checklist",
-    )],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "doctor" as "DoctorCommand" => run,
+    "Check the cluster for problems, and suggest remedies.",
+    "" "production" Flag "also check the setup against the production checklist",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
@@ -90,73 +55,40 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     }
     let is_production = call.given.has("production");
     let facts = OptionFuture::from(is_production.then(|| Box::pin(Facts::of(admin, &info))));
+    // Each has its problems and its advice.
+    let features: [(_, BoxFuture<'_, _>); 5] = [
+        ("scaling", Box::pin(scaling::findings(admin, &info, &gaps))),
+        ("archives", Box::pin(archive::findings(admin, &info, &gaps))),
+        (
+            "lite groups",
+            Box::pin(lite::findings(admin, &info, &gaps).map(|it| (it, Vec::new()))),
+        ),
+        ("links", Box::pin(links::findings(admin, &info, &gaps))),
+        ("adoptions", Box::pin(adoption::findings(admin, &gaps))),
+    ];
+    let features = features.map(|(subject, check)| gaps.within(subject, STATUS_TIMEOUT, check));
+    let regions = regions::findings(admin, &info, &gaps);
     // All at once, so that silent servers cost one timeout together.
-    let (
-        access,
-        (nameserver_settings, silent),
-        survey,
-        groups,
-        unconsumed,
-        windows,
-        adoptions,
-        links,
-        regions,
-        scaling,
-        archives,
-        bindings,
-        facts,
-    ) = tokio::join!(
+    let (access, servers, survey, groups, idle, windows, regions, features, facts) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
         join_all(groups),
         Box::pin(consumers(admin, &gaps)),
         Box::pin(Windows::of_cluster(admin, &info, &gaps)),
-        Box::pin(gaps.within(
-            "adoptions",
-            STATUS_TIMEOUT,
-            adoption::findings(admin, &gaps)
-        )),
-        Box::pin(gaps.within(
-            "links",
-            STATUS_TIMEOUT,
-            links::findings(admin, &info, &gaps)
-        )),
-        Box::pin(gaps.within(
-            "regions",
-            STATUS_TIMEOUT,
-            regions::findings(admin, &info, &gaps)
-        )),
-        Box::pin(gaps.within(
-            "scaling",
-            STATUS_TIMEOUT,
-            scaling::findings(admin, &info, &gaps)
-        )),
-        Box::pin(gaps.within(
-            "archives",
-            STATUS_TIMEOUT,
-            archive::findings(admin, &info, &gaps)
-        )),
-        Box::pin(gaps.within(
-            "lite groups",
-            STATUS_TIMEOUT,
-            lite::findings(admin, &info, &gaps)
-        )),
+        Box::pin(gaps.within("regions", STATUS_TIMEOUT, regions)),
+        join_all(features),
         facts
     );
+    let (nameserver_settings, silent) = servers;
     let (servers, locked_out, without_account) = access;
     let silent = silent
         .into_iter()
         .filter(|(address, _)| !locked_out.contains_key(*address));
     let mut findings: Vec<_> = silent.map(|(_, found)| found).collect();
     findings.extend(absent_groups::findings(&survey));
-    let (of_regions, region_advice, absent) = regions;
+    let (of_regions, mut advice, absent) = regions;
     findings.extend(of_regions);
-    let (of_scaling, scaling_advice) = scaling;
-    findings.extend(of_scaling);
-    let (of_archives, archive_advice) = archives;
-    findings.extend(of_archives);
-    findings.extend(bindings);
     if info.broker_addr_table.is_empty() {
         findings.push(catalog::no_broker());
     }
@@ -181,7 +113,7 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         &Vec::from_iter(nameserver_settings.iter().map(|(at, its)| (*at, its))),
         &Vec::from_iter(members.filter_map(|it| Some((it.address, it.settings.as_ref()?)))),
     ));
-    findings.extend(unconsumed);
+    findings.extend(idle);
     findings.extend(not_checked(&locked_out));
     let mut exposure = exposure::assess(&servers, now_ms());
     if !without_account.is_empty() {
@@ -192,10 +124,10 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     findings.extend(exposure.problems);
     let (differing, spread) = windows.findings();
     findings.extend(differing);
-    let (of_links, link_advice) = links;
-    findings.extend(of_links);
-    let (of_adoptions, adoption_advice) = adoptions;
-    findings.extend(of_adoptions);
+    for (problems, its_advice) in features {
+        findings.extend(problems);
+        advice.extend(its_advice);
+    }
     // A server that is down or rejects this tool has its own finding, and explains what is missing.
     let is_silent = |member: &Responses<'_>| member.runtime.is_none();
     let is_explained =
@@ -230,11 +162,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         let advice = spread
             .iter()
             .chain(&forks)
-            .chain(&link_advice)
-            .chain(&adoption_advice)
-            .chain(&region_advice);
-        let advice = advice.chain(&archive_advice).chain(&gap_advice);
-        for found in advice.chain(&scaling_advice).chain(&exposure.advice) {
+            .chain(&advice)
+            .chain(&gap_advice);
+        for found in advice.chain(&exposure.advice) {
             writeln!(call.out, "{}", found.text("advice"))?;
         }
         if let Some(report) = &report {
@@ -448,7 +378,7 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
                 &format_args!("{:.0}", disk * 100.0),
             ));
         }
-        for (key, reported) in REPORTED {
+        for &(key, reported) in catalog::REPORTED {
             // Above `DISK_HIGH` the full disk already has its finding.
             if !text(key).is_empty() && (key != "storeFull" || disk <= DISK_HIGH) {
                 findings.push(reported(&name, &address, &text(key)));

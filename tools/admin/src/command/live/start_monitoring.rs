@@ -10,28 +10,13 @@ use raftmq_proto::units::Unit;
 use serde_json::json;
 
 use super::lag::{Lag, Sample, put_off};
-use super::{Call, Command, Running, groups};
-use crate::options::{Need, Opt};
+use super::{Call, Command, groups};
 
-pub(super) const COMMAND: Command = Command {
-    name: "startMonitoring",
-    class: "StartMonitoringSubCommand",
-    description: "Start Monitoring.",
-    own_options: &[
-        Opt::value(
-            "i",
-            "interval",
-            Need::Optional,
-            "interval between rounds, in seconds (default: 60)",
-        ),
-        Opt::value(
-            "r",
-            "rounds",
-            Need::Optional,
-            "number of rounds (default: unlimited)",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "startMonitoring" as "StartMonitoringSubCommand" => run,
+    "Start Monitoring.",
+    "i" "interval" Optional "interval between rounds, in seconds (default: 60)",
+    "r" "rounds" Optional "number of rounds (default: unlimited)",
 };
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {

@@ -11,20 +11,15 @@ use raftmq_proto::code::response;
 use raftmq_proto::message::name;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running};
+use super::{Call, Command};
 use crate::command::lite::progress::lags_at;
-use crate::options::{Need, Opt};
 use crate::text::front;
 
-pub(super) const COMMAND: Command = Command {
-    name: "statsAll",
-    class: "StatsAllSubCommand",
-    description: "Topic and Consumer tps stats.",
-    own_options: &[
-        Opt::flag("a", "activeTopic", "print active topic only"),
-        Opt::value("t", "topic", Need::Optional, "print select topic only"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "statsAll" as "StatsAllSubCommand" => run,
+    "Topic and Consumer tps stats.",
+    "a" "activeTopic" Flag "print active topic only",
+    "t" "topic" Optional "print select topic only",
 };
 
 /// Topics that are queried concurrently.

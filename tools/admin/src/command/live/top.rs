@@ -10,9 +10,8 @@ use raftmq_proto::units::Unit;
 use serde_json::{Value, json};
 
 use super::lag::{Lag, Sample, put_off};
-use super::{Call, Command, Running};
+use super::{Call, Command};
 use crate::command::message_text::visible;
-use crate::options::{Need, Opt};
 use crate::text::front;
 
 /// Consumer groups shown at most, those furthest behind.
@@ -20,26 +19,12 @@ const SHOWN_MAX: usize = 30;
 /// Clears a terminal and goes to its top.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-pub(super) const COMMAND: Command = Command {
-    name: "top",
-    class: "TopCommand",
-    description: "Live: brokers, and consumer groups with their lag, its rate and the time to drain it.",
-    own_options: &[
-        Opt::value("g", "group", Need::Optional, "only this consumer group"),
-        Opt::value(
-            "i",
-            "interval",
-            Need::Optional,
-            "refresh interval, in seconds (default: 2)",
-        ),
-        Opt::value(
-            "l",
-            "looks",
-            Need::Optional,
-            "number of refreshes (default: unlimited)",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "top" as "TopCommand" => run,
+    "Live: brokers, and consumer groups with their lag, its rate and the time to drain it.",
+    "g" "group" Optional "only this consumer group",
+    "i" "interval" Optional "refresh interval, in seconds (default: 2)",
+    "l" "looks" Optional "number of refreshes (default: unlimited)",
 };
 
 /// A member of a broker group.

@@ -7,32 +7,17 @@ use raftmq_client::{Message, MessageQueue, Producer, ProducerOptions};
 use raftmq_proto::units::Unit;
 use serde_json::json;
 
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 
 /// Most messages of one run; `benchmark` is for more.
 const AMOUNT_MAX: usize = 100_000;
 
-pub(super) const COMMAND: Command = Command {
-    name: "checkMsgSendRT",
-    class: "CheckMsgSendRTCommand",
-    description: "Check message send response time.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "a",
-            "amount",
-            Need::Optional,
-            "message amount | default 100",
-        ),
-        Opt::value(
-            "s",
-            "size",
-            Need::Optional,
-            "message size | default 128 Byte",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "checkMsgSendRT" as "CheckMsgSendRTCommand" => run,
+    "Check message send response time.",
+    "t" "topic" Required "topic name",
+    "a" "amount" Optional "message amount | default 100",
+    "s" "size" Optional "message size | default 128 Byte",
 };
 
 /// One send.

@@ -6,38 +6,27 @@ use raftmq_proto::body::{Connection, ConsumerConnection, ProducerTableInfo};
 use serde_json::{Value, json};
 
 use super::message_text::visible;
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 use crate::text::version_name;
 
-pub(super) const OF_PRODUCERS: Command = Command {
-    name: "producerConnection",
-    class: "ProducerConnectionSubCommand",
-    description: "Query producer's socket connection and client version.",
-    own_options: &[
-        Opt::value("g", "producerGroup", Need::Required, "producer group name"),
-        Opt::value("t", "topic", Need::Required, "topic name"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(of_producers(call)) },
+pub(super) const OF_PRODUCERS: Command = command! {
+    "producerConnection" as "ProducerConnectionSubCommand" => of_producers,
+    "Query producer's socket connection and client version.",
+    "g" "producerGroup" Required "producer group name",
+    "t" "topic" Required "topic name",
 };
 
-pub(super) const OF_CONSUMERS: Command = Command {
-    name: "consumerConnection",
-    class: "ConsumerConnectionSubCommand",
-    description: "Query consumer's socket connection, client version and subscription.",
-    own_options: &[
-        Opt::value("g", "consumerGroup", Need::Required, "consumer group name"),
-        Opt::value("b", "brokerAddr", Need::Optional, "broker address"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(of_consumers(call)) },
+pub(super) const OF_CONSUMERS: Command = command! {
+    "consumerConnection" as "ConsumerConnectionSubCommand" => of_consumers,
+    "Query consumer's socket connection, client version and subscription.",
+    "g" "consumerGroup" Required "consumer group name",
+    "b" "brokerAddr" Optional "broker address",
 };
 
-pub(super) const PRODUCERS: Command = Command {
-    name: "producer",
-    class: "ProducerSubCommand",
-    description: "Query producer's instances, connection, status, etc.",
-    own_options: &[Opt::value("b", "broker", Need::Required, "broker address")],
-    run: |call| -> Running<'_> { Box::pin(producers(call)) },
+pub(super) const PRODUCERS: Command = command! {
+    "producer" as "ProducerSubCommand" => producers,
+    "Query producer's instances, connection, status, etc.",
+    "b" "broker" Required "broker address",
 };
 
 async fn of_producers(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -4,42 +4,23 @@ use raftmq_client::{MessageQueue, PullConsumer, PullStatus, Subscription};
 
 use super::message_text::{self, Charset};
 use super::reading::{self, JsonArray, Period, TOOLS_GROUP};
-use super::{Call, Command, Running};
-use crate::options::{Given, Need, Opt};
+use super::{Call, Command};
+use crate::options::Given;
 
 /// Messages that are printed unless the command says how many, as in RocketMQ.
 const COUNT: i64 = 128;
 
-pub(super) const COMMAND: Command = Command {
-    name: "consumeMessage",
-    class: "ConsumeMessageCommand",
-    description: "Consume message.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "Topic name"),
-        Opt::value("b", "brokerName", Need::Optional, "Broker name"),
-        Opt::value("i", "queueId", Need::Optional, "Queue Id"),
-        Opt::value("o", "offset", Need::Optional, "Queue offset"),
-        Opt::value("g", "consumerGroup", Need::Optional, "Consumer group name"),
-        Opt::value(
-            "s",
-            "beginTimestamp",
-            Need::Optional,
-            "Begin timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
-        ),
-        Opt::value(
-            "e",
-            "endTimestamp",
-            Need::Optional,
-            "End timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
-        ),
-        Opt::value(
-            "c",
-            "MessageNumber",
-            Need::Optional,
-            "Number of message to be consumed",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "consumeMessage" as "ConsumeMessageCommand" => run,
+    "Consume message.",
+    "t" "topic" Required "Topic name",
+    "b" "brokerName" Optional "Broker name",
+    "i" "queueId" Optional "Queue Id",
+    "o" "offset" Optional "Queue offset",
+    "g" "consumerGroup" Optional "Consumer group name",
+    "s" "beginTimestamp" Optional "Begin timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
+    "e" "endTimestamp" Optional "End timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
+    "c" "MessageNumber" Optional "Number of message to be consumed",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

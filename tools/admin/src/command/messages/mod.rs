@@ -13,7 +13,7 @@ mod trace;
 
 pub use query_msg_trace_by_id::traces_as_json;
 
-use super::{Call, Command, Running, message_text};
+use super::{Call, Command, message_text};
 
 /// In RocketMQ's order.
 pub(super) const COMMANDS: &[Command] = &[

@@ -4,53 +4,32 @@ use raftmq_client::{PullConsumer, PullStatus, Subscription};
 
 use super::message_text::{self, Charset};
 use super::reading::{self, JsonArray, Period, TOOLS_GROUP};
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
+use crate::options::Opt;
 
-pub(super) const COMMAND: Command = Command {
-    name: "printMsg",
-    class: "PrintMessageSubCommand",
-    description: "Print Message Detail.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        CHARSET,
-        EXPRESSION,
-        BEGIN,
-        END,
-        Opt::value(
-            "d",
-            "printBody",
-            Need::Optional,
-            "print body. eg: true(default) | false",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "printMsg" as "PrintMessageSubCommand" => run,
+    "Print Message Detail.",
+    "t" "topic" Required "topic name",
+    use CHARSET,
+    use EXPRESSION,
+    use BEGIN,
+    use END,
+    "d" "printBody" Optional "print body. eg: true(default) | false",
 };
 
-pub(super) const CHARSET: Opt = Opt::value(
-    "c",
-    "charsetName",
-    Need::Optional,
-    "CharsetName(eg: UTF-8,ISO-8859-1)",
-);
-pub(super) const EXPRESSION: Opt = Opt::value(
-    "s",
-    "subExpression",
-    Need::Optional,
-    "Subscribe Expression(eg: TagA || TagB)",
-);
-pub(super) const BEGIN: Opt = Opt::value(
-    "b",
-    "beginTimestamp",
-    Need::Optional,
-    "Begin timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
-);
-pub(super) const END: Opt = Opt::value(
-    "e",
-    "endTimestamp",
-    Need::Optional,
-    "End timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
-);
+pub(super) const CHARSET: Opt = option! {
+    "c" "charsetName" Optional "CharsetName(eg: UTF-8,ISO-8859-1)"
+};
+pub(super) const EXPRESSION: Opt = option! {
+    "s" "subExpression" Optional "Subscribe Expression(eg: TagA || TagB)"
+};
+pub(super) const BEGIN: Opt = option! {
+    "b" "beginTimestamp" Optional "Begin timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]"
+};
+pub(super) const END: Opt = option! {
+    "e" "endTimestamp" Optional "End timestamp[currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]"
+};
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {
     let Call { given, admin, out } = call;

@@ -8,44 +8,24 @@ use serde_json::json;
 use super::message_text::{self, Charset, visible};
 use super::print_msg::{BEGIN, CHARSET, END, EXPRESSION};
 use super::reading::{self, JsonArray, Period, TOOLS_GROUP};
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 
 /// Most different tags that are counted. Limited, as each message may have a tag of its own.
 const TAGS_MAX: usize = 100_000;
 
-pub(super) const COMMAND: Command = Command {
-    name: "printMsgByQueue",
-    class: "PrintMessageByQueueCommand",
-    description: "Print Message Detail by queueId.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value("a", "brokerName", Need::Required, "broker name"),
-        Opt::value("i", "queueId", Need::Required, "queue id"),
-        CHARSET,
-        EXPRESSION,
-        BEGIN,
-        END,
-        Opt::value(
-            "p",
-            "printMsg",
-            Need::Optional,
-            "print msg. eg: true | false(default)",
-        ),
-        Opt::value(
-            "d",
-            "printBody",
-            Need::Optional,
-            "print body. eg: true | false(default)",
-        ),
-        Opt::value(
-            "f",
-            "calculate",
-            Need::Optional,
-            "calculate by tag. eg: true | false(default)",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "printMsgByQueue" as "PrintMessageByQueueCommand" => run,
+    "Print Message Detail by queueId.",
+    "t" "topic" Required "topic name",
+    "a" "brokerName" Required "broker name",
+    "i" "queueId" Required "queue id",
+    use CHARSET,
+    use EXPRESSION,
+    use BEGIN,
+    use END,
+    "p" "printMsg" Optional "print msg. eg: true | false(default)",
+    "d" "printBody" Optional "print body. eg: true | false(default)",
+    "f" "calculate" Optional "calculate by tag. eg: true | false(default)",
 };
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {

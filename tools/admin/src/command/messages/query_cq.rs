@@ -7,26 +7,21 @@ use serde_json::json;
 
 use super::connections::broker_address;
 use super::message_text::visible;
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 
 /// Most units of one query: they all come in one answer.
 const COUNT_MAX: i32 = 10_000;
 const RULER: &str = "======================================\n";
 
-pub(super) const COMMAND: Command = Command {
-    name: "queryCq",
-    class: "QueryConsumeQueueCommand",
-    description: "Query cq command.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value("q", "queue", Need::Required, "queue num, ie. 1"),
-        Opt::value("i", "index", Need::Required, "start queue index."),
-        Opt::value("c", "count", Need::Optional, "how many."),
-        Opt::value("b", "broker", Need::Optional, "broker addr."),
-        Opt::value("g", "consumer", Need::Optional, "consumer group."),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "queryCq" as "QueryConsumeQueueCommand" => run,
+    "Query cq command.",
+    "t" "topic" Required "topic name",
+    "q" "queue" Required "queue num, ie. 1",
+    "i" "index" Required "start queue index.",
+    "c" "count" Optional "how many.",
+    "b" "broker" Optional "broker addr.",
+    "g" "consumer" Optional "consumer group.",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -9,32 +9,17 @@ use serde_json::{Value, json};
 
 use super::message_text::visible;
 use super::trace::{self, Kind, Trace};
-use super::{Call, Command, Running};
+use super::{Call, Command};
 use crate::command::query_msg_by_key::{BEGIN, END};
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "queryMsgTraceById",
-    class: "QueryMsgTraceByIdSubCommand",
-    description: "Query a message trace.",
-    own_options: &[
-        Opt::value("i", "msgId", Need::Required, "Message Id"),
-        Opt::value(
-            "t",
-            "traceTopic",
-            Need::Optional,
-            "The name value of message trace topic",
-        ),
-        BEGIN,
-        END,
-        Opt::value(
-            "c",
-            "maxNum",
-            Need::Optional,
-            "The maximum number of messages returned by the query, default:64",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "queryMsgTraceById" as "QueryMsgTraceByIdSubCommand" => run,
+    "Query a message trace.",
+    "i" "msgId" Required "Message Id",
+    "t" "traceTopic" Optional "The name value of message trace topic",
+    use BEGIN,
+    use END,
+    "c" "maxNum" Optional "The maximum number of messages returned by the query, default:64",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

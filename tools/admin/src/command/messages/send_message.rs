@@ -8,39 +8,20 @@ use raftmq_client::{Message, MessageQueue, Producer, ProducerOptions, SendResult
 use raftmq_proto::message::name;
 
 use super::trace::{self, Sent};
-use super::{Call, Command, Running, reading};
+use super::{Call, Command, reading};
 use crate::command::query_msg_by_id::sent_as_json;
-use crate::options::{Given, Need, Opt};
+use crate::options::Given;
 
-pub(super) const COMMAND: Command = Command {
-    name: "sendMessage",
-    class: "SendMessageCommand",
-    description: "Send a message.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "Topic name"),
-        Opt::value(
-            "p",
-            "body",
-            Need::Required,
-            "UTF-8 string format of the message body",
-        ),
-        Opt::value("k", "key", Need::Optional, "Message keys"),
-        Opt::value("c", "tags", Need::Optional, "Message tags"),
-        Opt::value(
-            "b",
-            "broker",
-            Need::Optional,
-            "Send message to target broker",
-        ),
-        Opt::value("i", "qid", Need::Optional, "Send message to target queue"),
-        Opt::value(
-            "m",
-            "msgTraceEnable",
-            Need::Optional,
-            "Message Trace Enable, Default: false",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "sendMessage" as "SendMessageCommand" => run,
+    "Send a message.",
+    "t" "topic" Required "Topic name",
+    "p" "body" Required "UTF-8 string format of the message body",
+    "k" "key" Optional "Message keys",
+    "c" "tags" Optional "Message tags",
+    "b" "broker" Optional "Send message to target broker",
+    "i" "qid" Optional "Send message to target queue",
+    "m" "msgTraceEnable" Optional "Message Trace Enable, Default: false",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

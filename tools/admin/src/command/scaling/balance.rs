@@ -11,14 +11,13 @@ use serde_json::json;
 
 use super::cluster::Group;
 use super::{CLUSTER, DRY_RUN, visible};
-use crate::command::{Call, Command, Running, clusters};
+use crate::command::{Call, Command, clusters};
 
-pub(super) const COMMAND: Command = Command {
-    name: "balanceLeaders",
-    class: "BalanceLeadersCommand",
-    description: "Spread the leaders of the broker groups evenly over their hosts.",
-    own_options: &[CLUSTER, DRY_RUN],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "balanceLeaders" as "BalanceLeadersCommand" => run,
+    "Spread the leaders of the broker groups evenly over their hosts.",
+    use CLUSTER,
+    use DRY_RUN,
 };
 
 fn host(member: &GroupMember) -> &str {

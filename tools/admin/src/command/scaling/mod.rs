@@ -31,12 +31,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 const ROUTE_SECONDS: u32 = 35;
 const CLUSTER: Opt = Opt::value("c", "clusterName", Need::Required, "the cluster");
 const DRY_RUN: Opt = Opt::flag("", "dry-run", "only show what would change");
-const TIMEOUT: Opt = Opt::value(
-    "",
-    "timeoutSeconds",
-    Need::Optional,
-    "timeout, in seconds; repeat the command to resume (default: 600)",
-);
+const TIMEOUT: Opt = option! {
+    "" "timeoutSeconds" Optional "timeout, in seconds; repeat the command to resume (default: 600)"
+};
 
 /// Reports on standard error what a command waits for, at most every few seconds.
 #[derive(Default)]

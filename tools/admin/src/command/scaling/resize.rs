@@ -24,57 +24,28 @@ use super::cluster::{Group, action, require_level};
 use super::status::awaited;
 use super::{CLUSTER, POLL_PAUSE, Progress, ROUTE_SECONDS, TIMEOUT, visible};
 use crate::command::rollout::naming;
-use crate::command::{Call, Command, Running, clusters};
-use crate::options::{Given, Need, Opt};
+use crate::command::{Call, Command, clusters};
+use crate::options::Given;
 
 /// Polls in which the broker groups have to drop a cancelled resize.
 const CANCEL_POLLS: usize = 20;
 
-pub(super) const COMMAND: Command = Command {
-    name: "resizeTopic",
-    class: "ResizeTopicCommand",
-    description: "Change the queues of an ordered topic, and keep the order of each key.",
-    own_options: &[
-        CLUSTER,
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "w",
-            "writeQueueNums",
-            Need::Optional,
-            "queues in each broker group (default: the most that one has)",
-        ),
-        Opt::value(
-            "",
-            "without",
-            Need::Optional,
-            "broker groups that get no writable queue",
-        ),
-        Opt::value(
-            "",
-            "pauseSeconds",
-            Need::Optional,
-            "seconds for which remoting producers are rejected, until they have refreshed their \
-             routes (default: 35)",
-        ),
-        Opt::value(
-            "",
-            "unordered",
-            Need::Optional,
-            "consumer groups that are not waited for, and may get a key out of order",
-        ),
-        TIMEOUT,
-        Opt::flag(
-            "",
-            "cancel",
-            "cancel a resize that has not paused sends yet",
-        ),
-        Opt::flag(
-            "",
-            "force",
-            "end a resize immediately, which may reorder keys",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "resizeTopic" as "ResizeTopicCommand" => run,
+    "Change the queues of an ordered topic, and keep the order of each key.",
+    use CLUSTER,
+    "t" "topic" Required "topic name",
+    "w" "writeQueueNums" Optional
+        "queues in each broker group (default: the most that one has)",
+    "" "without" Optional "broker groups that get no writable queue",
+    "" "pauseSeconds" Optional
+        "seconds for which remoting producers are rejected, until they have refreshed their \
+         routes (default: 35)",
+    "" "unordered" Optional
+        "consumer groups that are not waited for, and may get a key out of order",
+    use TIMEOUT,
+    "" "cancel" Flag "cancel a resize that has not paused sends yet",
+    "" "force" Flag "end a resize immediately, which may reorder keys",
 };
 
 /// A topic in the broker groups of a cluster.

@@ -20,35 +20,22 @@ use super::cluster::{Group, action, require_level};
 use super::status::describe;
 use super::{POLL_PAUSE, Progress, ROUTE_SECONDS, TIMEOUT, visible};
 use crate::command::rollout::naming;
-use crate::command::{Call, Command, Running, archive, clusters};
+use crate::command::{Call, Command, archive, clusters};
 use crate::known_groups::{self, Survey};
-use crate::options::{Need, Opt};
 
 const UNREGISTERED_WITHIN: Duration = Duration::from_secs(5);
 
-pub(super) const COMMAND: Command = Command {
-    name: "retireBrokerGroup",
-    class: "RetireBrokerGroupCommand",
-    description: "Drain a broker group and unregister it. Succeeds once its stores may be deleted.",
-    own_options: &[
-        clusters::GROUP,
-        clusters::MEMBER,
-        Opt::value(
-            "",
-            "abandon",
-            Need::Optional,
-            "what may be lost: Group:NAME, Topic:NAME, deadLetters, givenUp, timers, transactions",
-        ),
-        Opt::value(
-            "w",
-            "waitSeconds",
-            Need::Optional,
-            "seconds for producers to fetch the read-only route (default: 35)",
-        ),
-        TIMEOUT,
-        Opt::flag("", "cancel", "make the broker group writable again"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "retireBrokerGroup" as "RetireBrokerGroupCommand" => run,
+    "Drain a broker group and unregister it. Succeeds once its stores may be deleted.",
+    use clusters::GROUP,
+    use clusters::MEMBER,
+    "" "abandon" Optional
+        "what may be lost: Group:NAME, Topic:NAME, deadLetters, givenUp, timers, transactions",
+    "w" "waitSeconds" Optional
+        "seconds for producers to fetch the read-only route (default: 35)",
+    use TIMEOUT,
+    "" "cancel" Flag "make the broker group writable again",
 };
 
 async fn find<'a>(admin: &'a Admin, name: &str, member: Option<&str>) -> anyhow::Result<Group<'a>> {

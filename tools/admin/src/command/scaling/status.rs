@@ -11,14 +11,11 @@ use serde_json::json;
 
 use super::cluster::{Group, is_unsupported, require_registered};
 use super::visible;
-use crate::command::{Call, Command, Running};
+use crate::command::{Call, Command};
 
-pub(super) const COMMAND: Command = Command {
-    name: "scalingStatus",
-    class: "ScalingStatusCommand",
-    description: "Show the broker groups that are retiring and the topics that are being resized.",
-    own_options: &[],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "scalingStatus" as "ScalingStatusCommand" => run,
+    "Show the broker groups that are retiring and the topics that are being resized.",
 };
 
 async fn ask(group: Group<'_>, query: &Query) -> anyhow::Result<Status> {

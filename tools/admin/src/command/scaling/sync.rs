@@ -10,33 +10,18 @@ use serde_json::json;
 
 use super::cluster::{Group, require_registered};
 use super::{DRY_RUN, visible};
-use crate::command::{Call, Command, Running, clusters};
-use crate::options::{Need, Opt};
+use crate::command::{Call, Command, clusters};
 
 /// Each user is an entry of its own.
 const COPIED_WITHIN: Duration = Duration::from_secs(120);
 
-pub(super) const COMMAND: Command = Command {
-    name: "syncMetadata",
-    class: "SyncMetadataCommand",
-    description: "Copy users, policies, quotas, consumer groups and topics between broker groups.",
-    own_options: &[
-        Opt::value("f", "from", Need::Required, "the source broker group"),
-        Opt::value(
-            "g",
-            "brokerName",
-            Need::Optional,
-            "only this destination (default: all others of the cluster)",
-        ),
-        Opt::value(
-            "",
-            "skip",
-            Need::Optional,
-            "topics to skip, such as A,Orders*",
-        ),
-        DRY_RUN,
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "syncMetadata" as "SyncMetadataCommand" => run,
+    "Copy users, policies, quotas, consumer groups and topics between broker groups.",
+    "f" "from" Required "the source broker group",
+    "g" "brokerName" Optional "only this destination (default: all others of the cluster)",
+    "" "skip" Optional "topics to skip, such as A,Orders*",
+    use DRY_RUN,
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -5,23 +5,13 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters, export};
-use crate::options::{Need, Opt};
+use super::{Call, Command, clusters, export};
 
-pub(super) const COMMAND: Command = Command {
-    name: "exportConfigs",
-    class: "ExportConfigsCommand",
-    description: "Export configs.",
-    own_options: &[
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::Required,
-            "choose a cluster to export",
-        ),
-        export::folder("export configs.json path | default /tmp/rocketmq/export"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "exportConfigs" as "ExportConfigsCommand" => run,
+    "Export configs.",
+    "c" "clusterName" Required "choose a cluster to export",
+    use export::folder("export configs.json path | default /tmp/rocketmq/export"),
 };
 
 /// The settings of a broker that RocketMQ exports.

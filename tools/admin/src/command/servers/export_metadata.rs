@@ -10,36 +10,17 @@ use raftmq_proto::body::{
 use raftmq_proto::message::name;
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters, export};
-use crate::options::{Need, Opt};
+use super::{Call, Command, clusters, export};
 
-pub(super) const COMMAND: Command = Command {
-    name: "exportMetadata",
-    class: "ExportMetadataCommand",
-    description: "Export metadata.",
-    own_options: &[
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::Optional,
-            "choose a cluster to export | default all",
-        ),
-        Opt::value(
-            "b",
-            "brokerAddr",
-            Need::Optional,
-            "choose a broker to export",
-        ),
-        export::folder("export metadata.json path | default /tmp/rocketmq/export"),
-        Opt::flag("t", "topic", "only export topic metadata"),
-        Opt::flag(
-            "g",
-            "subscriptionGroup",
-            "only export subscriptionGroup metadata",
-        ),
-        Opt::flag("s", "specialTopic", "need retryTopic and dlqTopic"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "exportMetadata" as "ExportMetadataCommand" => run,
+    "Export metadata.",
+    "c" "clusterName" Optional "choose a cluster to export | default all",
+    "b" "brokerAddr" Optional "choose a broker to export",
+    use export::folder("export metadata.json path | default /tmp/rocketmq/export"),
+    "t" "topic" Flag "only export topic metadata",
+    "g" "subscriptionGroup" Flag "only export subscriptionGroup metadata",
+    "s" "specialTopic" Flag "need retryTopic and dlqTopic",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

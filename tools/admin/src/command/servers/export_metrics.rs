@@ -8,24 +8,14 @@ use raftmq_proto::body::{BrokerStatsData, KvTable};
 use raftmq_proto::message::name;
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running, clusters, export, export_metadata};
-use crate::options::{Need, Opt};
+use super::{Call, Command, clusters, export, export_metadata};
 use crate::text::version_name;
 
-pub(super) const COMMAND: Command = Command {
-    name: "exportMetrics",
-    class: "ExportMetricsCommand",
-    description: "Export metrics.",
-    own_options: &[
-        Opt::value(
-            "c",
-            "clusterName",
-            Need::Required,
-            "choose a cluster to export",
-        ),
-        export::folder("export metrics.json path | default /tmp/rocketmq/export"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "exportMetrics" as "ExportMetricsCommand" => run,
+    "Export metrics.",
+    "c" "clusterName" Required "choose a cluster to export",
+    use export::folder("export metrics.json path | default /tmp/rocketmq/export"),
 };
 
 /// The load of a broker group. Each pair is messages per second, and messages per day.

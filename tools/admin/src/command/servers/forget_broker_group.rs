@@ -9,24 +9,16 @@ use raftmq_proto::code::{request, response};
 use serde_json::json;
 
 use super::message_text::visible;
-use super::{Call, Command, Running, name_server_settings, one_line};
+use super::{Call, Command, name_server_settings, one_line};
 use crate::command::rollout::naming;
 use crate::known_groups::{self, Survey, View};
-use crate::options::{Need, Opt};
 
 const MEMBER_WITHIN: Duration = Duration::from_secs(2);
 
-pub(super) const COMMAND: Command = Command {
-    name: "forgetBrokerGroup",
-    class: "ForgetBrokerGroupCommand",
-    description: "Remove a retired broker group from all nameservers.",
-    own_options: &[Opt::value(
-        "g",
-        "brokerName",
-        Need::Required,
-        "the broker group; all its members must be stopped",
-    )],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "forgetBrokerGroup" as "ForgetBrokerGroupCommand" => run,
+    "Remove a retired broker group from all nameservers.",
+    "g" "brokerName" Required "the broker group; all its members must be stopped",
 };
 
 /// A nameserver that fails does not hold up the others. If the group runs after all, and only that

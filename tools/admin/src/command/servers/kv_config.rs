@@ -5,31 +5,26 @@ use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::json;
 
-use super::{Call, Command, Running, name_server_settings};
+use super::{Call, Command, name_server_settings};
 use crate::command::rollout::Rollout;
 use crate::options::{Need, Opt};
 
 const NAMESPACE: Opt = Opt::value("s", "namespace", Need::Required, "set the namespace");
 const KEY: Opt = Opt::value("k", "key", Need::Required, "set the key name");
 
-pub(super) const UPDATE: Command = Command {
-    name: "updateKvConfig",
-    class: "UpdateKvConfigCommand",
-    description: "Create or update KV config.",
-    own_options: &[
-        NAMESPACE,
-        KEY,
-        Opt::value("v", "value", Need::Required, "set the key value"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(update(call)) },
+pub(super) const UPDATE: Command = command! {
+    "updateKvConfig" as "UpdateKvConfigCommand" => update,
+    "Create or update KV config.",
+    use NAMESPACE,
+    use KEY,
+    "v" "value" Required "set the key value",
 };
 
-pub(super) const DELETE: Command = Command {
-    name: "deleteKvConfig",
-    class: "DeleteKvConfigCommand",
-    description: "Delete KV config.",
-    own_options: &[NAMESPACE, KEY],
-    run: |call| -> Running<'_> { Box::pin(delete(call)) },
+pub(super) const DELETE: Command = command! {
+    "deleteKvConfig" as "DeleteKvConfigCommand" => delete,
+    "Delete KV config.",
+    use NAMESPACE,
+    use KEY,
 };
 
 /// Namespace and key. Neither may be empty: no command could find such a value again.

@@ -7,28 +7,20 @@ use raftmq_client::Admin;
 use serde_json::json;
 
 use super::message_text::visible;
-use super::{Call, Command, Running, one_line};
+use super::{Call, Command, one_line};
 use crate::command::clusters::Done;
 use crate::command::rollout::{Rollout, denied};
-use crate::options::{Need, Opt};
 
-pub(super) const GET: Command = Command {
-    name: "getNamesrvConfig",
-    class: "GetNamesrvConfigCommand",
-    description: "Get configs of name server.",
-    own_options: &[],
-    run: |call| -> Running<'_> { Box::pin(get(call)) },
+pub(super) const GET: Command = command! {
+    "getNamesrvConfig" as "GetNamesrvConfigCommand" => get,
+    "Get configs of name server.",
 };
 
-pub(super) const UPDATE: Command = Command {
-    name: "updateNamesrvConfig",
-    class: "UpdateNamesrvConfigCommand",
-    description: "Update configs of name server.",
-    own_options: &[
-        Opt::value("k", "key", Need::Required, "config key"),
-        Opt::value("v", "value", Need::Required, "config value"),
-    ],
-    run: |call| -> Running<'_> { Box::pin(update(call)) },
+pub(super) const UPDATE: Command = command! {
+    "updateNamesrvConfig" as "UpdateNamesrvConfigCommand" => update,
+    "Update configs of name server.",
+    "k" "key" Required "config key",
+    "v" "value" Required "config value",
 };
 
 /// The nameservers that the command is for.

@@ -6,23 +6,13 @@ use raftmq_client::{MessageQueue, allocate};
 use raftmq_proto::body::{TopicRouteData, perm};
 use serde_json::{Value, json};
 
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 
-pub(super) const COMMAND: Command = Command {
-    name: "allocateMQ",
-    class: "AllocateMQSubCommand",
-    description: "Allocate MQ.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "i",
-            "ipList",
-            Need::Required,
-            "addresses or client ids of consumers, separated by commas",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "allocateMQ" as "AllocateMQSubCommand" => run,
+    "Allocate MQ.",
+    "t" "topic" Required "topic name",
+    "i" "ipList" Required "addresses or client ids of consumers, separated by commas",
 };
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ mod update_order_conf;
 mod update_topic_list;
 mod update_topic_perm;
 
-use super::{Call, Command, Running, clusters, order_conf};
+use super::{Call, Command, clusters, order_conf};
 
 /// In RocketMQ's order.
 pub(super) const COMMANDS: &[Command] = &[

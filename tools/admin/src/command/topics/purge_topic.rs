@@ -7,29 +7,20 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::retention::{BEFORE_FIELD, PURGED_FIELD};
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::rollout::{Rollout, naming};
 use crate::moment;
-use crate::options::{Need, Opt};
 
 const PURGED_WITHIN: Duration = Duration::from_secs(30);
 
-pub(super) const COMMAND: Command = Command {
-    name: "purgeTopic",
-    class: "PurgeTopicCommand",
-    description: "Remove the messages of a topic, and keep its settings and offsets.",
-    own_options: &[
-        clusters::MEMBER,
-        clusters::CLUSTER,
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "e",
-            "endTimestamp",
-            Need::Optional,
-            "only messages stored before this time [currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "purgeTopic" as "PurgeTopicCommand" => run,
+    "Remove the messages of a topic, and keep its settings and offsets.",
+    use clusters::MEMBER,
+    use clusters::CLUSTER,
+    "t" "topic" Required "topic name",
+    "e" "endTimestamp" Optional
+        "only messages stored before this time [currentTimeMillis|yyyy-MM-dd#HH:mm:ss:SSS]",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::{Call, Command, Running};
-use crate::options::{Need, Opt};
+use super::{Call, Command};
 
-pub(super) const COMMAND: Command = Command {
-    name: "topicClusterList",
-    class: "TopicClusterSubCommand",
-    description: "Get cluster info for topic.",
-    own_options: &[Opt::value("t", "topic", Need::Required, "topic name")],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "topicClusterList" as "TopicClusterSubCommand" => run,
+    "Get cluster info for topic.",
+    "t" "topic" Required "topic name",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

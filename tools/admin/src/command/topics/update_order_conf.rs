@@ -3,30 +3,15 @@
 use raftmq_client::Admin;
 use serde_json::json;
 
-use super::{Call, Command, Running, order_conf};
+use super::{Call, Command, order_conf};
 use crate::command::servers::name_server_settings;
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "updateOrderConf",
-    class: "UpdateOrderConfCommand",
-    description: "Create or update or delete order conf.",
-    own_options: &[
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "v",
-            "orderConf",
-            Need::Optional,
-            "set order conf [eg. brokerName1:num;brokerName2:num]",
-        ),
-        Opt::value(
-            "m",
-            "method",
-            Need::Required,
-            "option type [eg. put|get|delete]",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "updateOrderConf" as "UpdateOrderConfCommand" => run,
+    "Create or update or delete order conf.",
+    "t" "topic" Required "topic name",
+    "v" "orderConf" Optional "set order conf [eg. brokerName1:num;brokerName2:num]",
+    "m" "method" Required "option type [eg. put|get|delete]",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {

@@ -4,25 +4,15 @@ use raftmq_proto::body::{CreateTopicListRequestBody, TopicConfig, to_json};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::list_file;
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "updateTopicList",
-    class: "UpdateTopicListSubCommand",
-    description: "Create or update topic in batch.",
-    own_options: &[
-        clusters::OF_TOPIC_BROKER,
-        clusters::OF_TOPIC_CLUSTER,
-        Opt::value(
-            "f",
-            "filename",
-            Need::Required,
-            "path to a file with a list of topic configs in json format",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "updateTopicList" as "UpdateTopicListSubCommand" => run,
+    "Create or update topic in batch.",
+    use clusters::OF_TOPIC_BROKER,
+    use clusters::OF_TOPIC_CLUSTER,
+    "f" "filename" Required "path to a file with a list of topic configs in json format",
 };
 
 async fn run(call: Call<'_>) -> anyhow::Result<()> {

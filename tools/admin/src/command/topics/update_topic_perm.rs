@@ -7,27 +7,17 @@ use raftmq_proto::body::TopicConfig;
 use raftmq_proto::code::{request, response};
 use serde_json::json;
 
-use super::{Call, Command, Running, clusters};
+use super::{Call, Command, clusters};
 use crate::command::rollout::{Rollout, naming};
 use crate::command::update_topic::describe;
-use crate::options::{Need, Opt};
 
-pub(super) const COMMAND: Command = Command {
-    name: "updateTopicPerm",
-    class: "UpdateTopicPermSubCommand",
-    description: "Update topic perm.",
-    own_options: &[
-        clusters::OF_TOPIC_BROKER,
-        clusters::OF_TOPIC_CLUSTER,
-        Opt::value("t", "topic", Need::Required, "topic name"),
-        Opt::value(
-            "p",
-            "perm",
-            Need::Required,
-            "set topic's permission(2|4|6), intro[2:W; 4:R; 6:RW]",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+pub(super) const COMMAND: Command = command! {
+    "updateTopicPerm" as "UpdateTopicPermSubCommand" => run,
+    "Update topic perm.",
+    use clusters::OF_TOPIC_BROKER,
+    use clusters::OF_TOPIC_CLUSTER,
+    "t" "topic" Required "topic name",
+    "p" "perm" Required "set topic's permission(2|4|6), intro[2:W; 4:R; 6:RW]",
 };
 
 async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
