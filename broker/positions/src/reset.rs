@@ -18,6 +18,8 @@ pub struct Reset {
     pub offset: i64,
     /// How many pulls were answered with the offset.
     sent: u32,
+    /// A consumer was given the offset, by a redirect or in response to its query.
+    pub is_told: bool,
     /// A consumer has pulled at the offset.
     pub came: bool,
     /// The row is being deleted.
@@ -72,6 +74,7 @@ impl Reset {
         Reset {
             offset,
             sent: 0,
+            is_told: false,
             came: false,
             is_ending: false,
             before,
@@ -88,19 +91,29 @@ impl Reset {
         known_for >= SWEEP_PERIOD && age.max(known_for) > AGE_MAX
     }
 
-    /// Notes a pull. With `is_exempt`, the consumer may stay at its offset.
-    pub fn pulled_from(&mut self, offset: i64, is_exempt: bool) -> PullDuringReset {
+    /// Notes a pull that has `arrived` at this time. With `is_exempt`, the consumer may stay at its
+    /// offset.
+    pub fn pulled_from(
+        &mut self,
+        offset: i64,
+        arrived: Instant,
+        is_exempt: bool,
+    ) -> PullDuringReset {
         if self.is_ending {
             return PullDuringReset::Unaffected;
         }
-        // Once a consumer has come, its next pulls are from further on. They find the reset still
+        // A long poll from before the reset shows nothing: its client may have abandoned it.
+        let is_later = arrived >= self.known_since;
+        // A consumer that pulls at the offset without being told may still hang on an earlier
+        // message. Once one has come, its next pulls are from further on. They find the reset still
         // open if its row could not be deleted.
-        self.came |= offset == self.offset;
-        if self.came || is_exempt || self.sent >= SENT_MAX {
+        self.came |= offset == self.offset && (is_exempt || (self.is_told && is_later));
+        if self.came || is_exempt || (is_later && self.sent >= SENT_MAX) {
             self.is_ending = true;
             return PullDuringReset::Ends;
         }
-        self.sent += 1;
+        self.sent += u32::from(is_later);
+        self.is_told = true;
         PullDuringReset::Elsewhere(self.offset)
     }
 }
@@ -120,27 +133,76 @@ mod tests {
     #[test]
     fn a_consumer_is_sent_until_it_comes() {
         let mut reset = Reset::new(3, None, Instant::now());
-        assert_eq!(reset.pulled_from(9, false), PullDuringReset::Elsewhere(3));
-        assert_eq!(reset.pulled_from(3, false), PullDuringReset::Ends);
-        assert_eq!(reset.pulled_from(4, false), PullDuringReset::Unaffected);
+        assert_eq!(
+            reset.pulled_from(9, Instant::now(), false),
+            PullDuringReset::Elsewhere(3)
+        );
+        assert_eq!(
+            reset.pulled_from(3, Instant::now(), false),
+            PullDuringReset::Ends
+        );
+        assert_eq!(
+            reset.pulled_from(4, Instant::now(), false),
+            PullDuringReset::Unaffected
+        );
     }
 
     #[test]
     fn a_consumer_that_came_is_not_sent_back_when_the_reset_could_not_be_ended() {
         let mut reset = Reset::new(3, None, Instant::now());
-        assert_eq!(reset.pulled_from(3, false), PullDuringReset::Ends);
+        reset.is_told = true;
+        assert_eq!(
+            reset.pulled_from(3, Instant::now(), false),
+            PullDuringReset::Ends
+        );
         reset.is_ending = false;
-        assert_eq!(reset.pulled_from(4, false), PullDuringReset::Ends);
+        assert_eq!(
+            reset.pulled_from(4, Instant::now(), false),
+            PullDuringReset::Ends
+        );
         assert!(reset.came);
+    }
+
+    #[test]
+    fn a_consumer_that_is_at_the_offset_already_is_redirected_once() {
+        let now = Instant::now();
+        let mut reset = Reset::new(3, Some(0), now);
+        assert_eq!(
+            reset.pulled_from(3, now, false),
+            PullDuringReset::Elsewhere(3)
+        );
+        assert_eq!(reset.pulled_from(3, now, false), PullDuringReset::Ends);
+    }
+
+    #[test]
+    fn earlier_long_polls_neither_follow_a_reset_nor_use_it_up() {
+        let before = Instant::now();
+        let mut reset = Reset::new(3, None, before + Duration::from_millis(1));
+        for offset in [9, 9, 9, 9, 3] {
+            assert_eq!(
+                reset.pulled_from(offset, before, false),
+                PullDuringReset::Elsewhere(3)
+            );
+        }
+        assert_eq!(
+            reset.pulled_from(9, reset.known_since, false),
+            PullDuringReset::Elsewhere(3)
+        );
     }
 
     #[test]
     fn a_consumer_that_takes_no_notice_is_left_alone_in_the_end() {
         let mut reset = Reset::new(3, None, Instant::now());
         for _ in 0..SENT_MAX {
-            assert_eq!(reset.pulled_from(9, false), PullDuringReset::Elsewhere(3));
+            assert_eq!(
+                reset.pulled_from(9, Instant::now(), false),
+                PullDuringReset::Elsewhere(3)
+            );
         }
-        assert_eq!(reset.pulled_from(9, false), PullDuringReset::Ends);
+        assert_eq!(
+            reset.pulled_from(9, Instant::now(), false),
+            PullDuringReset::Ends
+        );
         assert!(!reset.came);
     }
 }

@@ -13,7 +13,7 @@ RECORDING = COMPAT / "recorded" / "sequences.txt"
 MANUAL = PROJECT / "docs" / "consumer-positions.md"
 SEEDS = range(100)
 # Together they have all `features` of `SEEDS`.
-SHORT_SEEDS = (25, 27, 37, 39, 40, 53, 66, 69, 74, 86)
+SHORT_SEEDS = (25, 27, 37, 39, 40, 50, 53, 63, 66, 69, 74, 86)
 
 
 @plain_case("differential/sequences", JAVA, shared=False, only="ours", waits=15)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftmq_positions::{Caller, Member, Origin, Pull, Queue, Reason, Sender, Verdict};
+use raftmq_positions::{Caller, Member, Origin, Pull, Queue, Sender, Verdict};
 use raftmq_proto::body::MessageModel;
 use raftmq_proto::code::response;
 use raftmq_proto::header::PullMessageRequestHeader;
@@ -76,10 +76,9 @@ impl Offsets {
 
     /// Decides a pull that has waited. Only a reset can have changed its verdict.
     pub(crate) fn readmit_pull(self: &Arc<Self>, pull: Pulling<'_>) -> Verdict {
-        let (offset, client) = (pull.header.queue_offset, Some(pull.pending.client()));
-        let reset: Option<(i64, Reason)> = match pull.member {
+        let reset = match pull.member {
             Member::Leader if !self.resets.is_empty() => {
-                self.pulled_during_reset(pull.key(), offset, client)
+                self.pulled_during_reset(pull.key(), pull.header.queue_offset, Some(pull.pending))
             }
             Member::Follower => self.replicated_reset(&pull.key()),
             Member::Leader | Member::Alone => None,

@@ -6,7 +6,6 @@
 //! `resetOffsetTable` of `ConsumerOffsetManager`, which is lost in a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,7 +29,7 @@ use super::pending_offsets::{self, OffsetKey};
 use super::usage::MeteredMap;
 use super::{Offsets, broadcast};
 use crate::base::limits;
-use crate::base::request::{Outcome, Refusal, header, wire};
+use crate::base::request::{Outcome, PendingRequest, Refusal, header, wire};
 use crate::base::runtime::spawn;
 use crate::features::cluster::leader::{LeaderService, Leadership};
 use crate::features::cluster::metadata_writer::{propose_in_term, refusal_of};
@@ -74,20 +73,26 @@ impl Offsets {
         Some((parse(&row, &value)?.1, Reason::Reset))
     }
 
-    /// Notes a pull on the leader. Returns the open reset, if the consumer has yet to follow it.
+    /// Notes a pull on the leader, or a pop if there is no `request`. Returns the open reset, if the
+    /// consumer has yet to follow it.
     pub(super) fn pulled_during_reset(
         self: &Arc<Self>,
         key: OffsetKey,
         offset: i64,
-        client: Option<SocketAddr>,
+        request: Option<&PendingRequest>,
     ) -> Option<(i64, Reason)> {
         self.resets.get(&key)?;
         // Only the reset of a deleted topic has no stored offset. It is for consumers that remember
         // an offset of that topic, unlike an operator's reset, which is for all.
         let reason = (self.stored(&key)).map_or(Reason::TopicDeleted, |_| Reason::Reset);
-        let is_exempt = reason == Reason::TopicDeleted
-            && client.is_some_and(|it| self.has_looked_up(it, &key.topic, key.queue_id, offset));
-        let comes = (self.resets.rows.lock().get_mut(&key)?).pulled_from(offset, is_exempt);
+        let is_exempt = request.is_none_or(|it| {
+            reason == Reason::TopicDeleted
+                && (offset == 0
+                    || self.has_looked_up(it.client(), &key.topic, key.queue_id, offset))
+        });
+        let arrived = request.map_or_else(Instant::now, PendingRequest::arrived);
+        let comes =
+            (self.resets.rows.lock().get_mut(&key)?).pulled_from(offset, arrived, is_exempt);
         match comes {
             PullDuringReset::Unaffected => None,
             PullDuringReset::Elsewhere(offset) => Some((offset, reason)),

@@ -42,6 +42,13 @@ impl Resets {
         open.map(|reset| reset.offset)
     }
 
+    /// Notes that a consumer starts at the offset of an open reset, if there is one.
+    pub(super) fn tell(&self, key: &OffsetKey) -> bool {
+        let mut rows = self.rows.lock();
+        let open = rows.get_mut(key).filter(|reset| !reset.is_over);
+        open.map(|reset| reset.is_told = true).is_some()
+    }
+
     /// The offset that a group had before a reset, while it has not come as far again.
     pub(super) fn old_position(&self, key: &OffsetKey) -> Option<i64> {
         if self.is_empty() {
@@ -103,9 +110,12 @@ mod tests {
         let (resets, key) = (Resets::default(), OffsetKey::new("g", "t", 0));
         let pulled_from = |offset| {
             let mut rows = resets.rows.lock();
-            rows.get_mut(&key).unwrap().pulled_from(offset, false)
+            rows.get_mut(&key)
+                .unwrap()
+                .pulled_from(offset, Instant::now(), false)
         };
         resets.put(key.clone(), 3, None);
+        assert!(resets.tell(&key));
         assert_eq!(pulled_from(3), PullDuringReset::Ends);
         assert_eq!(resets.ending(&key)[0].1.offset, 3);
         resets.put(key.clone(), 7, None);

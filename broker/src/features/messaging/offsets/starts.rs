@@ -132,7 +132,7 @@ impl Offsets {
             }
             Begin::New(offset) => offset,
             // The offset of an open reset was applied when the reset began.
-            Begin::Committed(offset) if self.resets.get(&key).is_some() => offset,
+            Begin::Committed(offset) if self.resets.tell(&key) => offset,
             // A pending offset could be lost with this member.
             Begin::Committed(offset) | Begin::Known(offset) => match self
                 .applied(&key, offset)
