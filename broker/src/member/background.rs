@@ -97,6 +97,21 @@ impl Dispatch {
         ]
     }
 
+    /// The services for queue locks, transactions and relocation.
+    pub(super) fn pending_services(&self) -> [Arc<dyn LeaderService>; 3] {
+        let relocator = Relocator {
+            retention: Arc::clone(&self.admin.retention),
+            timers: Arc::clone(&self.timers),
+            claims: Arc::clone(&self.transactions.claims),
+            accept_loss: self.cx.config.raft.vote_despite_loss,
+        };
+        [
+            Arc::clone(&self.locks) as _,
+            Arc::clone(&self.transactions) as _,
+            Arc::new(relocator),
+        ]
+    }
+
     /// The leader's services that the simulation does not run, or sets up itself.
     fn leader_services(&self, made: watch::Sender<bool>) -> Vec<Arc<dyn LeaderService>> {
         let topics = SystemTopics {
@@ -114,19 +129,12 @@ impl Dispatch {
             Arc::new(topics),
             Arc::new(name),
             Arc::clone(&self.guard.rules) as _,
-            Arc::clone(&self.locks) as _,
             Arc::clone(&self.stalled) as _,
             Arc::clone(&self.archive) as _,
             Arc::clone(&self.scaling) as _,
             Arc::clone(&self.admin.expiry) as _,
-            Arc::clone(&self.transactions) as _,
-            Arc::new(Relocator {
-                retention: Arc::clone(&self.admin.retention),
-                timers: Arc::clone(&self.timers),
-                claims: Arc::clone(&self.transactions.claims),
-                accept_loss: self.cx.config.raft.vote_despite_loss,
-            }),
         ];
+        services.extend(self.pending_services());
         let preferred = Preferred::new(
             self.cx.group.clone(),
             self.cx.config.preferred_leaders.clone(),

@@ -13,9 +13,11 @@ use tokio::sync::watch;
 
 use crate::base::principal::Principal;
 use crate::base::request::{PendingRequest, Reply};
+use crate::base::runtime::spawn;
 use crate::config::Config;
 use crate::dispatch::Dispatch;
 use crate::features::cluster::addresses::{Access, Addresses};
+use crate::features::cluster::leader;
 use crate::features::cluster::withdrawal::Withdrawal;
 use crate::features::cluster::withdrawal::pods::Pods;
 use crate::listeners::peers::FromPeers;
@@ -49,6 +51,20 @@ impl SimulatedBroker {
             dispatch.spawn_delivery(others);
             SimulatedBroker(dispatch)
         })
+    }
+
+    /// Also starts the services for queue locks, transactions and relocation.
+    pub fn start_services(&self) {
+        spawn(Arc::clone(&self.0.admin.retention).run_accounting());
+        spawn(leader::run(
+            self.0.cx.group.clone(),
+            self.0.pending_services().into(),
+        ));
+    }
+
+    /// How often this member has moved a consumer past removed messages.
+    pub fn passes(&self) -> u64 {
+        self.0.offsets.redirects()[raftmq_positions::Reason::BelowMin as usize]
     }
 
     /// Takes the requests of other members from now on.

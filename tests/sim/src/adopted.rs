@@ -3,15 +3,20 @@
 //! Like RocketMQ, it acknowledges a send before the message can be read, and it delivers timers
 //! whether or not it was cut over. Its requests and responses are late, or fail.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use raftmq_link::adoption::{Progress, SEAL_KEY, SEAL_VALUE, Stage};
-use raftmq_proto::body::{TopicConfig, TopicConfigSerializeWrapper};
+use raftmq_proto::body::{
+    ConsumerOffsetSerializeWrapper, SubscriptionGroupConfig, SubscriptionGroupWrapper, TopicConfig,
+    TopicConfigSerializeWrapper,
+};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::PullMessageResponseHeader;
+use raftmq_proto::message::pull_sys_flag;
 use raftmq_proto::message::record::{self, NewRecord};
 use raftmq_proto::table::ADOPTED_QUEUES;
 use raftmq_store::State;
@@ -19,6 +24,7 @@ use tokio::time::sleep;
 
 use crate::history::{LINKED, place};
 use crate::os::{self, MS, Nanos};
+use crate::pulling::CONSUMERS;
 use crate::random::Random;
 use crate::replay::{body, message};
 use crate::run::Flaw;
@@ -38,6 +44,10 @@ pub struct Source {
     pub sends: (u64, u64),
     /// The offset and the number of each message that was acknowledged or delivered.
     pub told: Vec<(u64, u64)>,
+    /// The offset of each consumer group.
+    offsets: BTreeMap<String, i64>,
+    /// The consumer groups that may no longer read.
+    disabled: BTreeSet<String>,
 }
 
 /// A process runs one seed.
@@ -48,6 +58,8 @@ pub static SOURCE: Mutex<Source> = Mutex::new(Source {
     is_sealed: false,
     sends: (0, 0),
     told: Vec::new(),
+    offsets: BTreeMap::new(),
+    disabled: BTreeSet::new(),
 });
 
 /// Whether the group has cut over, and has all messages; `None` if the database cannot be read.
@@ -73,6 +85,15 @@ pub async fn invoke(
 }
 
 impl Source {
+    /// Responds to a consumer that is connected to this broker.
+    pub fn serve_consumer(
+        &mut self,
+        request: &RemotingCommand,
+        random: &mut Random,
+    ) -> RemotingCommand {
+        self.respond(request, random, None)
+    }
+
     fn respond(
         &mut self,
         request: &RemotingCommand,
@@ -86,6 +107,12 @@ impl Source {
         let (success, field) = (RemotingCommand::success(), |name| {
             request.ext_fields.get(name).unwrap_or_default()
         });
+        let commit = || {
+            (
+                field("consumerGroup").to_owned(),
+                field("commitOffset").parse().expect("an offset"),
+            )
+        };
         let is_marker = field("topic") != place(LINKED).0;
         let queue = &mut self.queues[usize::from(is_marker)];
         let max = queue.partition_point(|it| it.1 <= os::now());
@@ -120,11 +147,49 @@ impl Source {
                 queue.push((number, if is_early { 0 } else { self.dispatched }));
                 success.with_field("queueOffset", (queue.len() - 1).to_string())
             }
+            request::PULL_MESSAGE if self.disabled.contains(field("consumerGroup")) => {
+                RemotingCommand::failure(response::NO_PERMISSION, "the group may not consume")
+            }
             request::PULL_MESSAGE => {
+                if pull_sys_flag::has_commit_offset(field("sysFlag").parse().expect("a flag")) {
+                    self.offsets.extend([commit()]);
+                }
                 let from = field("queueOffset").parse().expect("an offset");
                 pulled(&queue[..max], from, random.range(1, 32) as usize)
             }
-            // It has no consumer groups, and lists no queues, so each is asked for.
+            request::UPDATE_CONSUMER_OFFSET => {
+                self.offsets.extend([commit()]);
+                success
+            }
+            request::QUERY_CONSUMER_OFFSET => {
+                let offset = self.offsets.get(field("consumerGroup")).unwrap_or(&0);
+                success.with_field("offset", offset.to_string())
+            }
+            request::GET_ALL_CONSUMER_OFFSET => {
+                let mut all = ConsumerOffsetSerializeWrapper::default();
+                for (group, offset) in &self.offsets {
+                    let key = format!("{}@{group}", place(LINKED).0);
+                    all.offset_table.insert(key, [(0, *offset)].into());
+                }
+                success.with_body(all.to_json())
+            }
+            request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
+                let mut all = SubscriptionGroupWrapper::default();
+                for name in CONSUMERS.map(|it| it.group()) {
+                    let mut group = SubscriptionGroupConfig::new(name);
+                    group.consume_enable = !self.disabled.contains(name);
+                    all.subscription_group_table.insert(name.to_owned(), group);
+                }
+                success.with_body(all.to_json())
+            }
+            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
+                let group = SubscriptionGroupConfig::from_json(&request.body.to_bytes())
+                    .expect("a consumer group");
+                self.disabled
+                    .extend((!group.consume_enable).then_some(group.group_name));
+                success
+            }
+            // It lists no queues, so each is asked for.
             _ => success.with_body(b"{}".to_vec()),
         }
     }

@@ -116,6 +116,8 @@ pub struct Plan {
     pub timers: bool,
     /// Whether consumers pull.
     pub pull: bool,
+    /// Whether there are transactions, queue locks and relocation.
+    pub services: bool,
     /// Whether consumers pop.
     pub pop: bool,
     /// Whether consumers subscribe to lite topics.
@@ -205,6 +207,7 @@ impl Plan {
             takeover: variant.takeover || flaw == Some(Flaw::NoGenerations),
             limits_lag: false,
             pull: variant.pull || flaw.is_some_and(Flaw::is_in_pull),
+            services: variant.services,
             pop: variant.pop || flaw.is_some_and(Flaw::is_in_pop),
             lite: variant.lite || flaw.is_some_and(Flaw::is_in_lite),
             dedup: variant.dedup || flaw.is_some_and(Flaw::is_in_dedup),
@@ -212,7 +215,7 @@ impl Plan {
             adopt: variant.adopt || flaw == Some(Flaw::AdoptEarly),
             pods: variant.pods || flaw == Some(Flaw::PodsUnfenced),
             archive,
-            trim_every: (may_trim && (archive || random.percent(60)))
+            trim_every: (may_trim && (archive || variant.services || random.percent(60)))
                 .then(|| random.range(200, 1500) * MS),
         };
         let loses_state = flaw.is_none() && !variant.messages_only && random.percent(40);

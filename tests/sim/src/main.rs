@@ -7,6 +7,7 @@
 //!   … --members-change    members come and go meanwhile
 //!   … --outages           all lose power at once although they flush late: messages may be lost, the group may not
 //!   … --pull              consumers pull, while an operator changes their topic and their offsets
+//!   … --services          the same, with transactions, queue locks and relocation
 //!   … --pop               consumers pop and acknowledge meanwhile
 //!   … --lite              consumers subscribe to lite topics, and take them from each other
 //!   … --dedup             producers repeat sends to a topic that deduplicates them

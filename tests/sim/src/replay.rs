@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftmq_proto::command::{Command, Op, Step};
-use raftmq_proto::message::{properties, record};
+use raftmq_proto::message::{name, properties, record};
 use raftmq_proto::table;
 use raftmq_store::entry::Header;
 use raftmq_store::{CommitLog, EntryKind, StoredEntry};
@@ -13,6 +13,7 @@ use crate::archive::ledger::Ledger;
 use crate::archive::retention_ms;
 use crate::history::{Check, EntryMark, KEYED, QUEUES, Violation, WAITING, place};
 use crate::invariants::needed_records;
+use crate::workload::row_value;
 use crate::{pulling, violation};
 
 /// A message as it stands in a log.
@@ -62,6 +63,8 @@ pub struct Replay {
     pub ledger: Ledger,
     /// The topic of the consumers that pull, which is not among them either.
     pub pulled: pulling::stored::Stored,
+    /// The pending messages that were copied to the end of the log.
+    pub relocated: u64,
 }
 
 /// Attempt and number within it.
@@ -174,28 +177,38 @@ impl Replay {
             }
         }
         let all = record::records(entry.records_slice()).flatten();
-        for record in all.filter(|it| it.topic() == pulling::TOPIC) {
+        for record in all.filter(|it| it.topic() == pulling::topic()) {
             self.pulled.push(&record);
         }
         for record in records {
-            if self.are_next(std::slice::from_ref(record)) {
-                self.push(index, record);
+            if let Some(known) = record.filter(|_| self.are_next(std::slice::from_ref(record))) {
+                self.push(index, &known, false);
             }
         }
         Ok(())
     }
 
-    fn step(&mut self, index: u64, step: &Step, records: &[(Message, Place)]) {
+    fn step(&mut self, index: u64, step: &Step, records: &[Record]) {
         if !self.are_next(records) {
             return;
         }
-        for record in records {
-            self.push(index, record);
+        // A step that moves rows to its own records relocates them.
+        let is_copy = step.writes.iter().any(|it| it.value.is_none())
+            && step.writes.iter().any(|it| it.record.is_some());
+        self.relocated += records.len() as u64 * u64::from(is_copy);
+        for record in records.iter().flatten() {
+            self.push(index, record, is_copy);
         }
         let writes = step.writes.iter();
         for write in writes.filter(|write| write.table == u32::from(table::TIMERS)) {
             let key = match write.record {
-                Some(nth) => table::record_key(&write.key, records[nth as usize].1.physical_offset),
+                Some(nth) => table::record_key(
+                    &write.key,
+                    records[nth as usize]
+                        .expect("a waiting message")
+                        .1
+                        .physical_offset,
+                ),
                 None => write.key.clone(),
             };
             let sum = &mut self.now.rows;
@@ -209,39 +222,45 @@ impl Replay {
         }
     }
 
-    fn are_next(&self, records: &[(Message, Place)]) -> bool {
+    fn are_next(&self, records: &[Record]) -> bool {
         let mut next = self.now.next;
-        records.iter().all(|(_, place)| {
+        records.iter().flatten().all(|(_, place)| {
             let next = &mut next[place.queue];
             *next += 1;
             *next - 1 == place.offset
         })
     }
 
-    fn push(&mut self, index: u64, record: &(Message, Place)) {
+    fn push(&mut self, index: u64, record: &(Message, Place), is_copy: bool) {
         let ((attempt, nth), place) = *record;
         self.now.next[place.queue] += 1;
         self.queues[place.queue].push(*record);
         if nth == DELIVERED {
-            let row = attempt.to_be_bytes();
-            let had_row = self.rows.values().any(|value| **value == row);
+            let row = row_value(attempt);
+            let had_row = self.rows.values().any(|value| value.starts_with(&row));
             let delivery = Delivery { index, had_row };
             self.deliveries.entry(attempt).or_default().push(delivery);
-        } else if place.queue < KEYED {
+        } else if place.queue < KEYED && !is_copy {
             self.places.entry((attempt, nth)).or_default().push(place);
         }
     }
 }
 
+/// `None` for a record of a topic that is not among the queues.
+type Record = Option<(Message, Place)>;
+
 /// The records of an entry with their places.
-fn records(entry: &StoredEntry) -> Result<Vec<(Message, Place)>, Violation> {
+fn records(entry: &StoredEntry) -> Result<Vec<Record>, Violation> {
     let mut found = Vec::new();
     for record in record::records(entry.records_slice()) {
         let record = match record {
             Ok(record) => record,
             Err(error) => return violation!("dense_offsets", "entry {}: {error}", entry.id),
         };
-        if retention_ms(record.topic()).is_some() || record.topic() == pulling::TOPIC {
+        if retention_ms(record.topic()).is_some()
+            || [pulling::TOPIC, name::TRANS_HALF_TOPIC].contains(&record.topic())
+        {
+            found.push(None);
             continue;
         }
         let stands_in = (record.topic(), record.queue_id());
@@ -258,7 +277,7 @@ fn records(entry: &StoredEntry) -> Result<Vec<(Message, Place)>, Violation> {
             physical_offset: record.physical_offset(),
             store_time: record.store_timestamp(),
         };
-        found.push((message, place));
+        found.push(Some((message, place)));
     }
     Ok(found)
 }

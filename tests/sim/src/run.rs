@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use raftmq_raft::sim::Safeguard;
 
 const USAGE: &str = "usage: raftmq-sim SEED [--quiet] | FIRST..END; also --members-change, \
-    --outages, --messages-only, --failover, --pull, --pop, --lite, --dedup, --link, --adopt, \
-    --regions, --takeover, --archive, --pods, --flaw \
+    --outages, --messages-only, --failover, --pull, --services, --pop, --lite, --dedup, --link, \
+    --adopt, --regions, --takeover, --archive, --pods, --flaw \
     lying-disk|forgetful|no-term-recovery|no-tail-check|no-sector-check|no-witnesses|\
     two-leaders|forged|overruled|gap|lost|scribbled|stuck|\
     impatient|forgetting|halved|torn|trimming|silent-kill|\
-    pull-start|pull-foreign|pull-commit|pull-unrecorded|\
+    pull-start|pull-foreign|pull-commit|pull-unrecorded|services-checks|services-locks|\
     pop-eager|pop-losing|pop-early|pop-unordered|\
     lite-skipping|lite-unordered|lite-acking|lite-eager|lite-early|lite-shared|\
     dedup-off|dedup-unclaimed|dedup-any-term|link-halved|link-impatient|adopt-early|no-generations|\
@@ -26,6 +26,7 @@ const OUTAGES: &str = "--outages";
 const MESSAGES_ONLY: &str = "--messages-only";
 const FAILOVER: &str = "--failover";
 const PULL: &str = "--pull";
+const SERVICES: &str = "--services";
 const POP: &str = "--pop";
 const LITE: &str = "--lite";
 const LINK: &str = "--link";
@@ -91,6 +92,10 @@ pub enum Flaw {
     PullCommit,
     /// Leaders do not record that a consumer has returned from a fork.
     PullUnrecorded,
+    /// A producer responds to transaction checks with the wrong outcome.
+    ServicesChecks,
+    /// Orderly consumers have the same client ID.
+    ServicesLocks,
     /// Leaders respond to pops and acks before their step is applied.
     PopEager,
     /// A new leader does not load the open messages.
@@ -157,6 +162,9 @@ impl fmt::Display for Variant {
         if self.pull {
             write!(f, " {PULL}")?;
         }
+        if self.services {
+            write!(f, " {SERVICES}")?;
+        }
         if self.pop {
             write!(f, " {POP}")?;
         }
@@ -192,7 +200,7 @@ impl fmt::Display for Variant {
 }
 
 impl Flaw {
-    const ALL: [Flaw; 46] = [
+    const ALL: [Flaw; 48] = [
         Flaw::LyingDisk,
         Flaw::Forgetful,
         Flaw::NoTermRecovery,
@@ -216,6 +224,8 @@ impl Flaw {
         Flaw::PullForeign,
         Flaw::PullCommit,
         Flaw::PullUnrecorded,
+        Flaw::ServicesChecks,
+        Flaw::ServicesLocks,
         Flaw::PopEager,
         Flaw::PopLosing,
         Flaw::PopEarly,
@@ -266,6 +276,8 @@ impl Flaw {
             Flaw::PullForeign => "pull-foreign",
             Flaw::PullCommit => "pull-commit",
             Flaw::PullUnrecorded => "pull-unrecorded",
+            Flaw::ServicesChecks => "services-checks",
+            Flaw::ServicesLocks => "services-locks",
             Flaw::PopEager => "pop-eager",
             Flaw::PopLosing => "pop-losing",
             Flaw::PopEarly => "pop-early",
@@ -381,6 +393,8 @@ pub struct Variant {
     pub failover: bool,
     /// Consumers pull.
     pub pull: bool,
+    /// Transactions, queue locks and relocation join them.
+    pub services: bool,
     /// Consumers pop. It is an option so that the other seeds keep their faults.
     pub pop: bool,
     /// Consumers subscribe to lite topics.
@@ -443,6 +457,10 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
             command.variant.pull = true;
             continue;
         }
+        if *option == SERVICES {
+            command.variant.services = true;
+            continue;
+        }
         if *option == POP {
             command.variant.pop = true;
             continue;
@@ -490,8 +508,16 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
         }
     }
     let needs_fork = command.variant.flaw.is_some_and(Flaw::needs_fork);
-    command.variant.outages |= needs_fork && !command.variant.takeover;
+    command.variant.outages |= needs_fork && !command.variant.takeover && !command.variant.adopt;
+    let flaw = command.variant.flaw;
+    command.variant.services |= flaw.is_some_and(|it| it.word().starts_with("services-"));
+    command.variant.pull |= command.variant.services;
     let variant = command.variant;
+    if variant.services && (variant.outages || variant.takeover || variant.adopt) {
+        return Err(
+            "--services excludes --outages, --takeover and --adopt, which lose transactions",
+        );
+    }
     if variant.lite
         && (variant.outages || variant.messages_only || variant.archive || variant.takeover)
     {
@@ -510,10 +536,9 @@ pub fn parse(arguments: &[&str]) -> Result<Command, &'static str> {
              --messages-only, which has no steps",
         );
     }
-    let has_others =
-        has_steps || variant.pull || variant.lite || variant.regions || variant.takeover;
+    let has_others = has_steps || variant.lite || variant.regions || variant.takeover;
     if variant.adopt && (has_others || variant.outages || variant.messages_only) {
-        return Err("--adopt goes only with --members-change, --failover and --pods");
+        return Err("--adopt goes only with --pull, --members-change, --failover and --pods");
     }
     let has_own_faults =
         variant.members_change || variant.outages || variant.messages_only || variant.failover;

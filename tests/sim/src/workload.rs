@@ -121,16 +121,16 @@ pub fn messages(plan: &Plan, queue: usize, ids: &[Message], padding: usize) -> M
     }
 }
 
+/// The part of a waiting message's row that a relocation keeps.
+pub fn row_value(attempt: u64) -> [u8; 4] {
+    (attempt as u32).to_be_bytes()
+}
+
 /// A message that is to come at a time, with the row by which it is found then.
 pub fn waiting(plan: &Plan, attempt: u64, due_ms: i64, padding: usize) -> Step {
     // A step delivers several such messages, and has to fit into the smallest segment.
     let padding = padding.min(200);
-    let row = Write::put_for(
-        0,
-        table::TIMERS,
-        due_ms.to_be_bytes(),
-        attempt.to_be_bytes(),
-    );
+    let row = Write::put_for(0, table::TIMERS, due_ms.to_be_bytes(), row_value(attempt));
     Step {
         messages: vec![messages(plan, WAITING, &[(attempt, 0)], padding)],
         writes: vec![row],

@@ -57,6 +57,12 @@ fn consumers_skip_and_repeat_nothing_needlessly() {
     run(12, &["--pull"]);
     run(8, &["--pull", OUTAGES]);
     run(2, &["--pull", "--takeover"]);
+    run(4, &["--pull", "--adopt"]);
+}
+
+#[test]
+fn transactions_and_locks_hold_through_relocations() {
+    run(4, &["--services"]);
 }
 
 #[test]

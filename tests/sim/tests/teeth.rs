@@ -73,6 +73,12 @@ fn steps_that_are_none() {
 }
 
 #[test]
+fn transactions_with_two_outcomes_and_locks_with_two_owners() {
+    breaks("services-checks", &["transaction_outcomes"]);
+    breaks("services-locks", &["single_owner"]);
+}
+
+#[test]
 fn leaders_that_misplace_consumers() {
     for flaw in ["pull-start", "pull-foreign", "pull-commit"] {
         breaks(flaw, &["no_skipped_message"]);

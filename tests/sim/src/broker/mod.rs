@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftmq_broker::config::checked::{self, Environment};
 use raftmq_broker::{FromPeers, SimulatedBroker};
+use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::Group;
 use raftmq_remoting::{ClientError, Push, Pushed, Session};
@@ -22,6 +23,7 @@ use tokio::sync::oneshot;
 
 use crate::api_server::ApiServer;
 use crate::faults::Plan;
+use crate::pulling::transactions::CHECKS;
 use crate::run::Flaw;
 
 /// The topic that POP and lite consumers read.
@@ -31,6 +33,7 @@ pub const TOPIC: &str = "T";
 #[derive(Debug, Clone, Copy)]
 pub struct Features {
     pull: bool,
+    services: bool,
     follower_reads: bool,
     pop: bool,
     lite: bool,
@@ -54,6 +57,7 @@ impl Features {
             || plan.pods;
         is_needed.then_some(Features {
             pull: plan.pull,
+            services: plan.services,
             follower_reads: plan.width.is_multiple_of(2),
             pop: plan.pop,
             lite: plan.lite,
@@ -73,11 +77,14 @@ pub struct Broker {
     sessions: Arc<Mutex<BTreeMap<SocketAddr, Session>>>,
 }
 
-/// A client that ignores the broker's requests.
-struct Deaf;
+/// A client that ignores the broker's requests, except for transaction checks.
+struct Client;
 
-impl Push for Deaf {
-    fn send_oneway(&self, _: RemotingCommand) -> Result<(), ClientError> {
+impl Push for Client {
+    fn send_oneway(&self, request: RemotingCommand) -> Result<(), ClientError> {
+        if request.code == request::CHECK_TRANSACTION_STATE {
+            CHECKS.lock().push(request);
+        }
         Ok(())
     }
 
@@ -106,11 +113,17 @@ impl Broker {
             file += "accessMessageInMemoryMaxRatio=0\nnewQueueWaitSeconds=0\n";
             file += &format!("slaveReadEnable={}\n", features.follower_reads);
         }
+        if features.services {
+            file += "transactionTimeOut=200\ntransactionCheckInterval=300\ntransactionCheckMax=100000\n";
+        }
         let config = checked::read(file.as_bytes(), &[], &Environment::default());
         let config = config.expect("a valid config file");
         *config.node.resolved_host.lock() = Some([127, 0, 0, 1].into());
         let pods = Box::new(ApiServer);
         let member = SimulatedBroker::start(group.clone(), config, pods, features.pull).await;
+        if features.services {
+            member.start_services();
+        }
         member.serve(from_peers);
         let broker = Broker {
             member: Arc::new(member),
@@ -147,7 +160,7 @@ impl Broker {
         request: RemotingCommand,
         reply: Box<dyn FnOnce(RemotingCommand) + Send>,
     ) {
-        let open = || Session::translated(client, client, Deaf);
+        let open = || Session::translated(client, client, Client);
         let session = self
             .sessions
             .lock()
@@ -155,6 +168,11 @@ impl Broker {
             .or_insert_with(open)
             .clone();
         self.member.handle_from(session, request, reply);
+    }
+
+    /// How often this member has moved a consumer past removed messages.
+    pub fn passes(&self) -> u64 {
+        self.member.passes()
     }
 
     pub fn disconnect(&self, client: SocketAddr) {

@@ -13,6 +13,8 @@
 //! | [`delivery_by_row`] | at the end | the same |
 //! | [`no_skipped_message`] | with `--pull`, at the end | what consumers are owed |
 //! | [`no_needless_rewind`] | with `--pull`, with every response | the same |
+//! | [`transaction_outcomes`] | with `--services`, at the end | what a producer has decided |
+//! | [`single_owner`] | with `--services`, with every response | what orderly consumers were told |
 //! | [`pop_promises`] | with `--pop`, at the end | what consumers were told |
 //! | [`lite_promises`] | with `--lite`, at the end | the same |
 //! | [`exactly_once`] | with `--dedup`, at the end | what producers of a topic with `dedup.window` were told |
@@ -60,6 +62,8 @@ pub mod one_log;
 pub mod pop_promises;
 pub mod readable_history;
 pub mod single_delivery;
+pub mod single_owner;
 pub mod state_machine_order;
+pub mod transaction_outcomes;
 pub mod true_gaps;
 pub mod whole_steps;

@@ -9,6 +9,7 @@ use raftmq_store::{Error, Store};
 use crate::history::Check;
 use crate::replay::message;
 use crate::violation;
+use crate::workload::row_value;
 
 /// To be called with each entry that trims the log.
 pub fn trimmed(index: u64, position: u64, rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> Check {
@@ -37,7 +38,7 @@ pub fn check(member: usize, store: &Store) -> Check {
         };
         let found = RecordRef::parse(&found).ok();
         let found = found.and_then(|record| message(record.body()));
-        if found.map(|(attempt, _)| attempt.to_be_bytes().to_vec()) != Some(value) {
+        if found.is_none_or(|(attempt, _)| !value.starts_with(&row_value(attempt))) {
             return violation!(
                 "needed_records",
                 "n{member}: a row names the record at {place}, which is {found:?}"

@@ -9,10 +9,14 @@ pub fn start(ledger: &Ledger, reader: Reader, offset: i64) -> Check {
     let account = &ledger.accounts[&reader];
     let is_ordered = ledger.was_deleted || account.resets.first().is_some_and(|it| *it <= offset);
     match account.committed {
-        Some(committed) if offset < committed && !is_ordered && !ledger.has_forked => violation!(
-            "no_needless_rewind",
-            "{reader:?} starts at {offset}, and has committed {committed}"
-        ),
+        Some(committed)
+            if offset < committed && !is_ordered && !ledger.has_forked && !ledger.is_cut =>
+        {
+            violation!(
+                "no_needless_rewind",
+                "{reader:?} starts at {offset}, and has committed {committed}"
+            )
+        }
         _ => Ok(()),
     }
 }
@@ -23,7 +27,7 @@ pub fn redirect(ledger: &Ledger, reader: Reader, pull: &Pulled) -> Check {
     let (account, (offset, next)) = (&ledger.accounts[&reader], (pull.offset, pull.next));
     let is_ordered = ledger.was_deleted || account.resets.contains(&next);
     let is_known = pull.route.serves && account.served == Some((pull.process, pull.route));
-    if is_ordered || (ledger.has_forked && !is_known) {
+    if is_ordered || ((ledger.has_forked || ledger.is_cut) && !is_known) {
         return Ok(());
     }
     violation!(

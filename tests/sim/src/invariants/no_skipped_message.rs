@@ -1,7 +1,7 @@
 //! No consumer passes a stored message that it is owed.
 //!
-//! A consumer is not owed a message that was removed before it got there, that precedes the start
-//! of a new group, or that an operator had it skip.
+//! A consumer is not owed a message that precedes the start of a new group, or that an operator had
+//! it skip. It may pass one that was removed before it got there, if the broker reports that.
 
 use crate::history::Check;
 use crate::os::Nanos;
@@ -12,6 +12,13 @@ use crate::violation;
 
 /// To be called once all consumers are at the ends of their queues.
 pub fn check(ledger: &Ledger, stored: &Stored) -> Check {
+    let (seen, counted) = (ledger.passes, ledger.counted_passes.values().sum::<u64>());
+    if seen > counted {
+        return violation!(
+            "no_skipped_message",
+            "consumers passed removed messages {seen} times, and {counted} were counted"
+        );
+    }
     for (reader, account) in &ledger.accounts {
         let mut longest = 0;
         for queues in stored.deleted.iter().chain([&stored.current]) {
@@ -41,7 +48,13 @@ fn check_queue(reader: Reader, account: &Account, messages: &[Message], from: us
         }
         let mut waivers = account.waivers.iter();
         let is_waived = waivers.any(|it| (offset as i64) < it.below && number <= it.sent);
-        if !is_waived && message.removed_at.is_none_or(|it| it > passed_at) {
+        let is_reported = message.is_deleted
+            || account
+                .passed
+                .iter()
+                .any(|it| it.contains(&(offset as i64)));
+        let is_gone = message.removed_at.is_some_and(|it| it <= passed_at);
+        if !(is_waived || (is_gone && is_reported)) {
             let kind = CONSUMERS[reader.consumer];
             return violation!(
                 "no_skipped_message",

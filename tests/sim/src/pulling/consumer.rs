@@ -12,7 +12,7 @@ use raftmq_proto::message::{pull_sys_flag, record};
 
 use super::ledger::{Pulled, Reader};
 use super::process::Process;
-use super::{CONSUMERS, Kind, QUEUES_MAX, Site, TOPIC};
+use super::{CONSUMERS, Kind, QUEUES_MAX, Site, topic};
 use crate::replay::message;
 
 const HOLD_MS: i64 = 400;
@@ -59,7 +59,6 @@ struct Consumer<'a> {
 }
 
 impl Consumer<'_> {
-    /// Every member gets them, so one that has restarted does not know the consumer for a while.
     async fn send_heartbeats(&self) {
         let (message_model, instance) = match self.kind {
             Kind::Broadcasting => (MessageModel::Broadcasting, 0),
@@ -71,7 +70,7 @@ impl Consumer<'_> {
                 group_name: self.kind.group().to_owned(),
                 message_model,
                 subscription_data_set: vec![SubscriptionData {
-                    topic: TOPIC.to_owned(),
+                    topic: topic().to_owned(),
                     sub_string: "*".to_owned(),
                     ..SubscriptionData::default()
                 }],
@@ -79,14 +78,7 @@ impl Consumer<'_> {
             }],
             ..HeartbeatData::default()
         };
-        let heartbeat = RemotingCommand::request(request::HEART_BEAT).with_body(data.to_json());
-        loop {
-            let routes = self.process.site.shared().routes.clone();
-            for route in routes {
-                drop(self.process.send(route, heartbeat.clone()));
-            }
-            self.process.site.sleep_ms(500, 1_500).await;
-        }
+        self.process.send_heartbeats(&data).await;
     }
 
     async fn consume(&self, queue: i32) {
@@ -126,7 +118,7 @@ impl Consumer<'_> {
     fn request(&self, code: i32, queue: i32) -> RemotingCommand {
         RemotingCommand::request(code)
             .with_field("consumerGroup", self.kind.group())
-            .with_field("topic", TOPIC)
+            .with_field("topic", topic())
             .with_field("queueId", queue.to_string())
     }
 
@@ -168,7 +160,7 @@ impl Consumer<'_> {
         };
         let header = PullMessageRequestHeader {
             consumer_group: self.kind.group().to_owned(),
-            topic: TOPIC.to_owned(),
+            topic: topic().to_owned(),
             queue_id: queue,
             queue_offset: offset,
             max_msg_nums: self.process.site.range(4, 32) as i32,
@@ -200,6 +192,7 @@ impl Consumer<'_> {
             offset,
             next,
             is_at_end: pulled.code == response::PULL_NOT_FOUND,
+            is_removed: next > offset && pulled.remark.as_deref() == Some("OFFSET_TOO_SMALL"),
             messages: messages.collect(),
         };
         let ledger = &mut self.process.site.shared().ledger;

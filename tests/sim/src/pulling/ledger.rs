@@ -1,12 +1,14 @@
 //! What the operator has ordered, and what each consumer was told.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use raftmq_raft::era_of;
 
+use super::transactions::Transaction;
 use super::{CONSUMERS, Route};
 use crate::history::Violation;
-use crate::invariants::no_needless_rewind;
+use crate::invariants::{no_needless_rewind, single_owner};
 use crate::os::{self, Nanos};
 
 /// A consumer in one queue.
@@ -24,6 +26,8 @@ pub struct Pulled {
     pub offset: i64,
     pub next: i64,
     pub is_at_end: bool,
+    /// The response says that the offset is below the queue's minimum.
+    pub is_removed: bool,
     pub messages: Vec<u64>,
 }
 
@@ -38,6 +42,8 @@ pub struct Account {
     /// When it first received each message.
     pub received: BTreeMap<u64, Nanos>,
     pub waivers: Vec<Waiver>,
+    /// The offsets that it was told were removed.
+    pub passed: Vec<Range<i64>>,
     /// The offsets of all resets that were ordered.
     pub resets: BTreeSet<i64>,
     /// The highest offset whose commit was confirmed.
@@ -55,8 +61,20 @@ pub struct Ledger {
     pub accounts: BTreeMap<Reader, Account>,
     pub was_deleted: bool,
     pub has_forked: bool,
+    /// An adoption's cut is a fork too, but it loses no consumer group's offsets.
+    pub is_cut: bool,
+    /// Whether the end that a new consumer has chosen also waives messages that are sent later. The
+    /// broker does not know that consumer when the topic is recreated, and an adopted topic's
+    /// messages are not numbered in order.
+    pub has_lasting_choices: bool,
     pub violation: Option<Violation>,
     pub counts: BTreeMap<&'static str, u64>,
+    /// How often consumers were moved past removed messages.
+    pub passes: u64,
+    /// How often each life of each member has counted that.
+    pub counted_passes: BTreeMap<(usize, u64), u64>,
+    pub transactions: BTreeMap<u64, Transaction>,
+    pub lock_holder: Option<u16>,
     sent: u64,
 }
 
@@ -76,6 +94,27 @@ impl Ledger {
     pub(super) fn next_message(&mut self) -> u64 {
         self.sent += 1;
         self.sent
+    }
+
+    pub(super) fn begins(&mut self, transaction: Transaction) -> u64 {
+        let number = self.next_message();
+        self.transactions.insert(number, transaction);
+        self.count("transactions", 1);
+        number
+    }
+
+    pub(super) fn transaction(&mut self, number: u64) -> &mut Transaction {
+        self.transactions
+            .get_mut(&number)
+            .expect("a known transaction")
+    }
+
+    pub(super) fn locks(&mut self, process: u16, is_granted: bool) {
+        let outcome = single_owner::check(self.lock_holder, process, is_granted);
+        self.violation = self.violation.take().or(outcome.err());
+        if is_granted && self.lock_holder.replace(process).is_none() {
+            self.count("locks", 1);
+        }
     }
 
     /// A reset without a response may take effect at any later time.
@@ -118,7 +157,11 @@ impl Ledger {
     /// The reader was told that it has no offset. A fork can lose the offsets of a group.
     pub(super) fn chose_end(&mut self, reader: Reader, below: i64, was_new: bool) {
         if was_new || self.has_forked {
-            let sent = self.sent;
+            let sent = if self.has_lasting_choices {
+                u64::MAX - 1
+            } else {
+                self.sent
+            };
             self.account(reader).waivers.push(Waiver { below, sent });
         }
         self.count("starts-at-the-end", 1);
@@ -126,7 +169,12 @@ impl Ledger {
 
     pub(super) fn started(&mut self, reader: Reader, offset: i64) {
         tracing::info!(?reader, offset, "a consumer starts");
-        self.account(reader).idle = None;
+        let account = self.account(reader);
+        account.idle = None;
+        if account.received.is_empty() {
+            // A group without an offset may be started at the queue's minimum.
+            account.passed.push(0..offset);
+        }
         let outcome = no_needless_rewind::start(self, reader, offset);
         self.violation = self.violation.take().or(outcome.err());
     }
@@ -147,6 +195,11 @@ impl Ledger {
             account.served = Some((process, pull.route));
         }
         account.idle = (pull.is_at_end && pull.route.leads).then_some((term, next));
+        if pull.is_removed {
+            account.passed.push(offset..next);
+            self.passes += 1;
+            self.count("passes", 1);
+        }
         if next < offset {
             let outcome = no_needless_rewind::redirect(self, reader, pull);
             self.violation = self.violation.take().or(outcome.err());

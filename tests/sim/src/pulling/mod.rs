@@ -1,13 +1,15 @@
-//! Applications that pull: their consumers, a producer and an operator.
+//! Applications that pull: their consumers, producers and an operator.
 //!
-//! They have a topic of their own, which changes during a run. They are written as asynchronous
-//! tasks, and the simulation polls them, so they outlive every member.
+//! They have a topic of their own, which changes during a run, or they read an adopted one. They are
+//! written as asynchronous tasks, and the simulation polls them, so they outlive every member.
 
 mod consumer;
 pub mod ledger;
+mod locks;
 mod operator;
 mod process;
 pub mod stored;
+pub mod transactions;
 
 use std::cell::{RefCell, RefMut};
 use std::future::poll_fn;
@@ -22,13 +24,37 @@ use futures::future::{LocalBoxFuture, join_all};
 use raftmq_proto::frame::RemotingCommand;
 use tokio::sync::oneshot;
 
+use crate::history::{LINKED, place};
 use crate::os::{self, MS, Nanos};
 use crate::random::Random;
+use crate::run::Flaw;
 use ledger::Ledger;
 
 pub const TOPIC: &str = "PULLED";
+/// A process runs one seed.
+static READS_ADOPTED: AtomicBool = AtomicBool::new(false);
 /// The topic grows to this many queues.
 const QUEUES_MAX: i32 = 4;
+
+/// The topic that the consumers read.
+pub fn topic() -> &'static str {
+    match READS_ADOPTED.load(Relaxed) {
+        true => place(LINKED).0,
+        false => TOPIC,
+    }
+}
+
+/// What the applications of a run do.
+#[derive(Clone, Copy)]
+pub struct Scenario {
+    /// The operator then removes no message, because a fork could undo that.
+    pub may_fork: bool,
+    /// There are transactions and queue locks too.
+    pub services: bool,
+    /// The consumers begin at a broker that the group adopts.
+    pub adopts: bool,
+    pub flaw: Option<Flaw>,
+}
 
 /// Where a consumer keeps its offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +70,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn group(self) -> &'static str {
+    pub fn group(self) -> &'static str {
         match self {
             Kind::Confirming => "confirming",
             Kind::OneWay => "one-way",
@@ -82,6 +108,18 @@ pub struct Route {
     pub queues: i32,
 }
 
+impl Route {
+    /// The broker that is being adopted.
+    const SOURCE: Route = Route {
+        member: usize::MAX,
+        life: 0,
+        term: 0,
+        leads: false,
+        serves: false,
+        queues: 1,
+    };
+}
+
 /// What happens on a connection.
 pub struct Call {
     pub to: Route,
@@ -92,7 +130,10 @@ pub struct Call {
 
 /// What the tasks share with the simulation.
 pub struct Shared {
+    pub scenario: Scenario,
     pub routes: Vec<Route>,
+    /// Whether the nameservers route to the group, and not to a broker that it adopts.
+    pub is_routed: bool,
     pub calls: Vec<Call>,
     pub ledger: Ledger,
     /// From then on, consumers stay up and the operator only completes what has begun.
@@ -152,10 +193,12 @@ pub struct Applications {
 }
 
 impl Applications {
-    /// With `may_fork`, the operator removes no message, because a fork could undo that.
-    pub fn new(random: Random, may_fork: bool) -> Applications {
+    pub fn new(random: Random, scenario: Scenario) -> Applications {
+        READS_ADOPTED.store(scenario.adopts, Relaxed);
         let site = Site(Rc::new(RefCell::new(Shared {
+            scenario,
             routes: Vec::new(),
+            is_routed: !scenario.adopts,
             calls: Vec::new(),
             ledger: Ledger::default(),
             is_healed: false,
@@ -164,12 +207,18 @@ impl Applications {
             random,
             processes: 0,
         })));
+        site.shared().ledger.has_lasting_choices = scenario.adopts;
         let consumers =
             (0..CONSUMERS.len()).map(|id| consumer::run(site.clone(), id).boxed_local());
-        let tasks = consumers.chain([
-            operator::operate(site.clone(), may_fork).boxed_local(),
-            operator::produce(site.clone()).boxed_local(),
-        ]);
+        let mut tasks = Vec::from_iter(consumers);
+        if !scenario.adopts {
+            tasks.push(operator::operate(site.clone()).boxed_local());
+            tasks.push(operator::produce(site.clone()).boxed_local());
+        }
+        if scenario.services {
+            tasks.push(transactions::run(site.clone()).boxed_local());
+            tasks.extend([(); 2].map(|()| locks::compete(site.clone()).boxed_local()));
+        }
         Applications {
             // With so few futures, `join_all` polls them all, which `sleep_ms` relies on.
             tasks: join_all(tasks).boxed_local(),

@@ -20,8 +20,9 @@ enum Command {
     Reset,
     AddQueue,
     Recreate,
-    /// Removes the messages before a time, as an expiry does.
     Purge,
+    /// Gives the topic a retention time of one second.
+    Expire,
 }
 
 pub(super) async fn produce(site: Site) {
@@ -45,15 +46,17 @@ pub(super) async fn produce(site: Site) {
     }
 }
 
-pub(super) async fn operate(site: Site, may_fork: bool) {
+pub(super) async fn operate(site: Site) {
     let mut commands = vec![Command::Reset, Command::AddQueue];
-    commands.extend(
-        [Command::Recreate, Command::Purge]
-            .iter()
-            .filter(|_| !may_fork),
-    );
+    let scenario = site.shared().scenario;
+    if !scenario.may_fork {
+        commands.extend([Command::Purge, Command::Expire]);
+        // A deletion would excuse the loss of a committed transaction.
+        commands.extend((!scenario.services).then_some(Command::Recreate));
+    }
     // A reset or a deletion excuses much, so many runs have none.
     commands.retain(|it| site.percent(if *it == Command::Recreate { 30 } else { 60 }));
+    site.shared().ledger.has_lasting_choices = commands.contains(&Command::Recreate);
     let (process, mut queues) = (Process::start(&site, 0), 1);
     loop {
         if process.route().await.queues < queues {
@@ -77,6 +80,12 @@ pub(super) async fn operate(site: Site, may_fork: bool) {
                 site.shared().ledger.deletes_topic();
                 let deletion = of_topic(request::DELETE_TOPIC_IN_BROKER);
                 process.invoke(deletion).await;
+            }
+            Command::Expire => {
+                let update = update_topic(queues)
+                    .with_field("attributes", "+reserve.time=1s,+reserve.enforced=true");
+                let is_set = process.invoke(update).await.is_some();
+                site.shared().ledger.count("retention-times", is_set.into());
             }
             Command::Purge => {
                 let before_ms = os::time_ms() - site.range(0, 1_500) as i64;

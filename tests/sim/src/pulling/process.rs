@@ -4,12 +4,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use raftmq_proto::body::HeartbeatData;
+use raftmq_proto::code::request;
 use raftmq_proto::code::response::SUCCESS;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_raft::era_of;
 use tokio::sync::oneshot;
 
 use super::{Call, Route, Site};
+use crate::adopted::SOURCE;
 
 /// It closes its connections when it is dropped.
 pub(super) struct Process {
@@ -17,6 +20,8 @@ pub(super) struct Process {
     pub(super) number: u16,
     /// The member that gets its requests, until one fails.
     member: Cell<Option<usize>>,
+    /// Whether its route still names the broker that is being adopted.
+    is_at_source: Cell<bool>,
     connections: RefCell<BTreeMap<SocketAddr, Route>>,
     /// The newest era that it has seen. Nameservers do not go back to an earlier history.
     pub(super) era: Cell<u64>,
@@ -25,7 +30,9 @@ pub(super) struct Process {
 impl Process {
     pub(super) fn start(site: &Site, era: u64) -> Process {
         site.shared().processes += 1;
+        let is_at_source = Cell::new(!site.shared().is_routed);
         Process {
+            is_at_source,
             site: site.clone(),
             number: site.shared().processes,
             member: Cell::default(),
@@ -36,6 +43,13 @@ impl Process {
 
     /// Mostly a member that takes itself for the leader. Only leaders remain once all is healed.
     pub(super) async fn route(&self) -> Route {
+        if self.is_at_source.get() {
+            let is_routed = self.site.shared().is_routed;
+            if !(is_routed && self.site.percent(3)) {
+                return Route::SOURCE;
+            }
+            self.is_at_source.set(false);
+        }
         loop {
             let (mut routes, is_healed) = {
                 let shared = self.site.shared();
@@ -69,11 +83,21 @@ impl Process {
         to: Route,
         request: RemotingCommand,
     ) -> oneshot::Receiver<RemotingCommand> {
+        let (reply, response) = oneshot::channel();
+        if to == Route::SOURCE {
+            drop(
+                reply.send(
+                    SOURCE
+                        .lock()
+                        .serve_consumer(&request, &mut self.site.shared().random),
+                ),
+            );
+            return response;
+        }
         let [high, low] = self.number.to_be_bytes();
         let port = 1_000 * (to.member as u64 + 1) + to.life;
         let from = SocketAddr::from(([10, 1, high, low], port as u16));
         self.connections.borrow_mut().insert(from, to);
-        let (reply, response) = oneshot::channel();
         let request = Some((request, reply));
         self.site.shared().calls.push(Call { to, from, request });
         response
@@ -105,6 +129,18 @@ impl Process {
             self.back_off().await;
         }
         response
+    }
+
+    /// Every member gets them, so one that has restarted does not know the client for a while.
+    pub(super) async fn send_heartbeats(&self, data: &HeartbeatData) {
+        let heartbeat = RemotingCommand::request(request::HEART_BEAT).with_body(data.to_json());
+        loop {
+            let routes = self.site.shared().routes.clone();
+            for route in routes.into_iter().filter(|_| !self.is_at_source.get()) {
+                drop(self.send(route, heartbeat.clone()));
+            }
+            self.site.sleep_ms(500, 1_500).await;
+        }
     }
 
     /// Pauses after a failure, and looks for another member.

@@ -6,7 +6,7 @@ use raftmq_proto::body::{TopicConfig, from_json};
 use raftmq_proto::command::Op;
 use raftmq_proto::message::record::RecordRef;
 
-use super::TOPIC;
+use super::topic;
 use crate::os::{self, Nanos};
 use crate::replay::message;
 
@@ -15,6 +15,8 @@ pub struct Message {
     position: u64,
     /// When a trim, a purge or the topic's deletion removed it.
     pub removed_at: Option<Nanos>,
+    /// Whether its topic was deleted.
+    pub is_deleted: bool,
 }
 
 /// The messages of each queue, by offset.
@@ -29,18 +31,22 @@ pub struct Stored {
 }
 
 fn is_topic(config_json: &[u8]) -> bool {
-    from_json::<TopicConfig>(config_json).is_ok_and(|it| it.topic_name == TOPIC)
+    from_json::<TopicConfig>(config_json).is_ok_and(|it| it.topic_name == topic())
 }
 
 impl Stored {
     pub fn apply(&mut self, op: &Op) {
         match op {
             Op::TrimLog(trim) => self.remove(|_, _, it| it.position < trim.position),
-            Op::Expire(expire) if expire.topic == TOPIC => {
+            Op::Expire(expire) if expire.topic == topic() => {
                 self.remove(|queue, offset, _| Some(&offset) < expire.minimums.get(&queue));
             }
-            Op::DeleteTopic(delete) if delete.topic == TOPIC => {
+            Op::DeleteTopic(delete) if delete.topic == topic() => {
                 self.remove(|_, _, _| true);
+                self.current
+                    .values_mut()
+                    .flatten()
+                    .for_each(|it| it.is_deleted = true);
                 self.deleted.push(std::mem::take(&mut self.current));
                 self.exists = false;
             }
@@ -71,6 +77,7 @@ impl Stored {
                 number: message(record.body()).expect("a known message").0,
                 position: record.physical_offset(),
                 removed_at: None,
+                is_deleted: false,
             });
         }
     }

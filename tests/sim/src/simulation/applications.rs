@@ -2,11 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
+use raftmq_broker::adoption_stage;
+use raftmq_link::adoption::Stage;
+use raftmq_proto::table;
+
 use super::Simulation;
 use crate::history::Check;
-use crate::invariants::no_skipped_message;
+use crate::invariants::{no_skipped_message, transaction_outcomes};
 use crate::member::Member;
-use crate::pulling::{Call, Route, TOPIC};
+use crate::pulling::{Call, Route, topic};
 use crate::replay::Replay;
 use crate::{REGION_MEMBERS, os};
 
@@ -19,21 +23,38 @@ fn route(member: &Member) -> Option<Route> {
         term: state.applied().filter(|_| !is_fenced)?.term,
         leads: member.leads(),
         serves: member.group()?.serves(),
-        queues: state.topic(TOPIC).map_or(0, |it| it.read_queue_nums),
+        queues: state.topic(topic()).map_or(0, |it| it.read_queue_nums),
     })
 }
 
 impl Simulation {
     /// Runs their tasks if one can continue, and passes their requests on.
     pub(super) fn run_applications(&mut self) -> Check {
-        let Some(applications) = self.applications.as_mut().filter(|it| it.is_due()) else {
+        let Some(applications) = self.applications.as_mut() else {
             return Ok(());
         };
         let site = applications.site.clone();
+        for member in &self.members {
+            if let Some((life, broker)) =
+                (member.life.as_ref()).and_then(|it| Some((it.number, it.broker.as_ref()?)))
+            {
+                let counted = &mut site.shared().ledger.counted_passes;
+                counted.insert((member.id, life), broker.passes());
+            }
+        }
+        if !applications.is_due() {
+            return Ok(());
+        }
         let routes = Vec::from_iter(self.members.iter().take(REGION_MEMBERS).filter_map(route));
         let mut shared = site.shared();
         shared.ledger.note_routes(&routes);
         shared.routes = routes;
+        let groups = self.members.iter().filter_map(Member::group);
+        let stage = groups
+            .filter_map(|it| adoption_stage(&it.store().state))
+            .max();
+        shared.is_routed |= stage >= Some(Stage::Relaying);
+        shared.ledger.is_cut |= stage >= Some(Stage::Draining);
         (shared.is_healed, shared.is_closing) = (self.healed.is_some(), self.closing);
         drop(shared);
         applications.poll();
@@ -75,9 +96,10 @@ impl Simulation {
             return false;
         };
         let ledger = &applications.site.shared().ledger;
-        let end = |queue| group.store().state.next_offset(TOPIC, queue) as i64;
+        let end = |queue| group.store().state.next_offset(topic(), queue) as i64;
         let is_consumed = |queue| ledger.is_consumed(queue, route.term, end(queue));
-        route.queues > 0 && (0..route.queues).all(is_consumed)
+        let open = group.store().state.rows(table::TRANSACTIONS, &[], 1);
+        open.is_ok_and(|it| it.is_empty()) && route.queues > 0 && (0..route.queues).all(is_consumed)
     }
 
     /// To be called at the end.
@@ -87,6 +109,7 @@ impl Simulation {
         };
         let ledger = &applications.site.shared().ledger;
         if !self.plan.takeover {
+            transaction_outcomes::check(ledger, &self.history.replay.pulled)?;
             return no_skipped_message::check(ledger, &self.history.replay.pulled);
         }
         // Only now is it known which history has survived. Such a run has no trims.

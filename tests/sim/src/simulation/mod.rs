@@ -51,7 +51,7 @@ use crate::invariants::{
 use crate::member::{Member, Settings};
 use crate::net::{DiskLatency, Link, Network};
 use crate::os::{self, MS, Nanos, SECOND};
-use crate::pulling::Applications;
+use crate::pulling::{Applications, Scenario};
 use crate::random::Random;
 use crate::replay::mark;
 use crate::run::{Flaw, Variant};
@@ -197,8 +197,13 @@ impl Simulation {
             api_server::start(&plan, random.fork());
         }
         let archive = plan.archive.then(|| Arc::new(World::new(random, &plan)));
-        let may_fork = plan.takeover || variant.outages;
-        let applications = (plan.pull).then(|| Applications::new(random.fork(), may_fork));
+        let scenario = Scenario {
+            may_fork: plan.takeover || variant.outages,
+            services: plan.services,
+            adopts: plan.adopt,
+            flaw: plan.flaw,
+        };
+        let applications = (plan.pull).then(|| Applications::new(random.fork(), scenario));
         let clients = (0..CLIENTS).map(|id| Client::new(id, &plan, random.fork()));
         Simulation {
             trace,
@@ -555,6 +560,10 @@ impl Simulation {
     fn check_end(&mut self) -> Check {
         self.note(format_args!("all is quiet"));
         self.check_pulled()?;
+        if self.plan.services {
+            self.counts
+                .insert("relocated", self.history.replay.relocated);
+        }
         if self.plan.takeover {
             return self.check_reunited();
         }
