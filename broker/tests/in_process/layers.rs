@@ -119,6 +119,12 @@ fn only_queues_reads_and_appends_messages() {
 }
 
 #[test]
+fn only_servers_sends_requests_to_other_servers() {
+    let calls = [".invoke_any(", "client.invoke(", "world.invoke("];
+    require_only_in("features/cluster/servers.rs", &calls);
+}
+
+#[test]
 fn only_peers_sends_requests_to_all_members() {
     let calls = [
         ".ask_others(",
