@@ -10,10 +10,20 @@ from ..matrix.rows import ROWS
 from ..paths import COMPAT, JAVA_VERSIONS, PROJECT
 from ..process import check, run
 from ..registry import JAVA, Context, plain_case
-from ..v5.clients import fetch_python_sdk
+from ..v5.clients import JAVA_SDK, fetch_python_sdk
 from .deploy import require_namespaces
 
 TOOLS = (*JAVA, "go", "haproxy", "ss")
+
+
+def run_isolated(module: str, arguments: list[object], seconds: int, title: str) -> None:
+    """Runs a module in network and PID namespaces of its own, and prints its output."""
+    isolated = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
+    program = [sys.executable, "-B", "-m", module, *arguments]
+    done = run([*isolated, *program], seconds=seconds, env={"PYTHONPATH": str(COMPAT)})
+    check(done.returncode == 0, done.stdout)
+    lines = [title, *done.stdout.splitlines()]
+    print("".join(f"      {line}\n" for line in lines), end="", flush=True)
 
 
 def measure(row: str, faults: int, clients: list[str], ctx: Context) -> None:
@@ -24,18 +34,23 @@ def measure(row: str, faults: int, clients: list[str], ctx: Context) -> None:
     fetch_python_sdk()
     for version in JAVA_VERSIONS:
         Jars(version).fetch()
-    isolated = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
-    program = [sys.executable, "-B", "-m", "harness.matrix", ctx.work, row, faults, *clients]
-    done = run([*isolated, *program], seconds=300 + 100 * faults, env={"PYTHONPATH": str(COMPAT)})
-    check(done.returncode == 0, done.stdout)
-    lines = [f"{row}: longest gap, median/max of {faults} fault(s)", *done.stdout.splitlines()]
-    print("".join(f"      {line}\n" for line in lines), end="", flush=True)
+    title = f"{row}: longest gap, median/max of {faults} fault(s)"
+    run_isolated("harness.matrix", [ctx.work, row, faults, *clients], 300 + 100 * faults, title)
 
 
 @plain_case("deploy/haproxy", TOOLS, shared=False, only="ours", waits=40)
 def haproxy(ctx: Context) -> None:
     """Go consumers keep their queues and their order, and do not wait for their lost pulls."""
     measure("haproxy-kill", 1, ["go"], ctx)
+
+
+@plain_case("fleet/balanced", (*JAVA, "haproxy", "ss"), False, "ours", is_long=True, alone=True)
+def fleet(ctx: Context) -> None:
+    """Hundreds of Java consumers behind HAProxy miss no message, and keep their queues."""
+    require_namespaces("nothing")
+    # The namespace has no network to fetch the SDK from.
+    JAVA_SDK.launcher(ctx.work, "")
+    run_isolated("harness.matrix.fleet", [ctx.work], 900, "fleet/balanced, by phase")
 
 
 # Runs in a network namespace that has nothing but its loopback interface.

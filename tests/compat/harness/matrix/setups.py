@@ -153,12 +153,14 @@ class Supervised(Hosts):
 class Balanced(Hosts):
     """The shipped HAProxy config. For the worst case, all clients connect to the same member."""
 
+    balance = "first"
+
     def __init__(self, work: Path) -> None:
         config = (PROJECT / "deploy/haproxy/haproxy.cfg").read_text(encoding="utf-8")
-        self.settings = tuple(re.findall(r"^#   (\w+=.*)$", config, re.MULTILINE))
+        self.settings += tuple(re.findall(r"^#   (\w+=.*)$", config, re.MULTILINE))
         super().__init__(work)
         self.wait_whole()
-        (work / "haproxy.cfg").write_text(config.replace("balance leastconn", "balance first"))
+        (work / "haproxy.cfg").write_text(config.replace("leastconn", self.balance))
         Child("haproxy", ["haproxy", "-db", "-f", work / "haproxy.cfg"], work / "haproxy.log")
         wait_until(lambda: must("ss", "-Hltn", "src", f"{FRONT}:10900"), 30, "HAProxy to listen")
 

@@ -19,7 +19,8 @@ Drivers of remoting clients have `producer`, `push`, `send` and `request` (which
 `producer` takes `transactional`; `push` takes `orderly`, and `replier`, the name of the producer
 that sends its replies; `send` takes `copies` for a batch, and in Java a delay `level`.
 
-The Go SDK's `push` takes `blocked`: its listener returns only after the verb `unblock`.
+The Go SDK's `push` takes `blocked`: its listener returns only after the verb `unblock`. The Java
+SDK's takes `threads`, the number of threads for its listener.
 
 With `bind`, a consumer is one of lite topics; that of Go also takes `invisible` (s). It has the
 verbs `subscribe` and `unsubscribe` with a name in `lite`, which `send` also takes, and `names`,

@@ -16,6 +16,7 @@ import org.apache.rocketmq.client.apis.producer.Transaction;
 
 /** Drives rocketmq-client-java. Methods that early versions lack are called by reflection. */
 public final class SdkDriver {
+    private static final int DEFAULT_THREADS = 20;
     private static final ClientServiceProvider SDK = ClientServiceProvider.loadService();
     private static final Map<String, Closeable> CLIENTS = new ConcurrentHashMap<>();
 
@@ -41,6 +42,8 @@ public final class SdkDriver {
                     .setClientConfiguration(configuration(command))
                     .setConsumerGroup(command.text("group"))
                     .setSubscriptionExpressions(subscription(command))
+                    .setConsumptionThreadCount(
+                        command.has("threads") ? (int) command.number("threads") : DEFAULT_THREADS)
                     .setMessageListener(message -> Views.consume(name, message)).build());
                 break;
             case "simple":
