@@ -36,8 +36,8 @@ pub struct Refill {
 }
 
 impl Refill {
-    /// Begins to fill a log folder, or goes on where a refill with the same base stopped. In any
-    /// other case everything the folder has of a log is removed first.
+    /// Begins to fill a log folder, or goes on where a refill stopped. If the source has been
+    /// trimmed since, the copy is trimmed too. A copy that cannot begin at `base` is removed.
     ///
     /// # Errors
     /// [`Error::Malformed`] for a base that cannot be; [`Error::Option`], [`Error::Io`]; what
@@ -53,19 +53,35 @@ impl Refill {
             .map_err(|what| Error::Malformed { what })?;
         disk.create_dir_all(dir).map_err(Error::io("create", dir))?;
         let path = dir.join(NAME);
-        if begun(&disk, dir)? != Some((FILLING, base)) {
-            let say = |phase| small_file::replace(&*disk, &path, &base::encode(phase, &base));
+        let say = |phase| small_file::replace(&*disk, &path, &base::encode(phase, &base));
+        let open = || -> Result<CommitLog> {
+            let options = Self::options(dir, segment_bytes);
+            let log = CommitLog::open_any(disk.clone(), options, Poison::default(), None)?;
+            // After a power cut's hole, the rest is copied again.
+            if let Some(hole) = log.holes().first() {
+                log.truncate_hole(hole)?;
+            }
+            Ok(log)
+        };
+        let kept = match begun(&disk, dir)? {
+            Some((FILLING, begun)) if begun == base => Some(open()?),
+            Some((FILLING, begun)) if begun.next_index < base.next_index => {
+                open().ok().filter(|log| log.purge(base.next_index).is_ok())
+            }
+            _ => None,
+        };
+        // A base has the chained CRC of all entries before it, so an equal one proves that the copy
+        // is of the same log.
+        let kept = kept.filter(|log| log.base() == base);
+        if kept.is_none() {
             say(EMPTYING)?;
             empty(&*disk, dir)?;
             BaseFile::open(&*disk, dir, segment_bytes)?.0.save(&base)?;
+        }
+        if begun(&disk, dir)? != Some((FILLING, base)) {
             say(FILLING)?;
         }
-        let options = Self::options(dir, segment_bytes);
-        let log = CommitLog::open_any(disk, options, Poison::default(), None)?;
-        // If a power cut left a hole, the log is truncated before it, and the rest is copied again.
-        if let Some(hole) = log.holes().first() {
-            log.truncate_hole(hole)?;
-        }
+        let log = kept.map_or_else(open, Ok)?;
         let marker = Some(path);
         Ok(Refill { log, marker })
     }

@@ -75,7 +75,7 @@ fn fills_a_folder() {
     }
 }
 
-/// An interrupted refill goes on where it stopped; with another base it starts anew.
+/// An interrupted refill goes on where it stopped; it starts anew if all of it was trimmed.
 #[test]
 fn resumes() {
     let source = source();
@@ -98,6 +98,44 @@ fn resumes() {
     refill.finish().unwrap();
     assert_eq!(begun(&shared, Path::new(DIR)).unwrap(), None);
     check(&disk, &source);
+}
+
+/// A trim of the source costs no second copy, wherever a crash interrupts the trim of the copy.
+#[test]
+fn resumes_after_a_trim() {
+    for operations in 0.. {
+        let (source, disk) = (source(), MemoryDisk::new());
+        let mut refill = begin(&disk, source.base()).unwrap();
+        pump(&mut refill, &source, 3000).unwrap();
+        refill.log.flush().unwrap();
+        drop(refill);
+        source.purge(30).unwrap();
+        let count = AtomicU64::new(0);
+        disk.set_rule(move |_, _| {
+            (count.fetch_add(1, Ordering::Relaxed) == operations).then_some(Fault::Stop)
+        });
+        let is_complete = begin(&disk, source.base()).is_ok();
+        let disk = crash(&disk, operations);
+        let refill = begin(&disk, source.base()).unwrap();
+        assert_eq!(refill.position(), source.end_position());
+        refill.finish().unwrap();
+        check(&disk, &source);
+        if is_complete {
+            return assert!(operations > 0);
+        }
+    }
+}
+
+#[test]
+fn a_copy_of_another_log_is_not_trimmed_into_place() {
+    let other = open(&MemoryDisk::new(), &by_hand(SEGMENT)).unwrap();
+    for term in 2..11 {
+        append(&other, term, &[1000, 900, 1200, 10, 700, 1300, 0]).unwrap();
+    }
+    let (source, disk) = (source(), MemoryDisk::new());
+    pump(&mut begin(&disk, other.base()).unwrap(), &other, 3000).unwrap();
+    let refill = begin(&disk, source.base()).unwrap();
+    assert_eq!(refill.position(), source.min_position());
 }
 
 /// Bytes that do not continue the log, or are damaged, are refused and change nothing.
