@@ -5,7 +5,7 @@ when a member's node is lost. The checks are those of deploy/haproxy/haproxy.cfg
 {{- define "raftmq.nodeProxy.config" -}}
 {{- $domain := printf "%s.svc" .Release.Namespace -}}
 global
-    maxconn 4000
+    fd-hard-limit 131072
     nbthread 2
 
 defaults
