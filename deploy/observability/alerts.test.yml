@@ -229,3 +229,14 @@ tests:
           - {labels: '{alertname="RaftMQLiteLimitNear",group="names"}', value: 1}
           - {labels: '{alertname="RaftMQLiteLimitNear",group="clients"}', value: 1}
           - {labels: '{alertname="RaftMQLiteTopicsFailing",group="failing"}', value: 1}
+
+  - name: a limit alerts from nine tenths on
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_limit_usage_ratio{group="g",limit="topics"}', values: 0.89x10}
+      - {series: 'raftmq_limit_usage_ratio{group="g",limit="groups"}', values: 0.9x10}
+    promql_expr_test:
+      - expr: sum by (alertname, limit) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftMQLimitNear",limit="groups"}', value: 1}

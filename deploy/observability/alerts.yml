@@ -281,6 +281,15 @@ groups:
           summary: "The continuous backup of {{ $labels.group }} fails, or is more than 2 minutes behind"
           action: "A restore would lose that much. mqadmin archiveStatus names the cause."
 
+      - alert: RaftMQLimitNear
+        expr: raftmq_limit_usage_ratio >= 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.group }} at {{ $labels.instance }} has reached 90% of its limit on {{ $labels.limit }}"
+          action: "mqadmin doctor names the remedy."
+
       - alert: RaftMQLiteLimitNear
         expr: >-
           sum by (cluster, namespace, job, release, group) (raftmq_lite_topics)

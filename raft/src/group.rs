@@ -304,9 +304,14 @@ impl Group {
             .await
     }
 
+    /// The forwarded short requests and long polls that are in flight, from or to this member.
+    pub fn forwarded(&self) -> [usize; 2] {
+        self.inner.forwarder.in_flight()
+    }
+
     /// Sends a client's request to the leader and returns its answer. With `held`, the leader may hold the request for a
-    /// while, as it does a long poll. Held requests get at most half of the places (`raftForwardMax`), the rest is for
-    /// short ones.
+    /// while, as it does a long poll. Held requests have their own limit, so that they cannot crowd out short
+    /// ones.
     ///
     /// # Errors
     /// See [`ForwardError`]: each says whether the request may have been processed.

@@ -90,8 +90,10 @@ pub struct GroupOptions {
     /// `proposals_in_flight` would delay entries over long distances.
     pub appends_in_flight: usize,
     /// Most client requests being forwarded at once, in each direction (`raftForwardMax`). Default
-    /// 4,096; a long poll counts for as long as the leader holds it.
+    /// 4,096. Long polls do not count.
     pub forward_max: usize,
+    /// The same for long polls (`longPollsMax`). Default 250,000.
+    pub held_max: usize,
     /// This member has to be added to its group by an operator before it takes part (`raftJoin`):
     /// without a log it neither forms a group nor votes. Default false.
     pub join: bool,
@@ -145,6 +147,7 @@ impl GroupOptions {
             queue_bytes_max: 64 * 1024 * 1024,
             appends_in_flight: 4,
             forward_max: 4096,
+            held_max: 250_000,
             join: false,
             vote_despite_loss: false,
             feature_level_max: table::FEATURE_LEVEL_NEWEST,
@@ -196,6 +199,7 @@ impl GroupOptions {
             ("queue_bytes_max", self.queue_bytes_max),
             ("appends_in_flight", self.appends_in_flight),
             ("forward_max", self.forward_max),
+            ("held_max", self.held_max),
         ];
         if let Some((name, _)) = positive.iter().find(|(_, value)| *value == 0) {
             return wrong(format!("{name} must be at least 1"));

@@ -122,9 +122,11 @@ pub(crate) async fn start(
         links.clone(),
         forward,
         caller,
-        options.forward_max,
+        &options,
     ));
-    let streams_max = u32::try_from(options.forward_max + STREAMS_SPARE).unwrap_or(u32::MAX);
+    // Invariant: no request waits for a stream, where it would wait behind long polls.
+    let streams_max = options.forward_max + options.held_max + STREAMS_SPARE;
+    let streams_max = u32::try_from(streams_max).unwrap_or(u32::MAX);
     let proposer_set = Arc::new(OnceLock::new());
     let clock = GroupClock::new();
     let request_waits = Arc::new(Notify::new());

@@ -109,16 +109,16 @@ pub(crate) struct Limits {
 impl Limits {
     pub(crate) fn new() -> Self {
         Self {
-            connections: Quota::new(16_384),
-            calls: Quota::new(65_536),
+            connections: Quota::new(65_536),
+            calls: Quota::new(262_144),
             small_requests: Quota::new(32 * MIB),
             large_requests: Quota::new(96 * MIB),
             responses: Quota::new(128 * MIB),
-            clients: Quota::new(16_384),
+            clients: Quota::new(65_536),
             subscriptions: Quota::new(32 * MIB),
-            remote_registrations: Quota::new(8192),
+            remote_registrations: Quota::new(65_536),
             renewals: Quota::new(500_000),
-            pops: Quota::new(32_768),
+            pops: Quota::new(262_144),
         }
     }
 

@@ -22,6 +22,7 @@ pub(crate) fn ok() -> Status {
 }
 
 pub(crate) fn exhausted(what: &str) -> Status {
+    raftmq_remoting::log_limited!(warn, "gRPC limit reached: too many {what}");
     Code::TooManyRequests.because(format!("this server has too many {what}; retry later"))
 }
 

@@ -70,7 +70,7 @@ pub(crate) const LOCKS_PER_GROUP: Limit = Limit {
 /// A registration is one connection in one producer or consumer group.
 pub(crate) const REGISTRATIONS: Limit = Limit {
     what: "client registrations",
-    max: Usage::new(200_000, 32 * MIB),
+    max: Usage::new(1_000_000, 128 * MIB),
     remedy: "shut down unused producers and consumers",
 };
 pub(crate) const REGISTRATIONS_PER_CONNECTION: Limit = Limit {
@@ -143,6 +143,40 @@ impl Sum for Usage {
     }
 }
 
+/// How much of a limit is used.
+#[derive(Debug, Clone)]
+pub(crate) struct Level {
+    /// The label in metrics.
+    pub(crate) name: String,
+    used: usize,
+    max: usize,
+    unit: &'static str,
+    remedy: &'static str,
+}
+
+impl Level {
+    pub(crate) fn new(name: &str, (used, max): (usize, usize), remedy: &'static str) -> Level {
+        Level {
+            name: name.to_owned(),
+            used,
+            max,
+            unit: "",
+            remedy,
+        }
+    }
+
+    pub(crate) fn ratio(&self) -> f64 {
+        self.used as f64 / self.max as f64
+    }
+
+    /// What `doctor` says from 90 % on.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let (name, used, max, unit) = (&self.name, self.used, self.max, self.unit);
+        let text = || format!("{name} has {used} of {max}{unit} ({})", self.remedy);
+        (self.ratio() >= 0.9).then(text)
+    }
+}
+
 /// The capacity of one table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limit {
@@ -152,6 +186,19 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
+    /// The level of the count or of the bytes, whichever is higher.
+    pub(crate) fn level(&self, name: &str, used: Usage) -> Level {
+        let count = Level::new(name, (used.count, self.max.count), self.remedy);
+        let bytes = Level {
+            unit: " bytes",
+            ..Level::new(name, (used.bytes, self.max.bytes), self.remedy)
+        };
+        match bytes.ratio() > count.ratio() {
+            true => bytes,
+            false => count,
+        }
+    }
+
     pub(crate) fn fits(&self, usage: Usage) -> bool {
         usage.count <= self.max.count && usage.bytes <= self.max.bytes
     }
@@ -198,6 +245,22 @@ pub(crate) fn check_length(what: &str, bytes: usize, max: usize) -> Result<(), R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_fuller_dimension_warns_from_nine_tenths_on() {
+        let warning = |count, bytes| READ_BANS.level("bans", Usage::new(count, bytes)).warning();
+        assert_eq!(warning(8999, MIB / 2), None);
+        assert!(
+            warning(9000, 0)
+                .unwrap()
+                .starts_with("bans has 9000 of 10000 (make")
+        );
+        assert!(
+            warning(9000, MIB)
+                .unwrap()
+                .contains("1048576 of 1048576 bytes")
+        );
+    }
 
     #[test]
     fn only_growth_beyond_the_limit_is_rejected() {

@@ -400,6 +400,7 @@ fn raft(
         queue_bytes_max: count(values, "raftQueueBytesMax", MIB, 64 * 1024 * MIB),
         padding_percent: count(values, "raftPaddingMaxPercent", 0, 1000),
         forward_max: count(values, "raftForwardMax", 1, 1_000_000),
+        held_max: long_polls_max(values),
         join: values.flag("raftJoin"),
         vote_despite_loss: values.flag("raftVoteDespiteLoss"),
         feature_level_max: feature_level_max(values),
@@ -433,6 +434,17 @@ fn queue_count_max(values: &mut Values) -> usize {
         values.set("raftQueueCountMax", waiting);
     }
     count(values, "raftQueueCountMax", 1, 10_000_000)
+}
+
+/// `longPollsMax`, or else `pullThreadPoolQueueCapacity` if that is given. The default of the latter
+/// is too low: RocketMQ does not count long polls against it.
+fn long_polls_max(values: &mut Values) -> usize {
+    let older = "pullThreadPoolQueueCapacity";
+    if !values.is_given("longPollsMax") && values.is_given(older) {
+        let given = count(values, older, 1, 10_000_000);
+        values.set("longPollsMax", given.to_string());
+    }
+    count(values, "longPollsMax", 1, 10_000_000)
 }
 
 /// `raftFeatureLevelMax`; 0 is the newest level there is.
@@ -614,7 +626,7 @@ fn pull(values: &mut Values) -> Result<PullSettings, ConfigError> {
         examine_max: count(values, "maxFilterMessageSize", 20, 20 * 100_000) / 20,
         long_polling: values.flag("longPollingEnable"),
         short_polling: millis(values, "shortPollingTimeMills", 1, 60_000),
-        held_max: count(values, "pullThreadPoolQueueCapacity", 1, 10_000_000),
+        held_max: long_polls_max(values),
         lite_pull: values.flag("litePullMessageEnable"),
         follower_reads: values.flag("slaveReadEnable"),
         reject_pull_consumers: values.flag("rejectPullConsumerEnable"),

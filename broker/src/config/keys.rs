@@ -234,6 +234,7 @@ const ROWS: &[Key] = &[
     key("raftQueueBytesMax", In(Bytes), "67108864", Applied),
     key("raftPaddingMaxPercent", Int, "0", Applied),
     key("raftForwardMax", Int, "4096", Applied),
+    key("longPollsMax", Int, "250000", Applied),
     key("raftVoteDespiteLoss", Flag, "false", Applied).strict().own(),
     // A limit that is set on one member holds for the whole group.
     key("raftFeatureLevelMax", Int, "0", Applied).own(),

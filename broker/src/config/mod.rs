@@ -297,7 +297,7 @@ pub struct PullSettings {
     pub long_polling: bool,
     /// `shortPollingTimeMills`: how long a pull is held without long polling.
     pub short_polling: Duration,
-    /// `pullThreadPoolQueueCapacity`: pulls held at once, over all queues.
+    /// `longPollsMax`: pulls held at once, over all queues.
     pub held_max: usize,
     /// `litePullMessageEnable`.
     pub lite_pull: bool,

@@ -11,7 +11,7 @@ use raftmq_proto::code::response;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::FORWARDED_FIELD;
 use raftmq_raft::{ForwardError, Group, Origin, QuorumLoss, QuorumState, Role, RoleState};
-use raftmq_remoting::{Budget, weight};
+use raftmq_remoting::{Budget, log_limited, weight};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::requests::{Hold, Repeated, Row};
@@ -26,13 +26,17 @@ const LEADER_WAIT: Duration = Duration::from_millis(2500);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How soon a leader that could not be reached is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// How soon a long poll is forwarded again to a leader that had no room for it.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// How long a forwarded request waits at a member that was elected and does not serve yet.
 const ELECTED_WAIT: Duration = Duration::from_millis(500);
 /// How long a forwarded request waits for the old leader's answer once another member leads. With the time of an election this
 /// leaves a RocketMQ client a second of its 3 s, to try again.
 const REPLACED_WAIT: Duration = Duration::from_secs(1);
-/// Memory for requests that wait for the leader or for its answer, in KiB.
+/// Memory for short requests that wait for the leader or for its answer, in KiB.
 const ROOM_KIB: usize = 256 * 1024;
+/// Long polls have their own room: this many KiB times `longPollsMax`, and at least [`ROOM_KIB`].
+const POLL_KIB: usize = 6;
 /// Charged per request on top of its size, for its task, in KiB.
 const TASK_KIB: usize = 4;
 /// A pull response up to this size is always relayed.
@@ -62,7 +66,7 @@ pub(crate) struct Search {
     row: Row,
     /// Whether this member has just tried to answer the request as the leader, in vain.
     again: bool,
-    /// The request's share of [`ROOM_KIB`], until this is dropped. `None` for a request from another member, which has its share
+    /// The request's share of its room, until this is dropped. `None` for a request from another member, which has its share
     /// there.
     _room: Option<OwnedSemaphorePermit>,
 }
@@ -72,14 +76,16 @@ pub(crate) struct Forwarder {
     group: Group,
     self_id: u64,
     room: Arc<Semaphore>,
+    poll_room: Arc<Semaphore>,
 }
 
 impl Forwarder {
-    pub(crate) fn new(group: Group, self_id: u64) -> Forwarder {
+    pub(crate) fn new(group: Group, self_id: u64, polls_max: usize) -> Forwarder {
         Forwarder {
             group,
             self_id,
             room: Arc::new(Semaphore::new(ROOM_KIB)),
+            poll_room: Arc::new(Semaphore::new(ROOM_KIB.max(polls_max * POLL_KIB))),
         }
     }
 
@@ -129,11 +135,14 @@ impl Forwarder {
             return Err(not_reached(leader, None));
         }
         let kib = u32::try_from(TASK_KIB + weight(&pending.request) / 1024).unwrap_or(u32::MAX);
-        let Ok(permit) = Arc::clone(&self.room).try_acquire_many_owned(kib) else {
-            return Err(Unanswered::Refused(Refusal::busy(format!(
-                "requests waiting for the leader exceed {} MiB on this member",
-                ROOM_KIB / 1024
-            ))));
+        let (room, full) = match row.hold {
+            Hold::No => (&self.room, "requests waiting for the leader exceed 256 MiB"),
+            _ => (&self.poll_room, "forwarded long polls exceed longPollsMax"),
+        };
+        let Ok(permit) = Arc::clone(room).try_acquire_many_owned(kib) else {
+            log_limited!(warn, "{full} on this member");
+            let refusal = Refusal::busy(format!("{full} on this member"));
+            return Err(Unanswered::Refused(refusal));
         };
         if row.hold != Hold::No {
             pending.hold(farewell);
@@ -179,7 +188,11 @@ impl Forwarder {
             }
             // A change of the role or the quorum state ends the wait. The pause is for a leader that is known and cannot be
             // reached yet.
-            let pause = RETRY_PAUSE.min(deadline - now);
+            let pause = match (&cause, search.row.hold) {
+                (Some(ForwardError::Busy { .. }), Hold::AtLeader) => FULL_PAUSE,
+                _ => RETRY_PAUSE,
+            };
+            let pause = pause.min(deadline - now);
             let changed = async {
                 tokio::select! {
                     changed = role.changed() => changed,
@@ -261,6 +274,9 @@ impl Forwarder {
                 return Err(Unanswered::Refused(Refusal::error(why)));
             }
             Err(NoReply::NotDone(error)) => {
+                if matches!(error, ForwardError::Busy { .. } | ForwardError::Full { .. }) {
+                    log_limited!(warn, "limit reached: {error}");
+                }
                 tracing::debug!(%error, "cannot forward the request; looking for the leader again");
                 *cause = Some(error);
             }

@@ -11,6 +11,7 @@
 mod adoption;
 mod authorize;
 pub(crate) mod forward;
+mod levels;
 mod records;
 mod reply;
 pub(crate) mod requests;
@@ -72,6 +73,8 @@ pub(crate) struct Dispatch {
     pub(crate) transactions: Arc<Transactions>,
     /// The member's Raft thread, which also runs some connections of producers.
     pub(crate) event_loop: Option<EventLoop>,
+    /// The gRPC front of the process, once the member is attached to it.
+    pub(crate) front: std::sync::OnceLock<raftmq_grpc::Front>,
 }
 
 impl Dispatch {

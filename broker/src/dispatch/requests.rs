@@ -369,7 +369,7 @@ pub(crate) fn find(code: i32) -> Option<Row> {
         VIEW_BROKER_STATS_DATA              => row(Get, cluster, LeaderElseHere,
             Now(|d, r| d.admin.stats_item(r))),
         GET_BROKER_RUNTIME_INFO             => row(List, cluster, Here,
-            Take(|d, r, _| d.admin.runtime_info(&d.cx.runtime, &d.timers.cx.config.delays, r))),
+            Take(|d, r, _| d.admin.runtime_info(&d.levels(), r))),
         CLEAN_EXPIRED_CONSUMEQUEUE          => row(Update, cluster, Here,
             Later(|d, _| Box::pin(d.admin.clean_expired_queues()))),
         CLEAN_UNUSED_TOPIC                  => row(Update, cluster, Leader(Never),

@@ -49,7 +49,7 @@ impl Dispatch {
             spawn(Arc::clone(&self.clients).run_expiry()),
             spawn(Arc::clone(&self.sends).run_releases()),
             spawn(Arc::clone(&self.sends.traces).run()),
-            spawn(quotas.follow(move || pulls.resume_all_held())),
+            spawn(quotas.follow(move || pulls.resume_throttled())),
             spawn(Arc::clone(&self.pulls).run_revocations()),
             spawn(Arc::clone(&self.stalled.witness).run()),
             spawn(self.sweep()),

@@ -152,6 +152,7 @@ impl Broker {
                     access_tx,
                 )
             });
+            dispatch.front.get_or_init(|| front.clone());
             front.attach(Arc::new(FrontMember {
                 dispatch: Arc::clone(&dispatch),
                 nameservers: node.nameservers.addresses.clone(),
@@ -276,6 +277,8 @@ impl Broker {
                 // Passes on the offsets that consumers have saved since `hand_over` began.
                 offsets.leave_to_next_leader();
             }
+            let is_stopping = &offsets.clients.is_stopping;
+            is_stopping.store(true, std::sync::atomic::Ordering::Relaxed);
             tokio::join!(registrar.leave(), grpc.stop());
             tokio::select! {
                 () = enough => {}

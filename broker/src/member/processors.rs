@@ -81,6 +81,7 @@ pub(super) fn assemble(
         subscriptions_from_peers: Mutex::default(),
         hidden: Mutex::default(),
         at_source: Mutex::default(),
+        is_stopping: false.into(),
     });
     let offsets = Arc::new(Offsets::new(cx(), Arc::clone(&clients)));
     let quotas = Arc::new(Quotas::new(cx(), guard.is_on()));
@@ -207,9 +208,10 @@ pub(super) fn assemble(
                 lites: Arc::clone(&lites),
                 term: Mutex::default(),
             }),
-            stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls))),
-            forwarder: Forwarder::new(group.clone(), node.self_id),
+            stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls), Arc::clone(&pops))),
+            forwarder: Forwarder::new(group.clone(), node.self_id, node.pull.get().held_max),
             event_loop: remoting::event_loop(group),
+            front: std::sync::OnceLock::new(),
             guard,
             sends,
             pulls,

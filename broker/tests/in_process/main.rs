@@ -7,6 +7,7 @@ mod calls;
 mod dedup;
 mod deferred;
 mod expiry;
+mod fleet;
 mod group;
 mod group_retention;
 mod grpc;

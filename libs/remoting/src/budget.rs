@@ -75,6 +75,15 @@ impl Budget {
         .map(|(name, pool)| (name, pool.used(), pool.limit()))
     }
 
+    /// The number of open connections, and how many the process can have.
+    pub fn connections(&self) -> (usize, usize) {
+        let limit = self.connections.limit();
+        #[cfg(unix)]
+        let limit = usize::try_from(crate::descriptors::DescriptorLimit::now().end)
+            .map_or(limit, |descriptors| descriptors.min(limit));
+        (self.connections.used(), limit)
+    }
+
     /// Connections closed so far for missing a read or write deadline.
     pub fn evictions(&self) -> u64 {
         self.evictions.load(Relaxed)

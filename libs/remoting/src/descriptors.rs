@@ -26,7 +26,7 @@ pub fn raise_limit() -> Option<u64> {
 /// lowest free number, so a high one means that nearly all are in use.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DescriptorLimit {
-    end: u64,
+    pub(crate) end: u64,
 }
 
 impl DescriptorLimit {

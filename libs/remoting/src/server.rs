@@ -334,7 +334,8 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
         let place = place.filter(|_| room.has(&stream));
         let Some(place) = place else {
             log_limited!(warn, %peer, limit,
-                "rejecting connections: too many are open, or too few file descriptors are left");
+                "rejecting connections: too many are open, or too few file descriptors are left \
+                 (ulimit -n)");
             continue;
         };
         shared

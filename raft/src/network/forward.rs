@@ -17,9 +17,9 @@ use tokio::sync::oneshot;
 use tonic::{Code, Response, Status};
 
 use super::{Identity, Lane, Links};
-use crate::pb;
+use crate::{GroupOptions, pb};
 pub(super) use budget::charge_until_written;
-use budget::{Limiter, Permit, SMALL_FRAME};
+use budget::{Limiter, Permit, Places, SMALL_FRAME};
 pub(crate) use gather::{Forwarded, all_responses, first_response};
 pub(super) use server::ForwardServer;
 
@@ -103,12 +103,13 @@ pub enum ForwardError {
         /// What the connection said.
         cause: String,
     },
-    /// Too many requests are being forwarded already, or too many that the leader may hold, which
-    /// get half of the places. The request was not processed.
-    #[error("{limit} requests are already being forwarded (raftForwardMax)")]
+    /// Too many requests are being forwarded already. The request was not processed.
+    #[error("{limit} requests are already being forwarded ({key})")]
     Busy {
         /// The limit, here or at the leader.
         limit: usize,
+        /// The config key that raises it.
+        key: &'static str,
     },
     /// The request exceeds this member's byte budget for forwarding. It was not processed.
     #[error(
@@ -143,10 +144,9 @@ pub(crate) struct Forwarder {
     handler: Arc<dyn ForwardHandler>,
     /// The broker's runtime: clients' work stays off the Raft core's.
     runtime: Handle,
-    limit: usize,
-    sending: Limiter,
+    sending: [Places; 2],
     sending_bytes: Limiter,
-    handling: Limiter,
+    handling: [Places; 2],
     handling_bytes: Limiter,
     response_bytes: Arc<Limiter>,
 }
@@ -157,20 +157,24 @@ impl Forwarder {
         links: Arc<Links>,
         handler: Arc<dyn ForwardHandler>,
         runtime: Handle,
-        limit: usize,
+        options: &GroupOptions,
     ) -> Self {
         Forwarder {
             identity,
             links,
             handler,
             runtime,
-            limit,
-            sending: Limiter::new(limit),
+            sending: Places::of(options),
             sending_bytes: Limiter::new(SENDING_BYTES_MAX),
-            handling: Limiter::new(limit),
+            handling: Places::of(options),
             handling_bytes: Limiter::new(HANDLING_BYTES_MAX),
             response_bytes: Arc::new(Limiter::new(HANDLING_BYTES_MAX)),
         }
+    }
+
+    /// Short requests and long polls in flight, in the busier direction.
+    pub(crate) fn in_flight(&self) -> [usize; 2] {
+        [0, 1].map(|kind| self.sending[kind].used().max(self.handling[kind].used()))
     }
 
     /// Sends a request to the leader and waits for its answer. With `held`, the leader may hold the request for a while.
@@ -182,9 +186,8 @@ impl Forwarder {
         timeout: Duration,
         held: bool,
     ) -> Result<RemotingCommand, ForwardError> {
-        let Some(_slot) = self.sending.take(1, held) else {
-            return Err(ForwardError::Busy { limit: self.limit });
-        };
+        let places = &self.sending[usize::from(held)];
+        let _place = places.take()?;
         let bytes = payload_len(request);
         let Some(_bytes) = self.sending_bytes.take_bytes(bytes, held) else {
             return Err(ForwardError::Full { bytes });
@@ -219,7 +222,7 @@ impl Forwarder {
                             cause: cause(&status),
                         }
                     }
-                    Code::ResourceExhausted => ForwardError::Busy { limit: self.limit },
+                    Code::ResourceExhausted => places.busy(),
                     Code::FailedPrecondition | Code::InvalidArgument => ForwardError::Refused {
                         leader,
                         cause: status.message().to_owned(),
@@ -235,12 +238,7 @@ impl Forwarder {
                 return Err(ForwardError::Unknown { leader, cause });
             }
         };
-        // A slice would keep tonic's larger receive buffer alive while the client does not read.
-        let frame = match reply.frame.len() <= SMALL_FRAME {
-            true => Bytes::copy_from_slice(&reply.frame),
-            false => reply.frame,
-        };
-        RemotingCommand::decode(frame).map_err(|error| ForwardError::Unknown {
+        RemotingCommand::decode(detached(reply.frame)).map_err(|error| ForwardError::Unknown {
             leader,
             cause: error.to_string(),
         })
@@ -252,12 +250,9 @@ impl Forwarder {
         request: pb::ForwardRequest,
     ) -> Result<Response<pb::ForwardReply>, Status> {
         let (bytes, held) = (request.frame.len(), request.held);
-        let Some(_slot) = self.handling.take(1, held) else {
-            return Err(Status::resource_exhausted(format!(
-                "{} forwarded requests are already being processed",
-                self.limit
-            )));
-        };
+        let _place = self.handling[usize::from(held)]
+            .take()
+            .map_err(|busy| Status::resource_exhausted(busy.to_string()))?;
         let Some(request_permit) = self.handling_bytes.take_bytes(bytes, held) else {
             return Err(Status::resource_exhausted(over_budget("request", bytes)));
         };
@@ -270,7 +265,11 @@ impl Forwarder {
         let (reply, answered) = oneshot::channel();
         let handler = self.handler.clone();
         let response_bytes = self.response_bytes.clone();
-        let (frame, principal) = (request.frame, request.principal);
+        let frame = match held {
+            true => detached(request.frame),
+            false => request.frame,
+        };
+        let principal = request.principal;
         let mut abandoned = Abandoned {
             handler: &*self.handler,
             frame: held.then(|| frame.clone()),
@@ -316,6 +315,14 @@ impl Forwarder {
             )),
             Err(_elapsed) => Err(Status::deadline_exceeded("the request timed out")),
         }
+    }
+}
+
+/// Copies a small frame that may be kept for long. A slice would keep tonic's larger receive buffer.
+fn detached(frame: Bytes) -> Bytes {
+    match frame.len() <= SMALL_FRAME {
+        true => Bytes::copy_from_slice(&frame),
+        false => frame,
     }
 }
 

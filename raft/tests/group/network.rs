@@ -62,11 +62,11 @@ async fn requests_are_forwarded_to_the_leader() {
     assert_eq!(own, Err(ForwardError::Leader));
 }
 
-/// Held requests may take half of the places, so that others find one.
+/// Held requests have their own places, so that others find one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_requests_leave_room_for_others() {
     let mut cluster = Cluster::new("room", 3);
-    cluster.tune = |options| options.forward_max = 4;
+    cluster.tune = |options| (options.forward_max, options.held_max) = (1, 2);
     cluster.start_all().await;
     let (leader, follower) = follower(&cluster).await;
     let timeout = Duration::from_secs(20);
@@ -80,7 +80,8 @@ async fn held_requests_leave_room_for_others() {
             (cluster.echoes[&leader].held.lock().len() == 2).then_some(())
         })
         .await;
-        assert_eq!(hold().await, Err(ForwardError::Busy { limit: 4 }));
+        let (limit, key) = (2, "longPollsMax");
+        assert_eq!(hold().await, Err(ForwardError::Busy { limit, key }));
         for _ in 0..10 {
             let request = RemotingCommand::request(1);
             let quick = follower.forward(request, client(), timeout).await;
@@ -129,7 +130,8 @@ async fn forwarding_fails_clearly() {
         let busy = follower
             .forward(RemotingCommand::request(1), client(), later)
             .await;
-        assert_eq!(busy, Err(ForwardError::Busy { limit: 1 }));
+        let (limit, key) = (1, "raftForwardMax");
+        assert_eq!(busy, Err(ForwardError::Busy { limit, key }));
         cluster.echoes[&leader].held.lock().clear();
     };
     let (dropped, ()) = tokio::join!(held, second);

@@ -92,6 +92,10 @@ const FINDINGS = {
     "{group}（{address}）无法将失联节点上的 Pod 移出 Service（{report}）",
     "确保 Pod 能访问 API server，并授予其服务账号对本组 pods/status 的 get 和 patch 权限",
   ],
+  limit_near: [
+    "{group}（{address}）即将达到上限：{report}",
+    "按括号中的建议处理；达到上限后，需要更多资源的请求会被拒绝",
+  ],
   event_loop_saturated: [
     "{group}（{address}）的事件循环近期有 {report} 的时间处于忙碌状态",
     "改用批量发送，或增加一个 Broker 组；如果主机没有空闲的 CPU 核，请先增加 CPU",

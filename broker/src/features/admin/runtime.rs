@@ -13,10 +13,9 @@ use raftmq_store::durations::BOUNDS_US;
 use super::size::size_text;
 use super::{Admin, delay_status};
 use crate::base::counters::Timed;
+use crate::base::limits::Level;
 use crate::base::request::PendingRequest;
-use crate::base::runtime::Runtime;
 use crate::base::time::{local_hour, now_ms};
-use crate::config::later::DelayConfig;
 use crate::config::running::Live;
 use crate::features::cluster::forks;
 use crate::features::cluster::stats::{Key, Totals};
@@ -30,18 +29,15 @@ const LOOP_BUSY_PERCENT: f64 = 80.0;
 
 impl Admin {
     /// Answers `GET_BROKER_RUNTIME_INFO` (28). Tools parse nearly all values as numbers, so none may be missing.
-    pub(crate) fn runtime_info(
-        self: &Arc<Self>,
-        runtime: &Runtime,
-        delays: &DelayConfig,
-        pending: PendingRequest,
-    ) {
+    pub(crate) fn runtime_info(self: &Arc<Self>, levels: &[Level], pending: PendingRequest) {
         let admin = Arc::clone(self);
         let (state, now_ms) = (self.cx.state().clone(), self.cx.now_ms());
-        let delayed = delay_status::read(state, delays.clone(), now_ms);
-        runtime.spawn(async move {
+        let delayed = delay_status::read(state, self.cx.config.delays.clone(), now_ms);
+        let near = Vec::from_iter(levels.iter().filter_map(Level::warning));
+        self.cx.runtime.spawn(async move {
             let mut table = admin.runtime_table(pending.via_endpoint);
             table.extend(delayed.await);
+            table.extend((!near.is_empty()).then(|| ("limitsNear".to_owned(), near.join("; "))));
             let body = KvTable { table }.to_json();
             pending.finish(Ok(RemotingCommand::success().with_body(body)));
         });

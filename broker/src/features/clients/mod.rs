@@ -15,6 +15,7 @@ pub(crate) mod system_topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -64,6 +65,8 @@ pub(crate) struct Clients {
     pub(crate) hidden: hidden::Hidden,
     /// By consumer group, the clients that are connected to a broker that is being adopted.
     pub(crate) at_source: Mutex<BTreeMap<String, Vec<String>>>,
+    /// Set when the member stops. The connections that it then closes change no consumer group.
+    pub(crate) is_stopping: AtomicBool,
 }
 
 /// What the heartbeats of a consumer group say about its message model and its subscription to one
@@ -135,7 +138,10 @@ impl Clients {
         if !client.connection.is_open() {
             self.closed(client.connection_id);
         }
-        self.notify(changes);
+        // To a follower that has just started, every consumer is new. The leader knows which are.
+        if self.cx.group.serves() || !self.may_lack_some() {
+            self.notify(changes);
+        }
         let groups = data.consumer_data_set.iter();
         let groups = groups.map(|data| data.group_name.as_str());
         let (accepted, ignored): (Vec<_>, Vec<_>) =
@@ -445,7 +451,7 @@ impl Clients {
 
     pub(crate) fn notify(&self, changes: Vec<registry::Change<Session>>) {
         for change in changes {
-            if !self.notifies(&change.group) {
+            if self.is_stopping.load(Ordering::Relaxed) || !self.notifies(&change.group) {
                 continue;
             }
             let header = NotifyConsumerIdsChangedRequestHeader {

@@ -16,7 +16,7 @@ pub(super) enum Kind {
 pub(super) struct Registrations {
     by_connection: HashMap<u64, HashMap<(Kind, String), Usage>>,
     /// The sum over `by_connection`.
-    used: Usage,
+    pub(super) used: Usage,
 }
 
 impl Registrations {

@@ -4,7 +4,7 @@
 //! returned. Entries leave with their connection, by unregistering, or when heartbeats stop.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use raftmq_proto::body::{
@@ -15,7 +15,7 @@ use raftmq_proto::frame::LanguageCode;
 use super::ids::{ClientIds, Source, reply_address};
 use super::registrations::{Kind, Registrations};
 use super::subscriptions::Subscriptions;
-use crate::base::limits::{Usage, check_length};
+use crate::base::limits::{self, Level, Usage, check_length};
 use crate::base::principal::Principal;
 use crate::base::request::Refusal;
 
@@ -47,6 +47,9 @@ pub(crate) struct ConsumerGroup<C> {
     pub(crate) message_model: MessageModel,
     pub(crate) consume_from_where: ConsumeFromWhere,
     members: Members<C>,
+    /// The connections of each client ID. A client may have several: one to this member's own
+    /// address, and one through the leader endpoint.
+    connections: BTreeMap<String, BTreeSet<u64>>,
     /// By connection, as `members`.
     signatures: HashMap<u64, Signatures>,
     subscriptions: Subscriptions,
@@ -164,6 +167,7 @@ impl<C: Clone> Registry<C> {
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
             members: BTreeMap::new(),
+            connections: BTreeMap::new(),
             signatures: HashMap::new(),
             subscriptions: none,
         });
@@ -233,13 +237,10 @@ impl<C: Clone> Registry<C> {
 
     /// Client ids of a consumer group.
     pub(crate) fn consumer_ids(&self, group: &str) -> Vec<String> {
-        let members = self.consumers.get(group).map(|group| &group.members);
-        let ids: BTreeSet<&str> = members
-            .into_iter()
-            .flat_map(BTreeMap::values)
-            .map(|client| client.client_id.as_str())
-            .collect();
-        ids.into_iter().map(str::to_owned).collect()
+        let known = self.consumers.get(group).into_iter();
+        known
+            .flat_map(|it| it.connections.keys().cloned())
+            .collect()
     }
 
     /// Whether a consumer group is connected, and subscribes only to other topics.
@@ -282,6 +283,13 @@ impl<C: Clone> Registry<C> {
         (producers.sum(), consumers.sum())
     }
 
+    pub(crate) fn levels(&self) -> [Level; 2] {
+        [
+            limits::REGISTRATIONS.level("registrations", self.registrations.used),
+            limits::SUBSCRIPTIONS.level("subscriptions", self.subscribed),
+        ]
+    }
+
     /// Names of the consumer groups that have members.
     pub(crate) fn consumer_groups(&self) -> Vec<String> {
         self.consumers.keys().cloned().collect()
@@ -322,15 +330,16 @@ impl<C: Clone> Registry<C> {
                 }
                 Kind::Consumer => {
                     if let Some(group) = self.consumers.get_mut(&name)
-                        && group.members.remove(&connection_id).is_some()
+                        && let Some(client) = group.members.remove(&connection_id)
                     {
                         group.signatures.remove(&connection_id);
+                        let has_left = group.disconnect(&client);
                         if group.members.is_empty() {
                             self.subscribed -= group.subscriptions.used();
                             self.consumers.remove(&name);
                             self.subscribers.take();
                         }
-                        changed.insert(name);
+                        changed.extend(has_left.then_some(name));
                     }
                 }
             }
@@ -341,7 +350,7 @@ impl<C: Clone> Registry<C> {
 }
 
 impl<C: Clone> ConsumerGroup<C> {
-    /// Records a heartbeat; `true` if the client is new to the group.
+    /// Records a heartbeat; `true` if that changes the client IDs of the group.
     fn update(&mut self, client: &Client<C>, data: &ConsumerData) -> bool {
         self.consume_type = data.consume_type;
         self.message_model = data.message_model;
@@ -356,15 +365,41 @@ impl<C: Clone> ConsumerGroup<C> {
             }
         }
         let former = self.members.insert(client.connection_id, client.clone());
-        former.is_none_or(|former| former.client_id != client.client_id)
+        let has_left = match former {
+            Some(former) if former.client_id == client.client_id => return false,
+            former => former.is_some_and(|former| self.disconnect(&former)),
+        };
+        let own = self.connections.entry(client.client_id.clone());
+        let own = own.or_default();
+        own.insert(client.connection_id);
+        has_left || own.len() == 1
     }
 
-    /// The members to notify of a change. Broadcasting consumers do not rebalance.
+    /// Forgets a client's connection; `true` if it was the last one of its ID.
+    fn disconnect(&mut self, client: &Client<C>) -> bool {
+        let was_last = self
+            .connections
+            .get_mut(&client.client_id)
+            .is_some_and(|own| {
+                own.remove(&client.connection_id);
+                own.is_empty()
+            });
+        was_last && self.connections.remove(&client.client_id).is_some()
+    }
+
+    /// The members to notify of a change, each process on its newest connection. Broadcasting
+    /// consumers do not rebalance.
     fn change(&self, group: &str) -> Option<Change<C>> {
-        let members = self.members().map(|client| client.connection.clone());
-        (self.message_model != MessageModel::Broadcasting).then(|| Change {
-            group: group.to_owned(),
-            members: members.collect(),
+        (self.message_model != MessageModel::Broadcasting).then(|| {
+            let mut processes = HashSet::new();
+            let newest_first = self.members.values().rev().filter(|client| {
+                let signature = self.signatures(client.connection_id).first();
+                processes.insert((&client.client_id, signature))
+            });
+            let mut members: Vec<C> = newest_first.map(|it| it.connection.clone()).collect();
+            members.reverse();
+            let group = group.to_owned();
+            Change { group, members }
         })
     }
 
@@ -389,8 +424,8 @@ impl<C: Clone> ConsumerGroup<C> {
 
     /// The member with a client ID, unless several connections use it.
     pub(crate) fn sole_member(&self, client_id: &str) -> Option<&Client<C>> {
-        let mut named = self.members().filter(|it| it.client_id == client_id);
-        named.next().filter(|_| named.next().is_none())
+        let own = self.connections.get(client_id).filter(|it| it.len() == 1)?;
+        self.member(*own.first()?)
     }
 
     /// The recent signatures of the member on a connection, newest first.
@@ -487,6 +522,29 @@ mod tests {
         assert_eq!(told(registry.closed(1)), [("g".to_owned(), vec![2])]);
         assert_eq!(told(registry.unregister(2, Some("p"), Some("g"))), []);
         assert!(registry.consumer_group("g").is_none() && registry.producers("p").is_empty());
+    }
+
+    #[test]
+    fn only_a_change_of_the_client_ids_is_told_and_to_each_process_once() {
+        let mut registry = Registry::default();
+        let mut beat = |connection, id: &str, version| {
+            let client = Client {
+                client_id: id.to_owned(),
+                ..client(connection, Instant::now())
+            };
+            let data = heartbeat(vec![consumer("g", &[("T", version)])]);
+            told(accepted(&mut registry, &client, &data, |_| true))
+        };
+        assert_eq!(beat(1, "a", 1).len(), 1);
+        assert_eq!(beat(2, "a", 1), []);
+        // Another process has the same ID.
+        assert_eq!(beat(3, "a", 2), []);
+        assert_eq!(beat(4, "b", 3), [("g".to_owned(), vec![2, 3, 4])]);
+        assert_eq!(beat(4, "c", 3).len(), 1);
+        assert_eq!(registry.consumer_ids("g"), ["a", "c"]);
+        assert!(registry.closed(2).is_empty() && registry.closed(3).is_empty());
+        assert!(registry.consumers["g"].sole_member("a").is_some());
+        assert_eq!(told(registry.closed(1)), [("g".to_owned(), vec![4])]);
     }
 
     #[test]

@@ -110,6 +110,11 @@ impl MemberFigures {
             gauge "raftmq_event_loop_busy_ratio" = dispatch.cx.group.event_loop_load(),
                 "Share of about the last minute in which the member's event loop had work.";
         }
+        for level in dispatch.levels() {
+            metrics! { page, &[("limit", level.name.as_str())];
+                gauge "raftmq_limit_usage_ratio" = level.ratio(), "Used share of a limit.";
+            }
+        }
         write_regions(page, &dispatch.cx.group);
         if let Some(withdrawal) = &dispatch.admin.withdrawal {
             write_withdrawal(page, &withdrawal.status());

@@ -4,14 +4,52 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tonic::body::Body;
 use tonic::codegen::http;
+
+use super::ForwardError;
+use crate::GroupOptions;
 
 /// Frames up to this size are bounded by their number only, so large ones cannot crowd them out.
 pub(super) const SMALL_FRAME: usize = 4 * 1024;
 
-/// A limit of which long polls get half, so that short requests always find capacity.
+/// A limit on the number of requests.
+pub(super) struct Places {
+    free: Semaphore,
+    limit: usize,
+    key: &'static str,
+}
+
+impl Places {
+    /// The places for short requests, and those for long polls.
+    pub(super) fn of(options: &GroupOptions) -> [Places; 2] {
+        let limits = [
+            (options.forward_max, "raftForwardMax"),
+            (options.held_max, "longPollsMax"),
+        ];
+        limits.map(|(limit, key)| Places {
+            free: Semaphore::new(limit),
+            limit,
+            key,
+        })
+    }
+
+    pub(super) fn take(&self) -> Result<SemaphorePermit<'_>, ForwardError> {
+        self.free.try_acquire().map_err(|_full| self.busy())
+    }
+
+    pub(super) fn busy(&self) -> ForwardError {
+        let Places { limit, key, .. } = *self;
+        ForwardError::Busy { limit, key }
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.limit - self.free.available_permits()
+    }
+}
+
+/// A limit on bytes of which long polls get half, so that short requests always find capacity.
 pub(super) struct Limiter {
     all: Arc<Semaphore>,
     held: Arc<Semaphore>,
@@ -32,20 +70,16 @@ impl Limiter {
         }
     }
 
-    pub(super) fn take(&self, units: usize, held: bool) -> Option<Permit> {
-        let units = u32::try_from(units).ok()?;
-        let take = |from: &Arc<Semaphore>| from.clone().try_acquire_many_owned(units).ok();
+    pub(super) fn take_bytes(&self, bytes: usize, held: bool) -> Option<Permit> {
+        if bytes <= SMALL_FRAME {
+            return Some(Permit::default());
+        }
+        let bytes = u32::try_from(bytes).ok()?;
+        let take = |from: &Arc<Semaphore>| from.clone().try_acquire_many_owned(bytes).ok();
         Some(Permit {
             _held: if held { Some(take(&self.held)?) } else { None },
             _all: Some(take(&self.all)?),
         })
-    }
-
-    pub(super) fn take_bytes(&self, bytes: usize, held: bool) -> Option<Permit> {
-        match bytes <= SMALL_FRAME {
-            true => Some(Permit::default()),
-            false => self.take(bytes, held),
-        }
     }
 }
 

@@ -84,15 +84,36 @@ pub(crate) struct MetadataWriter {
     group: Group,
     jobs: mpsc::Sender<Job>,
     bytes: Arc<Semaphore>,
+    totals: Published,
 }
+
+/// A copy of the writer's totals, with their term.
+type Published = Arc<parking_lot::Mutex<Option<(u64, Totals)>>>;
 
 impl MetadataWriter {
     /// Starts the task on the current runtime.
     pub(crate) fn start(group: Group) -> (MetadataWriter, JoinHandle<()>) {
         let (jobs, queue) = mpsc::channel(QUEUE_MAX);
         let bytes = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
-        let task = spawn(run(group.clone(), queue));
-        (MetadataWriter { group, jobs, bytes }, task)
+        let totals = Published::default();
+        let task = spawn(run(group.clone(), queue, Arc::clone(&totals)));
+        (
+            MetadataWriter {
+                group,
+                jobs,
+                bytes,
+                totals,
+            },
+            task,
+        )
+    }
+
+    /// For the leader. Before the first change of its term, this scans the tables once.
+    pub(crate) fn levels(&self) -> [crate::base::limits::Level; 4] {
+        let (term, mut known) = (self.group.role().borrow().term, self.totals.lock());
+        known.take_if(|(of, _)| *of != term);
+        let scan = || (term, Totals::scan(&self.group.store().state));
+        known.get_or_insert_with(scan).1.levels()
     }
 
     /// Proposes the changes in one entry; on success they are applied on this member.
@@ -164,7 +185,7 @@ impl MetadataWriter {
     }
 }
 
-async fn run(group: Group, mut queue: mpsc::Receiver<Job>) {
+async fn run(group: Group, mut queue: mpsc::Receiver<Job>, published: Published) {
     let mut totals = None;
     let mut next = queue.recv().await;
     while let Some(first) = next.take() {
@@ -179,6 +200,7 @@ async fn run(group: Group, mut queue: mpsc::Receiver<Job>) {
             jobs.push(job);
         }
         write(&group, jobs, &mut totals).await;
+        *published.lock() = totals;
         if next.is_none() {
             next = queue.recv().await;
         }

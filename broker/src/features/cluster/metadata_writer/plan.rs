@@ -42,6 +42,15 @@ impl Totals {
         }
         totals
     }
+
+    pub(super) fn levels(&self) -> [limits::Level; 4] {
+        [
+            limits::TOPICS.level("topics", self.topics),
+            limits::QUEUES.level("queues", self.queues),
+            limits::GROUPS.level("groups", self.groups),
+            limits::READ_BANS.level("read_bans", self.read_bans),
+        ]
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]

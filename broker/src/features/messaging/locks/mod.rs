@@ -25,7 +25,7 @@ use raftmq_raft::{Group, Submission};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use crate::base::limits::{self, Usage};
+use crate::base::limits::{self, Level, Usage};
 use crate::base::request::Refusal;
 use crate::base::tables::Table;
 use crate::features::cluster::leader::{LeaderService, Leadership};
@@ -306,6 +306,10 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
+    pub(crate) fn level(&self) -> Level {
+        limits::LOCKS.level("locks", self.table.lock().used)
+    }
+
     pub(crate) fn new(group: Group) -> Locks {
         Locks {
             group,

@@ -29,7 +29,7 @@ use raftmq_proto::command::{Op, SaveOffsets};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use crate::base::limits::Usage;
+use crate::base::limits::{self, Level, Usage};
 use crate::base::request::{Refusal, wire};
 use crate::base::runtime::spawn;
 use crate::base::time::next_tick;
@@ -61,7 +61,7 @@ pub(crate) type Commits = Arc<[(OffsetKey, i64)]>;
 /// The offsets of all groups, as the leader knows them.
 pub(crate) struct Offsets {
     pub(crate) cx: Arc<Context>,
-    clients: Arc<Clients>,
+    pub(crate) clients: Arc<Clients>,
     pending_offsets: Mutex<PendingOffsets>,
     /// Locked after `pending_offsets`.
     quota: Mutex<OffsetQuota>,
@@ -192,6 +192,17 @@ impl Offsets {
         };
         let term = self.cx.role().term;
         self.quota.lock().admit(more, term, Instant::now(), scan)
+    }
+
+    pub(crate) fn levels(&self) -> [Level; 3] {
+        let (count, bytes) = self.cx.state().offset_usage();
+        let pulled = self.pulled.lock().used;
+        let resets = self.resets.rows.lock().used();
+        [
+            limits::OFFSETS.level("offsets", Usage::new(count, bytes)),
+            limits::PULL_POSITIONS.level("pull_positions", pulled),
+            limits::RESETS.level("resets", resets),
+        ]
     }
 
     /// The offset in the applied state.

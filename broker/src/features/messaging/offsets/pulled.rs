@@ -20,7 +20,7 @@ type OffsetsByQueue = HashMap<Arc<str>, HashMap<i32, Position>>;
 #[derive(Default)]
 pub(super) struct Pulled {
     groups: HashMap<Arc<str>, OffsetsByQueue>,
-    used: Usage,
+    pub(super) used: Usage,
 }
 
 /// Where a group reads a queue. Consumers are hashes of their addresses, which keeps this small.

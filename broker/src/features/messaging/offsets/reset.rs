@@ -108,6 +108,12 @@ impl Offsets {
         self.resets.told.subscribe()
     }
 
+    /// Whether a group's offset in a queue has an open reset.
+    pub(crate) fn is_reset(&self, group: &str, topic: &str, queue_id: i32) -> bool {
+        let key = || OffsetKey::new(group, topic, queue_id);
+        !self.resets.is_empty() && self.resets.get(&key()).is_some()
+    }
+
     /// Answers `INVOKE_BROKER_TO_RESET_OFFSET` (222).
     pub(crate) async fn reset(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
         let header: ResetOffsetRequestHeader = header(request)?;

@@ -85,6 +85,16 @@ impl Offsets {
         let mut missing = queue_ids.filter(|id| self.known(group, topic, *id).is_none());
         missing.try_for_each(|id| {
             let min = queues::bounds(state, topic, id).min;
+            if min > 0 {
+                raftmq_remoting::log_limited!(
+                    warn,
+                    group,
+                    topic,
+                    queue_id = id,
+                    min,
+                    "a consumer group has no offset in this queue, and starts after removed messages"
+                );
+            }
             self.save(group, topic, id, wire(min))
         })
     }

@@ -40,6 +40,12 @@ impl Pops {
         Ok(row.and_then(|json| Mode::from_json(&json).ok()))
     }
 
+    /// Whether a group's push consumers are told to pop a topic.
+    pub(crate) fn is_popped(&self, group: &str, topic: &str) -> bool {
+        let stored = self.stored_mode(group, topic).ok().flatten();
+        stored.is_some_and(|it| it.mode == MessageRequestMode::Pop)
+    }
+
     /// Handles `SET_MESSAGE_REQUEST_MODE` (401).
     pub(crate) async fn set_mode(&self, request: &RemotingCommand) -> Outcome {
         let mode = Mode::from_json(&request.body.to_bytes());

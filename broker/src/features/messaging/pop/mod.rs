@@ -40,6 +40,7 @@ use raftmq_store::Arrival;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use crate::base::limits::Level;
 use crate::base::request::{Outcome, Refusal, header};
 use crate::base::time::next_tick;
 use crate::features::cluster::context::Context;
@@ -58,8 +59,9 @@ pub(crate) use source::Stored;
 const SUBSCRIPTIONS_MAX: usize = 100_000;
 /// Requests that wait for a subscription's next step.
 const MAILBOX_MAX: usize = 16_384;
-/// Memory of all long polls.
-const POLL_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The memory of all long polls is this much times `longPollsMax`, and at least [`POLL_BYTES_MIN`].
+const BYTES_PER_POLL: usize = 4 * 1024;
+const POLL_BYTES_MIN: usize = 128 * 1024 * 1024;
 /// How often the leader looks whether the log was trimmed.
 const TRIM_PERIOD: Duration = Duration::from_secs(1);
 
@@ -72,6 +74,7 @@ pub(crate) struct Pops {
     /// `None` unless this member leads.
     owners: RwLock<Option<Owners>>,
     poll_bytes: Semaphore,
+    poll_bytes_max: usize,
     pub(crate) counts: Counts,
 }
 
@@ -101,15 +104,42 @@ impl Pops {
         offsets: Arc<Offsets>,
         traces: Arc<Traces>,
     ) -> Pops {
+        let poll_bytes_max = POLL_BYTES_MIN.max(cx.config.pull.get().held_max * BYTES_PER_POLL);
         Pops {
             cx,
             subscriptions,
             offsets,
             traces,
             owners: RwLock::default(),
-            poll_bytes: Semaphore::new(POLL_BYTES_MAX),
+            poll_bytes: Semaphore::new(poll_bytes_max),
+            poll_bytes_max,
             counts: Counts::default(),
         }
+    }
+
+    pub(crate) fn levels(&self, more_polls: &'static str) -> [Level; 3] {
+        let owners = self.owners.read();
+        let count = owners.as_ref().map_or(0, |it| it.mailboxes.count());
+        let open = self.counts.open.load(std::sync::atomic::Ordering::Relaxed);
+        let bytes = self.poll_bytes_max - self.poll_bytes.available_permits();
+        [
+            (
+                "pop_subscriptions",
+                (count, SUBSCRIPTIONS_MAX),
+                "add a broker group",
+            ),
+            (
+                "pop_open_messages",
+                (open, polls::OPEN_TOTAL_MAX),
+                "acknowledge them sooner",
+            ),
+            (
+                "pop_long_poll_bytes",
+                (bytes, self.poll_bytes_max),
+                more_polls,
+            ),
+        ]
+        .map(|(name, share, remedy)| Level::new(name, share, remedy))
     }
 
     fn check_level(&self) -> Result<(), Refusal> {

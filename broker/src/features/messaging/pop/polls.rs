@@ -21,9 +21,9 @@ use crate::features::messaging::quota::{Admission, DELAY_MAX, Receiver};
 
 /// Open messages of one subscription, and of all. Beyond them only retries are delivered.
 const OPEN_MAX: usize = 500_000;
-const OPEN_TOTAL_MAX: usize = 4_000_000;
+pub(super) const OPEN_TOTAL_MAX: usize = 4_000_000;
 /// Long polls of one subscription.
-const HELD_MAX: usize = 4096;
+const HELD_MAX: usize = 32_768;
 
 impl Owner {
     pub(super) fn serve_polls(&mut self, core: &mut Subscription, round: &mut Round, now: Now) {
@@ -100,6 +100,7 @@ impl Owner {
                     "group {} has reached its limit of {HELD_MAX} long polls",
                     self.group
                 );
+                raftmq_remoting::log_limited!(warn, "{text}; split the consumer group");
                 let full = Refusal::new(response::POLLING_FULL, text);
                 drop(poll.reply.send(Err(full)));
             } else {

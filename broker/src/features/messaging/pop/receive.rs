@@ -20,8 +20,8 @@ use raftmq_proto::message::record::RecordRef;
 use raftmq_remoting::{log_limited, weight};
 use tokio::sync::oneshot;
 
+use super::Pops;
 use super::job::{Filter, Job, Poll, Polled};
-use super::{POLL_BYTES_MAX, Pops};
 use crate::base::groups::is_ordered;
 use crate::base::names::is_of_type;
 use crate::base::request::{Outcome, PendingRequest, Redirect, Refusal, header, is_from_front};
@@ -163,8 +163,10 @@ impl Pops {
             .poll_bytes
             .try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
         let _room = room.map_err(|_full| {
+            let max = self.poll_bytes_max;
             let text =
-                format!("long polls have reached their memory limit of {POLL_BYTES_MAX} bytes");
+                format!("long polls have reached their memory limit of {max} bytes (longPollsMax)");
+            raftmq_remoting::log_limited!(warn, "{text}");
             Refusal::new(response::POLLING_FULL, text)
         })?;
         let (count, invisible_ms) = (count(header.max_msg_nums)?, header.invisible_time);

@@ -4,7 +4,8 @@
 //! exactly once.
 //!
 //! The apply task takes this table's lock, so no operation scans the pulls: each costs O(log n) per
-//! message and per removed pull, and removes at most [`BATCH`] pulls.
+//! message and per removed pull, and removes at most [`BATCH`] pulls. Only [`HoldTable::select`],
+//! which is for rare events, looks at all pulls of one queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,7 +66,7 @@ pub(crate) struct Waiter {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "too many long polls: {count} with {bytes} bytes are waiting, the limits are {max} \
-     (pullThreadPoolQueueCapacity) and {bytes_max} bytes"
+     (longPollsMax) and {bytes_max} bytes"
 )]
 pub(crate) struct Full {
     count: usize,
@@ -103,10 +104,20 @@ impl<T> HoldTable<T> {
         self.pulls.len()
     }
 
+    /// The usage and the limit, in pulls. Large pulls count for several.
+    pub(crate) fn share(&self) -> (usize, usize) {
+        let by_bytes = self.bytes / (self.bytes_max() / self.max);
+        (self.len().max(by_bytes), self.max)
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.max.saturating_mul(BYTES_PER_PULL).max(BYTES_MIN)
+    }
+
     /// Adds a pull, or returns it if the table is full.
     pub(crate) fn insert(&mut self, waiter: Waiter, payload: T) -> Result<HoldId, (T, Full)> {
         let (count, bytes, max) = (self.len(), self.bytes, self.max);
-        let bytes_max = max.saturating_mul(BYTES_PER_PULL).max(BYTES_MIN);
+        let bytes_max = self.bytes_max();
         if count >= max || bytes + waiter.bytes > bytes_max {
             let full = Full {
                 count,
@@ -172,6 +183,18 @@ impl<T> HoldTable<T> {
         let all = [(Interest::AnyMessage, end), (Interest::Filtered, end)];
         self.find(queue, all, &mut ids);
         self.withdraw_all(ids)
+    }
+
+    /// Removes the pulls of a queue that `is_concerned` picks.
+    pub(crate) fn select(
+        &mut self,
+        queue: &QueueKey,
+        is_concerned: impl Fn(&(Waiter, T)) -> bool,
+    ) -> Vec<T> {
+        let index = self.queues.get(queue).into_iter().flatten();
+        let once = index.take_while(|(key, ..)| *key <= Interest::Filtered);
+        let is_picked = |id: &HoldId| self.pulls.get(id).is_some_and(&is_concerned);
+        self.withdraw_all(once.map(|(.., id)| *id).filter(is_picked).collect())
     }
 
     /// Removes a batch of the pulls of a connection.
@@ -285,6 +308,20 @@ mod tests {
         assert!(table.behind(&("T".into(), 1), 7).is_empty());
         assert_eq!(Vec::from_iter(table.take().into_pulls()), [3]);
         assert_eq!((table.len(), table.expire(later).len()), (0, 0));
+    }
+
+    #[test]
+    fn an_event_selects_only_the_pulls_that_it_concerns() {
+        let mut table = HoldTable::new(10);
+        for (n, (queue, filter)) in [(0, "*"), (0, "*"), (0, "a || b"), (1, "*")]
+            .iter()
+            .enumerate()
+        {
+            let waiter = wanted(*queue, 0, filter, Instant::now());
+            table.insert(waiter, n).unwrap();
+        }
+        assert_eq!(table.select(&("T".into(), 0), |(_, n)| *n != 1), [0, 2]);
+        assert_eq!(table.len(), 2);
     }
 
     #[test]

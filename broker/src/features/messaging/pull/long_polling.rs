@@ -1,6 +1,7 @@
 //! Long polling: a pull that finds no message is held until one arrives, its time is over, the leader changes, the quorum is lost, or the
 //! offsets of a group are reset. RocketMQ: `PullRequestHoldService`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ pub(crate) const HOLD_MAX_MS: u64 = 60_000;
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between two looks for queues that have grown without waking a pull.
 const TICKS_BETWEEN_RECHECKS: u32 = 50;
-/// Bounds how often a bulk import of policies wakes all held pulls.
+/// Bounds how often a bulk import of policies makes all held pulls be checked.
 const REVOCATION_PAUSE: Duration = Duration::from_millis(300);
 /// Estimated memory of a long poll apart from its request and filter.
 const POLL_OVERHEAD: usize = 1280;
@@ -127,9 +128,15 @@ impl PullProcessor {
     /// Applies what has changed while a pull waited. `None` if that has answered it.
     pub(super) fn check_again(self: &Arc<Self>, pull: Pull) -> Option<Pull> {
         // The next pull waits for fresh rules, whereas an error would pause the consumer for 3 s.
-        if self.clients.guard.is_outdated() {
-            let offset = pull.header.queue_offset;
-            let again = pull_again(offset, "the access rules are outdated");
+        let is_outdated = self.clients.guard.is_outdated();
+        // A pull that this member took as a follower has not passed the checks of a leader.
+        let is_unchecked = pull.role == Role::Follower && self.cx.group.serves();
+        if is_outdated || is_unchecked {
+            let why = match is_outdated {
+                true => "the access rules are outdated",
+                false => "this member has become the leader",
+            };
+            let again = pull_again(pull.header.queue_offset, why);
             pull.pending.answer(again);
             return None;
         }
@@ -175,7 +182,7 @@ impl PullProcessor {
         let mut changes = guard.rules.changes();
         while guard.is_enforcing() && changes.changed().await.is_ok() {
             self.clients.evict_revoked();
-            self.resume_all_held();
+            self.resume_if(|(_, pull)| self.check_still_allowed(pull).is_err());
             tokio::time::sleep(REVOCATION_PAUSE).await;
         }
     }
@@ -212,16 +219,23 @@ impl PullProcessor {
         }
     }
 
-    /// Answers all held pulls whenever the leader changes, the quorum is lost or the offsets of a group are reset. The clients then pull
-    /// again, from the broker and the offset that the answer names.
+    /// Answers all held pulls when the leader changes or the quorum is lost, and those of a queue
+    /// whose offset is reset. The clients then pull again, from the broker and the offset that the
+    /// answer names.
     pub(crate) async fn run_leader_changes(self: Arc<Self>) {
         let (mut role, mut contact) = (self.cx.group.role(), self.cx.group.quorum_state());
         let mut resets = self.offsets.resets();
-        let mut known: Option<(Option<u64>, bool)> = None;
+        let mut known = None;
         loop {
-            let leader = role.borrow_and_update().leader;
+            // An elected member holds pulls as a follower until it serves, and notes no position.
+            let leader = {
+                let role = role.borrow_and_update();
+                (role.leader, role.serving)
+            };
             let lost = matches!(*contact.borrow_and_update(), QuorumState::Lost(_));
-            if known.is_some_and(|(before, was_lost)| leader != before || lost && !was_lost) {
+            if known
+                .is_some_and(|(before, was_lost): (_, bool)| leader != before || lost && !was_lost)
+            {
                 self.resume_all_held();
             }
             known = Some((leader, lost));
@@ -229,7 +243,8 @@ impl PullProcessor {
                 changed = role.changed() => changed,
                 changed = contact.changed() => changed,
                 reset = resets.changed() => {
-                    self.resume_all_held();
+                    let offsets = &self.offsets;
+                    self.resume_if(|(_, it)| offsets.is_reset(&it.group, &it.topic, it.header.queue_id));
                     reset
                 }
             };
@@ -240,11 +255,32 @@ impl PullProcessor {
     }
 
     /// Answers all held pulls.
-    pub(crate) fn resume_all_held(self: &Arc<Self>) {
+    fn resume_all_held(self: &Arc<Self>) {
         let held = self.holds.lock().take();
-        let mut held = held.into_pulls().peekable();
-        while held.peek().is_some() {
-            self.resume_batch(held.by_ref().take(BATCH).collect(), false);
+        self.resume(held.into_pulls());
+    }
+
+    /// Answers the held pulls of these consumer groups.
+    pub(crate) fn resume_groups(self: &Arc<Self>, groups: &BTreeSet<String>) {
+        self.resume_if(|(_, pull)| groups.contains(&*pull.group));
+    }
+
+    /// Answers the pulls that are held although there are messages, as by a quota.
+    pub(crate) fn resume_throttled(self: &Arc<Self>) {
+        self.resume_if(|(waiter, _)| waiter.from == u64::MAX);
+    }
+
+    /// Answers the held pulls that an event concerns. The table is locked for one queue at a time.
+    fn resume_if(self: &Arc<Self>, is_concerned: impl Fn(&(Waiter, Box<Pull>)) -> bool) {
+        let queues = self.holds.lock().queues();
+        let select = |queue| self.holds.lock().select(queue, &is_concerned);
+        self.resume(queues.iter().flat_map(select));
+    }
+
+    fn resume(self: &Arc<Self>, pulls: impl Iterator<Item = Box<Pull>>) {
+        let mut pulls = pulls.peekable();
+        while pulls.peek().is_some() {
+            self.resume_batch(pulls.by_ref().take(BATCH).collect(), false);
         }
     }
 
@@ -285,6 +321,11 @@ impl PullProcessor {
                 processor.read_again(*pull, may_hold);
             }
         });
+    }
+
+    /// See [`HoldTable::share`].
+    pub(crate) fn held_share(&self) -> (usize, usize) {
+        self.holds.lock().share()
     }
 
     /// Number of held pulls.

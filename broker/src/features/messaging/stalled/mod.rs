@@ -32,6 +32,7 @@ use crate::base::request::{Outcome, Refusal};
 use crate::features::clients::Clients;
 use crate::features::clients::hidden::Mask;
 use crate::features::cluster::leader::{LeaderService, Leadership};
+use crate::features::messaging::pop::Pops;
 use crate::features::messaging::pull::PullProcessor;
 use witness::Witness;
 
@@ -73,10 +74,11 @@ impl Remedy {
     fn of(language: LanguageCode, version: i32) -> Remedy {
         match language {
             // A rebalance suffices after a kill, but not while a member is silent.
-            // Newer versions lose a pull only in a race between their threads.
+            // Newer versions pull again by themselves. A rare race between their threads delays one
+            // queue by 30 s, which is no reason to redeliver messages in the whole group.
             LanguageCode::JAVA => Remedy {
                 witness: version < V5_1_3,
-                rebalance: true,
+                rebalance: version < V5_1_3,
                 is_last_resort: true,
             },
             // It pauses after a failed pull, so a rebalance is faster unless a member is silent.
@@ -99,6 +101,7 @@ impl Remedy {
 pub(crate) struct StalledConsumers {
     clients: Arc<Clients>,
     pulls: Arc<PullProcessor>,
+    pops: Arc<Pops>,
     pub(crate) witness: Arc<Witness>,
     /// Consumer groups that have lost a forwarded pull.
     lost: Mutex<BTreeSet<String>>,
@@ -106,12 +109,13 @@ pub(crate) struct StalledConsumers {
 }
 
 impl StalledConsumers {
-    pub(crate) fn new(pulls: Arc<PullProcessor>) -> Self {
+    pub(crate) fn new(pulls: Arc<PullProcessor>, pops: Arc<Pops>) -> Self {
         let remedies = pulls.cx.config.pull.get().remedies;
         Self {
             clients: Arc::clone(&pulls.clients),
             witness: Arc::new(Witness::new(Arc::clone(&pulls.clients), remedies.witness)),
             pulls,
+            pops,
             lost: Mutex::default(),
             has_lost: Notify::new(),
         }
@@ -130,7 +134,9 @@ impl StalledConsumers {
         let state = self.pulls.cx.state();
         let group = request.ext_fields.get("consumerGroup");
         // Only groups that exist, which bounds the set.
-        if let Some(group) = group.filter(|group| state.group(group).is_some()) {
+        if let Some(group) = group.filter(|group| state.group(group).is_some())
+            && Remedy::of(request.language, request.version).rebalance
+        {
             self.lost.lock().insert(group.to_owned());
             self.has_lost.notify_one();
         }
@@ -168,10 +174,8 @@ impl StalledConsumers {
                 () = self.has_lost.notified() => {
                     sleep(LOSS_TIME).await;
                     let (groups, now) = (std::mem::take(&mut *self.lost.lock()), Instant::now());
-                    if !groups.is_empty() {
-                        // Consumers that have not stalled then show it by pulling again.
-                        self.pulls.resume_all_held();
-                    }
+                    // Consumers that have not stalled then show it by pulling again.
+                    self.pulls.resume_groups(&groups);
                     suspects.extend(groups.into_iter().map(|group| (group, now)));
                 }
             }
@@ -224,6 +228,7 @@ impl StalledConsumers {
         // A new consumer group finds the route of its retry topic up to 30 s after it started.
         let topics = topics.iter().filter(|topic| !name::is_retry_topic(topic));
         topics
+            .filter(|topic| !self.pops.is_popped(group, topic))
             .filter_map(|topic| state.topic(topic).map(|config| (topic, config)))
             .filter(|(_, config)| perm::is_readable(config.perm))
             .any(|(topic, config)| (0..config.read_queue_nums).any(|id| is_unread(topic, id)))

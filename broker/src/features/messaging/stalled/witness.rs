@@ -35,8 +35,10 @@ const REPORT_PAUSE: Duration = Duration::from_millis(5);
 const KEEPALIVE: Duration = Duration::from_millis(100);
 /// By then a load balancer has dropped a frozen member, where the next pull would be lost too.
 const SILENCE: Duration = Duration::from_millis(1400);
-/// Pulls that are kept for one member; more are not reported. Each takes about 1.3 KiB at most.
-const PULLS_MAX: usize = 16_384;
+/// Pulls in one report. Each takes about 1.3 KiB at most, and `longPollsMax` are kept per member.
+const REPORT_MAX: usize = 16_384;
+/// Time between two searches for reported pulls that have timed out.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct Report {
@@ -104,7 +106,7 @@ impl Witness {
             })
         });
         let mut unreported = self.unreported.lock();
-        if let Some(pull) = pull.filter(|_| unreported.len() < PULLS_MAX) {
+        if let Some(pull) = pull.filter(|_| unreported.len() < REPORT_MAX) {
             unreported.insert(self.hasher.hash_one((connection, fields)), pull);
             self.has_unreported.notify_one();
         }
@@ -125,9 +127,10 @@ impl Witness {
             pulls: HashMap::new(),
         });
         known.heard = now;
+        let kept_max = self.clients.cx.config.pull.get().held_max;
         for (key, pull) in report.pulls {
             known.pulls.remove(&key);
-            if known.pulls.len() < PULLS_MAX
+            if known.pulls.len() < kept_max
                 && let Some(connection) = self.connection_of(&pull)
             {
                 known.pulls.insert(key, (now, connection, pull));
@@ -184,12 +187,19 @@ impl Witness {
     }
 
     async fn watch(&self) {
+        let mut expiry = Instant::now();
         loop {
             next_tick(KEEPALIVE).await;
             let now = Instant::now();
+            let expires = now >= expiry;
+            if expires {
+                expiry = now + EXPIRY_PERIOD;
+            }
             self.others.lock().retain(|_, member| {
-                member.pulls.retain(|_, (at, ..)| now < *at + PULL_TIMEOUT);
                 let is_alive = now < member.heard + SILENCE;
+                if expires || !is_alive {
+                    member.pulls.retain(|_, (at, ..)| now < *at + PULL_TIMEOUT);
+                }
                 if !is_alive {
                     for (_, connection, pull) in member.pulls.values() {
                         if self.is_sender(connection, pull) {

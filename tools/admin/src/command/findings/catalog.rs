@@ -93,6 +93,9 @@ findings! {
     event_loop_saturated(group, address, report) from "eventLoopSaturated":
         "the event loop of {group} at {address} has lately been busy for {report} of the time",
         "send in batches, or add a broker group; if the host has no idle core, add cores first";
+    limit_near(group, address, report) from "limitsNear":
+        "{group} at {address} is close to a limit: {report}",
+        "apply the remedy in parentheses; at the limit, requests that need more are rejected";
     fork_active(group, forks):
         "{group} has {forks}: offsets were assigned again from there, so consumers that may have \
          read further are moved back once",

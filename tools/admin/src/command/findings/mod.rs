@@ -26,6 +26,8 @@ macro_rules! findings {
 
 pub(crate) mod catalog;
 
+const SHOWN_MAX: usize = 10;
+
 /// Makes a finding from a broker group, a member's address, and that member's description.
 type Reported = fn(&dyn Display, &dyn Display, &dyn Display) -> Finding;
 
@@ -81,6 +83,23 @@ impl Finding {
     }
 }
 
+/// The texts of findings. Those that follow the first [`SHOWN_MAX`] of an identifier are counted.
+pub(crate) fn summary<'a>(findings: impl Iterator<Item = &'a Finding>, kind: &str) -> Vec<String> {
+    let (mut counts, mut texts) = (BTreeMap::<_, usize>::new(), Vec::new());
+    for found in findings {
+        let count = counts.entry(found.id).or_default();
+        *count += 1;
+        texts.extend((*count <= SHOWN_MAX).then(|| found.text(kind)));
+    }
+    let long = counts.into_iter().filter(|(_, count)| *count > SHOWN_MAX);
+    texts.extend(
+        long.map(|(id, count)| {
+            format!("{kind:>7}: and {} more with the id {id}", count - SHOWN_MAX)
+        }),
+    );
+    texts
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -126,6 +145,18 @@ mod tests {
         assert_eq!(
             BTreeMap::from_iter(translated),
             BTreeMap::from_iter(problems)
+        );
+    }
+
+    #[test]
+    fn many_findings_of_one_kind_are_summed_up() {
+        let many = (0..12_000).map(|n| catalog::group_silent(&n));
+        let findings = Vec::from_iter(many.chain([catalog::no_broker()]));
+        let texts = summary(findings.iter(), "problem");
+        assert!(texts[SHOWN_MAX].ends_with("id: no_broker"));
+        assert_eq!(
+            texts[SHOWN_MAX + 1..],
+            ["problem: and 11990 more with the id group_silent"]
         );
     }
 

@@ -19,7 +19,7 @@ use super::trouble::Troubles;
 use super::unchecked::Unchecked;
 use super::{Call, Command, absent_groups, alternates};
 use crate::command::dedup::Windows;
-use crate::command::findings::{Finding, catalog};
+use crate::command::findings::{Finding, catalog, summary};
 use crate::command::regions::Absent;
 use crate::command::{adoption, archive, concurrently, links, lite, one_line, regions, scaling};
 use crate::known_groups::Survey;
@@ -147,8 +147,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         }
     };
     if !call.json(as_json)? {
-        for found in &findings {
-            writeln!(call.out, "{}", found.text("problem"))?;
+        for text in summary(findings.iter(), "problem") {
+            writeln!(call.out, "{text}")?;
         }
         if findings.is_empty() {
             let groups = info.broker_addr_table.len();
@@ -164,8 +164,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             .chain(&forks)
             .chain(&advice)
             .chain(&gap_advice);
-        for found in advice.chain(&exposure.advice) {
-            writeln!(call.out, "{}", found.text("advice"))?;
+        for text in summary(advice.chain(&exposure.advice), "advice") {
+            writeln!(call.out, "{text}")?;
         }
         if let Some(report) = &report {
             report.write(call.out)?;
