@@ -178,7 +178,8 @@ impl Replay {
         }
         let all = record::records(entry.records_slice()).flatten();
         for record in all.filter(|it| it.topic() == pulling::topic()) {
-            self.pulled.push(&record);
+            self.pulled
+                .push(&record, raftmq_raft::era_of(entry.id.term));
         }
         for record in records {
             if let Some(known) = record.filter(|_| self.are_next(std::slice::from_ref(record))) {

@@ -30,6 +30,7 @@ pub fn check(ledger: &Ledger, stored: &Stored) -> Check {
                 account,
                 messages,
                 if commits { 0 } else { longest },
+                ledger,
             )?;
             longest = longest.max(messages.len());
         }
@@ -37,7 +38,13 @@ pub fn check(ledger: &Ledger, stored: &Stored) -> Check {
     Ok(())
 }
 
-fn check_queue(reader: Reader, account: &Account, messages: &[Message], from: usize) -> Check {
+fn check_queue(
+    reader: Reader,
+    account: &Account,
+    messages: &[Message],
+    from: usize,
+    ledger: &Ledger,
+) -> Check {
     // When the reader first received a later message.
     let mut passed_at = Nanos::MAX;
     for (offset, message) in messages.iter().enumerate().skip(from).rev() {
@@ -53,8 +60,12 @@ fn check_queue(reader: Reader, account: &Account, messages: &[Message], from: us
                 .passed
                 .iter()
                 .any(|it| it.contains(&(offset as i64)));
-        let is_gone = message.removed_at.is_some_and(|it| it <= passed_at);
-        if !(is_waived || (is_gone && is_reported)) {
+        // A source that takes sends after the cut has delivered them at other offsets, and earlier.
+        let is_gone = (message.removed_at).is_some_and(|it| it <= passed_at || ledger.is_cut);
+        // The same era has delivered another message here, so it has never committed this one. A
+        // takeover has kept it from a member that was cut off.
+        let was_overwritten = account.eras.get(&(offset as i64)) == Some(&message.era);
+        if !(is_waived || (ledger.has_forked && was_overwritten) || (is_gone && is_reported)) {
             let kind = CONSUMERS[reader.consumer];
             return violation!(
                 "no_skipped_message",

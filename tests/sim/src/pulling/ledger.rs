@@ -41,6 +41,8 @@ pub struct Waiver {
 pub struct Account {
     /// When it first received each message.
     pub received: BTreeMap<u64, Nanos>,
+    /// The era of each offset at which it first received a message.
+    pub eras: BTreeMap<i64, u64>,
     pub waivers: Vec<Waiver>,
     /// The offsets that it was told were removed.
     pub passed: Vec<Range<i64>>,
@@ -89,6 +91,13 @@ impl Ledger {
 
     pub fn note_routes(&mut self, routes: &[Route]) {
         self.has_forked |= routes.iter().any(|it| era_of(it.term) > 0);
+    }
+
+    /// Until the cut, pulls were relayed to the source, so an earlier fork has not checked them.
+    pub fn cut(&mut self) {
+        if !std::mem::replace(&mut self.is_cut, true) && self.has_forked {
+            self.accounts.values_mut().for_each(|it| it.served = None);
+        }
     }
 
     pub(super) fn next_message(&mut self) -> u64 {
@@ -171,8 +180,8 @@ impl Ledger {
         tracing::info!(?reader, offset, "a consumer starts");
         let account = self.account(reader);
         account.idle = None;
-        if account.received.is_empty() {
-            // A group without an offset may be started at the queue's minimum.
+        if account.committed.is_none() {
+            // A group without an offset may be started at the queue's minimum, which is logged.
             account.passed.push(0..offset);
         }
         let outcome = no_needless_rewind::start(self, reader, offset);
@@ -190,7 +199,8 @@ impl Ledger {
         let (process, member, messages) = (pull.process, pull.route.member, &pull.messages);
         tracing::debug!(?reader, process, member, offset, next, ?messages, "pulled");
         let account = self.account(reader);
-        for number in messages {
+        for (at, number) in (offset..).zip(messages) {
+            account.eras.entry(at).or_insert(era_of(term));
             account.received.entry(*number).or_insert(os::now());
             account.served = Some((process, pull.route));
         }

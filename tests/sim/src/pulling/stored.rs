@@ -12,6 +12,8 @@ use crate::replay::message;
 
 pub struct Message {
     pub number: u64,
+    /// Of the term in which it was appended.
+    pub era: u64,
     position: u64,
     /// When a trim, a purge or the topic's deletion removed it.
     pub removed_at: Option<Nanos>,
@@ -70,11 +72,12 @@ impl Stored {
     }
 
     /// As members do, this rejects a record that is not the next one of its queue.
-    pub fn push(&mut self, record: &RecordRef<'_>) {
+    pub fn push(&mut self, record: &RecordRef<'_>, era: u64) {
         let queue = self.current.entry(record.queue_id()).or_default();
         if record.queue_offset() == queue.len() as u64 {
             queue.push(Message {
                 number: message(record.body()).expect("a known message").0,
+                era,
                 position: record.physical_offset(),
                 removed_at: None,
                 is_deleted: false,

@@ -54,7 +54,9 @@ impl Simulation {
             .filter_map(|it| adoption_stage(&it.store().state))
             .max();
         shared.is_routed |= stage >= Some(Stage::Relaying);
-        shared.ledger.is_cut |= stage >= Some(Stage::Draining);
+        if stage >= Some(Stage::Draining) {
+            shared.ledger.cut();
+        }
         (shared.is_healed, shared.is_closing) = (self.healed.is_some(), self.closing);
         drop(shared);
         applications.poll();

@@ -165,6 +165,8 @@ impl Simulation {
                     })?;
                 marked_loss::check(&self.history, committed, id, role.term)?;
                 leader_completeness::check(&self.history, id, role.term, log)?;
+                // Before the first commit, members without a log look like wiped ones.
+                self.majority_lost |= committed == 0 && raftmq_raft::era_of(role.term) > 0;
                 let is_plain = self.plan.machines == crate::MEMBERS && self.plan.flaw.is_none();
                 if is_plain && !self.majority_lost {
                     needless_recovery::check_era(id, role.term)?;
