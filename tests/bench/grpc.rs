@@ -17,18 +17,24 @@ use crate::work::{Outcome, Work, repeat};
 
 /// Starts a group whose members serve gRPC, and returns the leader's URL with it.
 pub(crate) fn start(options: Options) -> Result<(Cluster, String)> {
+    let (mut cluster, mut urls) = start_members(options)?;
+    cluster.create_topic(TOPIC, QUEUES)?;
+    let url = urls.swap_remove(cluster.wait_leader()?);
+    Ok((cluster, url))
+}
+
+/// Starts a group whose members serve gRPC, and returns their URLs with it.
+pub(crate) fn start_members(options: Options) -> Result<(Cluster, Vec<String>)> {
     let mut cluster = Cluster::prepare(options)?;
-    let mut ports = Vec::new();
+    let mut urls = Vec::new();
     for member in &cluster.members {
         let port = free_port()?;
         let mut conf = std::fs::File::options().append(true).open(&member.conf)?;
         writeln!(conf, "grpcServerPort={port}")?;
-        ports.push(port);
+        urls.push(format!("http://127.0.0.1:{port}"));
     }
     cluster.launch()?;
-    cluster.create_topic(TOPIC, QUEUES)?;
-    let port = ports.get(cluster.wait_leader()?).context("no leader")?;
-    Ok((cluster, format!("http://127.0.0.1:{port}")))
+    Ok((cluster, urls))
 }
 
 #[derive(Clone)]

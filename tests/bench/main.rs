@@ -6,6 +6,7 @@
 //! bench --works send,drain --rounds 3         some of the work, the medians of three turns
 //! bench --security --rounds 5 --kills 20      what signatures, policies and TLS cost
 //! bench --idle --groups 1,3,30                idle cost of each side, and of several groups
+//! bench --sides none --fleet 250,2500         so many mostly idle consumer processes
 //! bench --flush 2 --round-trip 1              with the disks and zones of a cloud, as root
 //! ```
 //!
@@ -29,6 +30,7 @@ mod cost;
 mod dedup;
 mod echo;
 mod failover;
+mod fleet;
 mod groups;
 mod grpc;
 mod kafka;
@@ -180,6 +182,10 @@ fn main() -> Result<()> {
             Err(error) => say(format!("  groups failed: {error:#}")),
         }
     }
+    if let Some(sizes) = matches.get_many::<u64>("fleet") {
+        let (sizes, polls) = (Vec::from_iter(sizes.copied()), number(&matches, "polls"));
+        text += &fleet::table(&runtime, &sizes, polls, Duration::from_secs(seconds))?;
+    }
     if matches.get_flag("adopt") {
         let warm_up = Duration::from_secs(number(&matches, "warm-up"));
         match adopt::table(
@@ -302,6 +308,12 @@ fn command() -> Command {
                 .value_name("N,…")
                 .value_parser(value_parser!(u64).range(1..=100)),
         )
+        .arg(
+            list("fleet", "Last measures a group with each of these numbers of consumer processes")
+                .value_name("N,…")
+                .value_parser(value_parser!(u64).range(1..=100_000)),
+        )
+        .arg(count("polls", "10", "Long polls of each process of --fleet"))
         .arg(
             Arg::new("adopt")
                 .long("adopt")

@@ -121,7 +121,7 @@ def programs(scratch: Path, full: bool) -> list[Job]:
     compat = [f"{PROJECT}/tests/compat/run.sh", *([] if full else ["--short"])]
     bench = [f"{BINARIES}/bench", "--sides", "ours,echo", "--seconds", "1"]
     if full:
-        bench += ["--link", "100", "--standby", "100", "--archive", "30"]
+        bench += ["--link", "100", "--standby", "100", "--archive", "30", "--fleet", "100"]
     else:
         bench += ["--works", "send,drain,latency", "--callers", "16"]
     budgets = [f"{BINARIES}/bench", "--budgets", "check"]
