@@ -7,10 +7,12 @@ use std::process::Command;
 /// known one; any change of the members' messages can move it.
 fn breaks(flaw: &str, invariants: &[&str]) {
     let mut seeds = match flaw {
+        "lying-disk" => 72..500,
         "no-generations" => 71..500,
         "archive-skipping" => 73..500,
         "pods-unfenced" => 21..500,
-        "pull-start" | "pull-foreign" | "pull-commit" => 11..500,
+        "pull-start" | "pull-foreign" => 6..500,
+        "pull-commit" => 21..500,
         _ => 0..40,
     };
     let noticed = seeds.any(|seed| {

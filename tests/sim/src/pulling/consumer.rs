@@ -94,6 +94,8 @@ impl Consumer<'_> {
             loop {
                 let Some((next, is_moved)) = self.pull(queue, offset).await else {
                     self.process.back_off().await;
+                    // Clients commit by a timer, so a new leader may get that before any pull.
+                    is_saved = is_saved || self.save(queue, offset).await;
                     continue;
                 };
                 is_saved &= next == offset;
