@@ -27,9 +27,12 @@ impl RoundTrip {
         self.nanos.store(sample.min(risen), Relaxed);
     }
 
-    /// Very long before the first sample.
+    /// Zero without a sample, as in a group of one member, whose commits wait for no other.
     pub(crate) fn get(&self) -> Duration {
-        Duration::from_nanos(self.nanos.load(Relaxed))
+        match self.nanos.load(Relaxed) {
+            u64::MAX => Duration::ZERO,
+            nanos => Duration::from_nanos(nanos),
+        }
     }
 }
 
@@ -40,6 +43,7 @@ mod tests {
     #[test]
     fn it_falls_at_once_and_rises_slowly() {
         let (round_trip, ms) = (RoundTrip::default(), Duration::from_millis);
+        assert_eq!(round_trip.get(), Duration::ZERO);
         round_trip.add(ms(1));
         (0..100).for_each(|_| round_trip.add(ms(30)));
         assert!(round_trip.get() < ms(2));

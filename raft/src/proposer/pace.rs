@@ -22,7 +22,7 @@ const SLOW_FLUSH: Duration = Duration::from_micros(1500);
 const PADDED_MAX: u32 = 3;
 /// Members are close by if a round trip to them takes less than this, or less than a flush.
 const NEAR: Duration = Duration::from_millis(1);
-/// How long an entry then waits for the one before, unless commits are far slower still.
+/// How long an entry then waits for the one before, or for two commit times if that is longer.
 const NEAR_SPACING: Duration = Duration::from_millis(8);
 /// From this size on, a submission costs more for its bytes than for its entry.
 const LARGE_BYTES: usize = 16 * 1024;
@@ -105,7 +105,8 @@ impl Pace {
             spacing: match (is_large && !is_fair, is_near) {
                 (true, _) => Duration::ZERO,
                 (false, true) if pads && fills_pages => at.commit / PADDED_MAX,
-                (false, true) => even.max(NEAR_SPACING),
+                (false, true) if is_fair => even.max(NEAR_SPACING),
+                (false, true) => (at.commit * 2).max(NEAR_SPACING),
                 (false, false) => even,
             },
             bytes_max: match is_fair {
@@ -147,6 +148,17 @@ mod tests {
         assert_eq!(spacing(situation(30, 100, 100)), ms(8));
         assert_eq!(spacing(situation(0, LARGE_BYTES, LARGE_BYTES)), ms(0));
         assert_eq!(spacing(situation(30, 100, ENTRY)), ms(0));
+    }
+
+    #[test]
+    fn on_a_very_slow_disk_an_entry_still_waits_for_the_one_before() {
+        let (commit, flush) = (ms(22), ms(20));
+        let at = Situation {
+            commit,
+            flush,
+            ..situation(0, 100, 100)
+        };
+        assert!(Pace::new(4, ENTRY, 25).plan(at).spacing > commit);
     }
 
     #[test]
