@@ -43,7 +43,7 @@ use crate::voter_state::VoterState;
 /// See [`Group::ask_reachable`].
 const SILENT_MEMBER_WAIT: Duration = Duration::from_millis(100);
 
-/// Most threads that wait for the disk or for name resolution. A DNS server that does not answer
+/// Most threads for large entries, the disk and name resolution. A DNS server that does not answer
 /// blocks one thread for each peer.
 const BLOCKING_THREADS_MAX: usize = 64;
 
@@ -599,11 +599,16 @@ impl Group {
         self.inner.local
     }
 
-    /// The runtime of the proposer, the Raft core and apply; `None` once this member has stopped.
+    /// The runtime of the proposer and the Raft core; `None` once this member has stopped.
     /// Whatever else runs there must be brief, as it delays heartbeats.
     pub fn event_loop(&self) -> Option<Handle> {
         let runtime = self.inner.runtime.lock();
         runtime.as_ref().map(|runtime| runtime.handle().clone())
+    }
+
+    /// Whether so many sends are in flight that the event loop should run no connection.
+    pub fn is_busy(&self) -> bool {
+        self.inner.proposer.is_busy()
     }
 
     /// The store of this member. Every task may read from it; only the Raft core writes.

@@ -26,6 +26,7 @@ mod core_watch;
 mod encoding;
 mod generation;
 mod group;
+mod hand_over;
 mod health;
 mod leadership;
 mod lease;

@@ -77,7 +77,7 @@ pub struct GroupOptions {
     /// Most submissions in one entry. Default 1,024, at least 1.
     pub entry_submissions_max: usize,
     /// Most bytes in one entry; a larger submission gets an entry of its own. Later submissions
-    /// wait for as long as a large entry takes. Default 256 KiB.
+    /// wait for as long as a large entry takes. Default 512 KiB.
     pub entry_bytes_max: usize,
     /// The most that an entry is padded by, so that its flush can overlap the next one on a slow
     /// disk (`raftPaddingMaxPercent`). Default 0.
@@ -142,7 +142,7 @@ impl GroupOptions {
             proposals_in_flight: 4,
             padding_percent: 0,
             entry_submissions_max: 1024,
-            entry_bytes_max: 256 * 1024,
+            entry_bytes_max: 512 * 1024,
             queue_count_max: 10_000,
             queue_bytes_max: 64 * 1024 * 1024,
             appends_in_flight: 4,

@@ -30,6 +30,8 @@ pub trait World: Send + Sync {
     fn step_bytes(&self) -> usize;
     /// How long a piece of work that waits for the disk is going to take.
     fn disk_latency(&self) -> Duration;
+    /// Counts an event, to show that seeds reach it.
+    fn count(&self, event: &'static str);
     /// Whether a safeguard is disabled, to show that the simulation detects its absence.
     fn skips(&self, safeguard: Safeguard) -> bool;
 }
@@ -98,6 +100,18 @@ pub fn skips(safeguard: Safeguard) -> bool {
 #[inline]
 pub fn step_bytes(deployed: usize) -> usize {
     world().map_or(deployed, World::step_bytes)
+}
+
+/// See [`World::count`].
+#[inline]
+pub(crate) fn count(event: &'static str) {
+    world().inspect(|world| world.count(event));
+}
+
+/// The load from which work is handed to other threads. A simulation has far less load.
+#[inline]
+pub(crate) fn threshold(deployed: usize, simulated: usize) -> usize {
+    world().map_or(deployed, |_| simulated)
 }
 
 /// Continues with a step that [`World::intercept`] has taken.

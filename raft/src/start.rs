@@ -14,6 +14,7 @@ use crate::clock::{ClockSync, GroupClock};
 use crate::core_watch::{CoreWatch, connect_members, set_reason};
 use crate::encoding::decode_membership;
 use crate::generation::{self, Generations};
+use crate::hand_over::Load;
 use crate::health::{GiveWay, ProbeHandler};
 use crate::lease::Lease;
 use crate::level::Levels;
@@ -103,6 +104,7 @@ pub(crate) async fn start(
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),
         round_trip: Arc::default(),
+        load: Load::default(),
         witness: Arc::new(Witness::new(store.state.clone())),
     };
     let (voter_state_tx, voter_state_rx) = watch::channel(voter_state);
@@ -121,7 +123,7 @@ pub(crate) async fn start(
         identity.clone(),
         links.clone(),
         forward,
-        caller,
+        caller.clone(),
         &options,
     ));
     // Invariant: no request waits for a stream, where it would wait behind long polls.
@@ -215,9 +217,11 @@ pub(crate) async fn start(
             store.state.clone(),
             store.committed.clone(),
             vote.clone(),
+            network.load.clone(),
         );
         let (applied_term, applied_term_seen) = watch::channel(0);
-        let state_machine = StateMachine::new(store.state.clone(), applied_term);
+        let state_machine =
+            StateMachine::new(store.state.clone(), applied_term, network.load.clone());
         // This applies the entries that were committed before. The Raft core starts only with `run`.
         let built = Raft::build(
             options.self_id,
@@ -250,9 +254,13 @@ pub(crate) async fn start(
     let parts = (store.log.clone(), store.state.clone());
     let (proposer, proposer_handle) = Proposer::new(
         &options,
-        raft.clone(),
+        (raft.clone(), caller),
         parts,
-        (lease.clone(), network.round_trip.clone()),
+        (
+            lease.clone(),
+            network.round_trip.clone(),
+            network.load.clone(),
+        ),
         clock.clone(),
         role.clone(),
         fatal.clone(),

@@ -1,7 +1,7 @@
 //! openraft's state machine over the store's state.
 //!
-//! Applying touches memory only, in pieces small enough that the worker it runs on is free again
-//! within a millisecond or so.
+//! Applying touches memory only, in pieces small enough that the thread it runs on is free again
+//! within a millisecond or so. Large pieces are [handed over](crate::hand_over).
 
 use std::io;
 use std::sync::Arc;
@@ -9,10 +9,12 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, RaftSnapshotBuilder, RaftStateMachine};
-use raftmq_store::{State, StoredEntry};
+use raftmq_store::{EntryKind, State, StoredEntry};
 use tokio::sync::watch;
 
+use crate::blocking::spawn_blocking;
 use crate::encoding::decode_membership;
+use crate::hand_over::Load;
 use crate::types::{
     EntryApplied, EntryResponder, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, Types,
     log_id,
@@ -29,36 +31,60 @@ pub(crate) struct StateMachine {
     /// Term of the last applied entry. A leader serves once this is its own term. The receivers
     /// also learn from it that the apply task has ended.
     applied_term: watch::Sender<u64>,
+    load: Load,
 }
 
 impl StateMachine {
-    pub(crate) fn new(state: Arc<State>, applied_term: watch::Sender<u64>) -> Self {
+    pub(crate) fn new(state: Arc<State>, applied_term: watch::Sender<u64>, load: Load) -> Self {
         if let Some(applied) = state.applied() {
             applied_term.send_replace(applied.term);
         }
         StateMachine {
             state,
             applied_term,
+            load,
         }
     }
 
-    fn apply_piece(
-        &self,
-        entries: &[StoredEntry],
-        responders: &mut Vec<Option<ApplyResponder<Types>>>,
-    ) -> io::Result<()> {
-        let Some(last) = entries.last() else {
-            return Ok(());
-        };
-        let applied = self.state.apply(entries).map_err(io::Error::other)?;
+    /// Invariant: the applied term and the membership change only on the event loop, whose other
+    /// tasks read them together with other parts of the state.
+    async fn apply_piece(&self, piece: Piece) -> io::Result<()> {
+        let term = *self.applied_term.borrow();
+        let is_plain = |it: &StoredEntry| it.id.term == term && it.kind == EntryKind::Data;
+        if self.load.hands_over(piece.bytes) && piece.entries.iter().all(is_plain) {
+            let state = Arc::clone(&self.state);
+            let applied = spawn_blocking(move || piece.apply(&state, |_| ()));
+            return applied.await.map_err(io::Error::other)?;
+        }
         // `CoreWatch`, which publishes the role, must see the new term no later than the proposer
         // sees its entry applied.
-        self.applied_term.send_if_modified(|term| {
-            let changed = *term != last.id.term;
-            *term = last.id.term;
-            changed
-        });
-        for ((entry, applied), responder) in entries.iter().zip(applied).zip(responders.drain(..)) {
+        piece.apply(&self.state, |applied| {
+            if applied != term {
+                self.applied_term.send_replace(applied);
+            }
+        })?;
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+}
+
+/// Entries that are applied together.
+#[derive(Default)]
+struct Piece {
+    entries: Vec<StoredEntry>,
+    responders: Vec<Option<ApplyResponder<Types>>>,
+    bytes: usize,
+}
+
+impl Piece {
+    /// Calls `before_responses` with the term of the last entry.
+    fn apply(self, state: &State, before_responses: impl FnOnce(u64)) -> io::Result<()> {
+        let Some(last) = self.entries.last() else {
+            return Ok(());
+        };
+        let applied = state.apply(&self.entries).map_err(io::Error::other)?;
+        before_responses(last.id.term);
+        for ((entry, applied), responder) in self.entries.iter().zip(applied).zip(self.responders) {
             if let Some(responder) = responder {
                 responder.send(EntryApplied {
                     position: entry.position,
@@ -92,7 +118,7 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         Strm: Stream<Item = io::Result<EntryResponder>> + Unpin + OptionalSend,
     {
-        let (mut stored, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut piece = Piece::default();
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             let Payload::Stored(payload) = entry.payload else {
@@ -100,19 +126,14 @@ impl RaftStateMachine<Types> for StateMachine {
                     "an entry to apply was not read from the log",
                 ));
             };
-            bytes += payload.entry.raw.len();
-            stored.push(payload.entry);
-            responders.push(responder);
-            if bytes >= PIECE_BYTES_MAX || stored.len() >= PIECE_ENTRIES_MAX {
-                self.apply_piece(&stored, &mut responders)?;
-                stored.clear();
-                bytes = 0;
-                tokio::task::yield_now().await;
+            piece.bytes += payload.entry.raw.len();
+            piece.entries.push(payload.entry);
+            piece.responders.push(responder);
+            if piece.bytes >= PIECE_BYTES_MAX || piece.entries.len() >= PIECE_ENTRIES_MAX {
+                self.apply_piece(std::mem::take(&mut piece)).await?;
             }
         }
-        self.apply_piece(&stored, &mut responders)?;
-        tokio::task::yield_now().await;
-        Ok(())
+        self.apply_piece(piece).await
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotName> {
@@ -158,7 +179,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotName {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let state = self.0.clone();
-        let persisted = crate::blocking::spawn_blocking(move || match state.persist() {
+        let persisted = spawn_blocking(move || match state.persist() {
             // With a full disk, the state that is durable already will do.
             Err(error) if error.is_no_space() => Ok(()),
             outcome => outcome,

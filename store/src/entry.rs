@@ -334,6 +334,16 @@ pub enum NewEntry {
     },
 }
 
+impl NewEntry {
+    /// Bytes of header and body.
+    pub fn size(&self) -> usize {
+        match self {
+            NewEntry::Fresh { body, .. } => HEADER + body.len(),
+            NewEntry::Stored { raw } => raw.len(),
+        }
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::indexing_slicing, reason = "a panic fails the test")]
 mod tests {

@@ -1,7 +1,6 @@
 //! Requests from remoting connections.
 
 use std::sync::Arc;
-use std::thread::available_parallelism;
 
 use raftmq_proto::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE, SEND_MESSAGE_V2};
 use raftmq_proto::frame::RemotingCommand;
@@ -17,14 +16,7 @@ const LOOP_CONNECTIONS: usize = 8;
 
 /// The member's Raft thread as a place for connections of producers.
 pub(crate) fn event_loop(group: &Group) -> Option<EventLoop> {
-    // Many sends in flight share each wake-up, and then gain more from a core of their own.
-    let has_spare_cores = available_parallelism().is_ok_and(|cores| cores.get() > 2);
-    let in_flight_max = if has_spare_cores { 64 } else { 512 };
-    Some(EventLoop::new(
-        group.event_loop()?,
-        LOOP_CONNECTIONS,
-        in_flight_max,
-    ))
+    Some(EventLoop::new(group.event_loop()?, LOOP_CONNECTIONS))
 }
 
 /// One of the two client ports.
@@ -52,8 +44,9 @@ impl Handler for Port {
 
     fn event_loop(&self, request: &RemotingCommand) -> Option<&EventLoop> {
         let is_send = [SEND_MESSAGE, SEND_MESSAGE_V2, SEND_BATCH_MESSAGE].contains(&request.code);
-        let event_loop = self.dispatch.event_loop.as_ref();
-        event_loop.filter(|_| is_send && self.dispatch.forwarder.leads_here())
+        let dispatch = &self.dispatch;
+        let suits = is_send && !dispatch.cx.group.is_busy() && dispatch.forwarder.leads_here();
+        dispatch.event_loop.as_ref().filter(|_| suits)
     }
 
     fn closed(&self, connection: &Connection) {

@@ -690,10 +690,7 @@ impl Connection {
             // The writer notices rejected requests, so those without a response do not qualify.
             let gets_response = !command.is_response() && !command.is_oneway();
             let event_loop = handler.event_loop(&command).filter(|_| gets_response);
-            let in_flight = self.shared.in_flight.requests.load(SeqCst);
-            placement
-                .before_frame(event_loop, frame_len, in_flight)
-                .await;
+            placement.before_frame(event_loop, frame_len).await;
             if command.is_response() {
                 let opaque = command.opaque;
                 self.shared.queue.caller_woken();

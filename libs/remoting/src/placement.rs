@@ -42,17 +42,15 @@ const STEADY_FOR: Duration = Duration::from_millis(50);
 pub struct EventLoop {
     runtime: Handle,
     slots: Arc<Semaphore>,
-    in_flight_max: usize,
 }
 
 impl EventLoop {
-    /// The loop takes at most `connections_max` connections, each only while it has fewer than
-    /// `in_flight_max` requests in flight. If `runtime` shuts down, they are closed.
-    pub fn new(runtime: Handle, connections_max: usize, in_flight_max: usize) -> Self {
+    /// The loop takes at most `connections_max` connections. If `runtime` shuts down, they are
+    /// closed.
+    pub fn new(runtime: Handle, connections_max: usize) -> Self {
         Self {
             runtime,
             slots: Arc::new(Semaphore::new(connections_max)),
-            in_flight_max,
         }
     }
 }
@@ -141,16 +139,9 @@ impl Placement {
 
     /// Called by the reader before it handles a frame. `event_loop` is the one that completes it,
     /// if there is one.
-    pub(crate) async fn before_frame(
-        &self,
-        event_loop: Option<&EventLoop>,
-        frame_len: usize,
-        in_flight: usize,
-    ) {
+    pub(crate) async fn before_frame(&self, event_loop: Option<&EventLoop>, frame_len: usize) {
         match event_loop {
-            Some(event_loop)
-                if frame_len <= REQUEST_MAX && in_flight < event_loop.in_flight_max =>
-            {
+            Some(event_loop) if frame_len <= REQUEST_MAX => {
                 self.join_if_steady(event_loop);
                 // A batch can hold hundreds of messages, so bytes count against the turn too.
                 for _ in 0..frame_len / (BYTES_MAX / TURN_UNITS) {

@@ -17,9 +17,11 @@ use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorage;
 use raftmq_store::{CommitLog, CommittedMark, EntryKind, FlushMode, NewEntry, State};
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::encoding::encode_membership;
+use crate::hand_over::Load;
 use crate::types::{
     Entry, IOFlushed, LogId, LogState, Payload, StoredPayload, Types, Vote, log_id, store_log_id,
 };
@@ -34,6 +36,7 @@ pub(crate) struct LogStorage {
     committed: Arc<CommittedMark>,
     vote: Arc<VoteKeeper>,
     unflushed: Arc<Unflushed>,
+    load: Load,
 }
 
 impl LogStorage {
@@ -42,6 +45,7 @@ impl LogStorage {
         state: Arc<State>,
         committed: Arc<CommittedMark>,
         vote: Arc<VoteKeeper>,
+        load: Load,
     ) -> Self {
         LogStorage {
             log,
@@ -49,6 +53,7 @@ impl LogStorage {
             committed,
             vote,
             unflushed: Arc::default(),
+            load,
         }
     }
 }
@@ -216,9 +221,15 @@ impl RaftLogStorage<Types> for LogStorage {
             let id = RaftEntry::log_id(&entry);
             new_entry(id, entry.payload)
         });
-        self.log
-            .append(entries, flushed)
-            .map_err(io::Error::other)?;
+        let entries: SmallVec<[NewEntry; 1]> = entries.collect();
+        let bytes = entries.iter().map(NewEntry::size).sum();
+        if self.load.hands_over(bytes) {
+            let log = self.log.clone();
+            blocking(move || log.append(entries, flushed)).await?;
+        } else {
+            let appended = self.log.append(entries, flushed);
+            appended.map_err(io::Error::other)?;
+        }
         if !members_change || self.log.options().flush == FlushMode::Sync {
             return Ok(());
         }

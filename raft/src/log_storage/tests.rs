@@ -32,7 +32,13 @@ fn open_with(disk: &MemoryDisk, flush: FlushMode, background: bool) -> LogStorag
     let vote = Arc::new(VoteKeeper::open(Arc::new(vote)).unwrap());
     let folder = tempfile::tempdir().unwrap();
     let state = State::open(folder.path(), log.clone(), StateOptions::default()).unwrap();
-    LogStorage::new(log, Arc::new(state), Arc::new(committed), vote)
+    LogStorage::new(
+        log,
+        Arc::new(state),
+        Arc::new(committed),
+        vote,
+        Load::default(),
+    )
 }
 
 fn id(term: u64, index: u64) -> LogId {

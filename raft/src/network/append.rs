@@ -12,7 +12,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures::stream::{self, Fuse};
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, Semaphore};
@@ -23,6 +23,7 @@ use tonic::{Status, Streaming};
 use super::frames::{self, Frames, PREFACE, broken};
 use super::link::Link;
 use super::{Connection, KEEPALIVE_INTERVAL, MESSAGE_BYTES_MAX, wire};
+use crate::hand_over::{Load, poll_elsewhere};
 use crate::pb;
 use crate::types::{AppendEntriesRequest, LogId, Payload};
 
@@ -137,6 +138,7 @@ where
         idle: Option<Idle>,
         hello: pb::AppendRequest,
         in_flight_max: usize,
+        load: &Load,
         input: S,
     ) -> Result<Self, Status> {
         let requests = Requests {
@@ -153,9 +155,10 @@ where
             Some((replies, writing)) => Replies::Framed(Box::new(Framed {
                 requests,
                 replies,
-                writing,
+                writing: Some(writing),
                 in_flight: 0,
                 in_flight_max,
+                load: load.clone(),
                 exhausted: false,
                 pulse: interval(KEEPALIVE_INTERVAL),
             })),
@@ -198,7 +201,7 @@ where
         // A late response would be taken for that of another request.
         assert_eq!(framed.in_flight, 0, "requests are in flight");
         Some(Idle {
-            halves: (framed.replies, framed.writing),
+            halves: (framed.replies, framed.writing?),
             since: Instant::now(),
         })
     }
@@ -229,9 +232,11 @@ async fn greet(link: &Link, hello: &pb::AppendRequest) -> io::Result<Option<Halv
 pub(super) struct Framed<S> {
     requests: Requests<S>,
     replies: Frames<ReadHalf<Connection>>,
-    writing: WriteHalf<Connection>,
+    /// `None` during a write, and after one that failed or was cancelled.
+    writing: Option<WriteHalf<Connection>>,
     in_flight: usize,
     in_flight_max: usize,
+    load: Load,
     exhausted: bool,
     pulse: Interval,
 }
@@ -250,18 +255,37 @@ impl<S: Stream<Item = AppendEntriesRequest> + Unpin> Framed<S> {
                 request = self.requests.next(), if room => match request {
                     Some(request) => {
                         self.in_flight += 1;
-                        frames::append(&mut self.writing, wire::to_append(&request)).await
+                        self.write(Some(wire::to_append(&request))).await
                     }
                     None => {
                         self.exhausted = true;
                         Ok(())
                     }
                 },
-                _ = self.pulse.tick() => frames::pulse(&mut self.writing).await,
+                _ = self.pulse.tick() => self.write(None).await,
             };
             written.map_err(|error| broken(&error))?;
         }
         Ok(None)
+    }
+
+    /// Writes a request, or a pulse. Another thread copies and encrypts large requests.
+    async fn write(&mut self, request: Option<pb::AppendRequest>) -> io::Result<()> {
+        let mut writing = self.writing.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let entries = request.iter().flat_map(|request| &request.entries);
+        let is_large = self.load.hands_over(entries.map(|entry| entry.len()).sum());
+        let write = async move {
+            match request {
+                Some(request) => frames::append(&mut writing, request).await?,
+                None => frames::pulse(&mut writing).await?,
+            }
+            io::Result::Ok(writing)
+        };
+        self.writing = Some(match is_large {
+            true => poll_elsewhere(write.boxed()).await??,
+            false => write.await?,
+        });
+        Ok(())
     }
 }
 
@@ -325,8 +349,6 @@ impl Called {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
     use crate::network::{Lane, Links};
     use crate::types::{Entry, Vote, log_id};
@@ -438,7 +460,8 @@ mod tests {
         };
         let probe = async |idle| {
             let input = stream::iter([request(1, &[])]);
-            let mut replies = Replies::open(&link, idle, hello.clone(), 1, input).await?;
+            let load = Load::default();
+            let mut replies = Replies::open(&link, idle, hello.clone(), 1, &load, input).await?;
             replies.next().await.unwrap()?;
             assert!(replies.next().await.is_none());
             Ok::<_, Status>(replies.into_idle())

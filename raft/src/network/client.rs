@@ -28,6 +28,7 @@ use super::forward::cause;
 use super::link::Link;
 use super::round_trip::RoundTrip;
 use super::{Identity, Lane, Links, wire};
+use crate::hand_over::Load;
 use crate::pb;
 use crate::recovery::Witness;
 use crate::types::{
@@ -66,6 +67,7 @@ pub(crate) struct Network {
     pub(crate) raft: Arc<OnceLock<Raft>>,
     pub(crate) election: Arc<ElectionWindow>,
     pub(crate) round_trip: Arc<RoundTrip>,
+    pub(crate) load: Load,
     pub(crate) witness: Arc<Witness>,
 }
 
@@ -195,6 +197,7 @@ impl Network {
             raft: self.raft.clone(),
             election: self.election.clone(),
             round_trip: self.round_trip.clone(),
+            load: self.load.clone(),
             witness: self.witness.clone(),
             lane,
             link: self.links.link(member, lane),
@@ -226,6 +229,7 @@ pub(crate) struct Peer {
     raft: Arc<OnceLock<Raft>>,
     election: Arc<ElectionWindow>,
     round_trip: Arc<RoundTrip>,
+    load: Load,
     witness: Arc<Witness>,
     lane: Lane,
     link: Arc<Link>,
@@ -296,12 +300,15 @@ impl Peer {
         };
         let (mut client, round_trip) = (self.link.client()?, self.round_trip.clone());
         let (previous, sent) = (request.previous, Instant::now());
+        let is_distant = self.links.is_distant(self.link.member());
         let call = async move {
             let reply = client.heartbeat(request).await?.into_inner();
-            round_trip.add(sent.elapsed());
+            // Commits do not wait for another region.
+            if !is_distant {
+                round_trip.add(sent.elapsed());
+            }
             Ok(reply)
         };
-        let is_distant = self.links.is_distant(self.link.member());
         let reply = self.distant.send(previous, is_distant, call).await?;
         self.result(reply)
     }
@@ -336,7 +343,14 @@ impl Peer {
         }]);
         let idle = self.idle.lock().take();
         let exchange = async {
-            let replies = Replies::open(&self.link, idle, self.stream_hello(), 1, request);
+            let replies = Replies::open(
+                &self.link,
+                idle,
+                self.stream_hello(),
+                1,
+                &self.load,
+                request,
+            );
             let mut replies = replies.await.ok()?;
             self.result(replies.next().await?.ok()?).ok()?.ok()?;
             *self.idle.lock() = replies.into_idle();
@@ -444,9 +458,16 @@ impl NetStreamAppend<Types> for Peer {
             let address = peer.link.address();
             let idle = peer.idle.lock().take();
             let input = without_unread(stream::iter(first).chain(input));
-            let replies = Replies::open(&peer.link, idle, hello, peer.appends_in_flight, input)
-                .await
-                .map_err(|status| failed(&peer.identity, &peer.link, &address, &status))?;
+            let replies = Replies::open(
+                &peer.link,
+                idle,
+                hello,
+                peer.appends_in_flight,
+                &peer.load,
+                input,
+            )
+            .await
+            .map_err(|status| failed(&peer.identity, &peer.link, &address, &status))?;
             let replies = stream::unfold(Some((replies, address)), move |open| async move {
                 let (mut replies, address) = open?;
                 let result = match replies.next_unless(&peer.link.interrupt).await {

@@ -17,6 +17,8 @@ pub(super) struct Admission {
 pub(super) struct Admitted {
     admission: Arc<Admission>,
     bytes: usize,
+    /// Bytes that were waiting before it.
+    after: usize,
 }
 
 impl Admission {
@@ -38,12 +40,13 @@ impl Admission {
     /// Takes a place for a submission of `bytes` bytes. One that is larger than `bytes_max` may
     /// still wait alone.
     pub(super) fn admit(self: &Arc<Self>, bytes: usize) -> Result<Admitted, ProposeError> {
+        let before = self.count.fetch_add(1, Ordering::Relaxed);
+        let bytes_before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let place = Admitted {
             admission: self.clone(),
             bytes,
+            after: bytes_before,
         };
-        let before = self.count.fetch_add(1, Ordering::Relaxed);
-        let bytes_before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         if before >= self.count_max {
             return Err(ProposeError::Busy {
                 what: "submissions waiting to be proposed",
@@ -61,6 +64,13 @@ impl Admission {
             });
         }
         Ok(place)
+    }
+}
+
+impl Admitted {
+    /// Whether this submission is the one with which so many bytes are waiting.
+    pub(super) fn reaches(&self, bytes: usize) -> bool {
+        self.after < bytes && bytes <= self.after + self.bytes
     }
 }
 
@@ -94,6 +104,10 @@ mod tests {
             Some(("raftQueueBytesMax", 101, 100))
         );
         let two = admission.admit(40).unwrap();
+        assert_eq!(
+            [60, 61, 100, 101].map(|it| two.reaches(it)),
+            [false, true, true, false]
+        );
         assert_eq!(key(admission.admit(0)), Some(("raftQueueCountMax", 3, 2)));
         drop((one, two));
         let large = admission.admit(1000).unwrap();

@@ -306,6 +306,7 @@ pub(super) struct UnderWay {
     /// Indexes of its operations among those of the entry.
     ops: Range<usize>,
     is_step: bool,
+    pub(super) is_send: bool,
 }
 
 /// Makes the body of one entry: the operations as one command, then the records, stamped with
@@ -350,7 +351,7 @@ pub(super) fn assemble(
             mut waiter,
             admitted,
         } = item;
-        let has_keys = content.keys.is_some();
+        let (has_keys, is_send) = (content.keys.is_some(), content.topic().is_some());
         // It shares the step of the submission before it.
         ops -= usize::from(std::mem::replace(&mut is_after_keys, has_keys) && has_keys);
         let all = || content.messages.iter().chain(&content.more);
@@ -382,6 +383,7 @@ pub(super) fn assemble(
             records,
             ops: ops..ops + content.ops,
             is_step: content.is_step,
+            is_send,
         });
         ops += content.ops;
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   submit ─▶ bounded queue ─▶ proposer task ─▶ entry (window of a few) ─▶ Raft core
-//!                                 ▲ counters          │ applied, on the apply task
+//!                                 ▲ counters          │ applied
 //!                                 └── reload ◀─ error ┴─▶ done(Ok(offsets))
 //! ```
 //!
@@ -10,6 +10,9 @@
 //! window is free, gives each record its queue offset and the time, and submits it all as one entry
 //! that only the leader of this very term may append. Alone, a submission goes out at once; under
 //! load, entries grow, as [`pace`] has them wait for those in flight.
+//!
+//! With many sends in flight, the task and the responses move from the event loop to the shared
+//! runtime. There is still one task, so the order of the entries does not depend on its place.
 //!
 //! The counters hold the next queue offset of each queue. They are right as long as all entries are
 //! applied in order. After an error that is not certain: the task waits until every entry under way
@@ -19,6 +22,7 @@
 
 mod admission;
 mod batch;
+mod in_flight;
 mod pace;
 mod queue;
 mod room;
@@ -29,19 +33,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use raftmq_store::{CommitLog, DurationCounts, Durations, State};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument as _;
 
 use crate::clock::{GroupClock, last_store_time};
+use crate::hand_over::Load;
 use crate::lease::Lease;
 use crate::network::RoundTrip;
 use crate::options::GroupOptions;
 use crate::role::{Role, RoleState};
-use crate::types::{ClientWriteError, ClientWriteResult, Completion, Raft};
+use crate::types::{Completion, Raft};
 use admission::{Admission, Admitted};
-use batch::{Content, Counters, Item, UnderWay, assemble};
+use batch::{Content, Counters, Item, assemble};
+use in_flight::EntryUnderWay;
 use pace::{Pace, Plan, Situation};
 use queue::Queue;
 pub(crate) use room::classify;
@@ -99,6 +109,7 @@ struct Feedback {
     /// Off unless needed, because a submitter on another thread pays a system call for each wake-up.
     wakes_for_each_send: AtomicBool,
     changed: Notify,
+    load: Load,
 }
 
 /// Accepts submissions for the proposer task.
@@ -111,6 +122,8 @@ pub(crate) struct ProposerHandle {
     closed: Arc<AtomicBool>,
     window: Window,
     entry_max: usize,
+    /// With so many bytes waiting, the next entry is full and need not wait for more.
+    entry_full: usize,
     feedback: Arc<Feedback>,
     durations: Arc<Durations>,
 }
@@ -134,6 +147,7 @@ impl ProposerHandle {
             Ok(admitted) => admitted,
         };
         let (is_send, feedback) = (content.topic().is_some(), &self.feedback);
+        let fills_entry = admitted.reaches(self.entry_full);
         // If the proposer has ended, the item is dropped, which refuses it.
         drop(self.queue.send(Item {
             content,
@@ -142,6 +156,7 @@ impl ProposerHandle {
         }));
         if is_send
             && (feedback.senders.lock().arrived(Instant::now)
+                || fills_entry
                 || feedback.wakes_for_each_send.load(Ordering::Relaxed))
         {
             feedback.changed.notify_one();
@@ -197,6 +212,11 @@ impl ProposerHandle {
         }
     }
 
+    /// See [`Group::is_busy`](crate::Group::is_busy).
+    pub(crate) fn is_busy(&self) -> bool {
+        self.feedback.load.is_busy()
+    }
+
     /// How long entries took from their proposal until they were committed and applied.
     pub(crate) fn durations(&self) -> DurationCounts {
         self.durations.counts()
@@ -234,14 +254,16 @@ pub(crate) struct Proposer {
     pace: Pace,
     feedback: Arc<Feedback>,
     round_trip: Arc<RoundTrip>,
+    /// The runtime of the submitters.
+    shared: Handle,
 }
 
 impl Proposer {
     pub(crate) fn new(
         options: &GroupOptions,
-        raft: Raft,
+        (raft, shared): (Raft, Handle),
         (log, state): (CommitLog, Arc<State>),
-        (lease, round_trip): (Lease, Arc<RoundTrip>),
+        (lease, round_trip, load): (Lease, Arc<RoundTrip>, Load),
         clock: GroupClock,
         role: watch::Receiver<Role>,
         fatal: watch::Receiver<Option<Arc<str>>>,
@@ -249,6 +271,7 @@ impl Proposer {
         let (sender, queue) = mpsc::unbounded_channel();
         let log_max = usize::try_from(log.entry_bytes_max()).unwrap_or(usize::MAX);
         let entry_max = log_max.saturating_sub(ENTRY_SPARE);
+        let entry_full = options.entry_bytes_max.min(entry_max);
         let window = Window::new(options.proposals_in_flight);
         let durations = Arc::<Durations>::default();
         let admission = Admission::new(options.queue_count_max, options.queue_bytes_max);
@@ -260,7 +283,11 @@ impl Proposer {
             closed: Arc::default(),
             window: window.clone(),
             entry_max,
-            feedback: Arc::default(),
+            entry_full,
+            feedback: Arc::new(Feedback {
+                load,
+                ..Feedback::default()
+            }),
             durations: Arc::clone(&durations),
         };
         let proposer = Proposer {
@@ -273,17 +300,14 @@ impl Proposer {
             queue: Queue::new(queue),
             admission,
             carried: None,
-            pace: Pace::new(
-                window.size(),
-                options.entry_bytes_max.min(entry_max),
-                options.padding_percent,
-            ),
+            pace: Pace::new(window.size(), entry_full, options.padding_percent),
             window,
             stale: Arc::default(),
             submissions_max: options.entry_submissions_max,
             durations,
             feedback: Arc::clone(&handle.feedback),
             round_trip,
+            shared,
         };
         (proposer, handle)
     }
@@ -291,8 +315,16 @@ impl Proposer {
     /// Runs until all handles are gone or the Raft core has stopped. What is queued then is refused as it is dropped.
     pub(crate) async fn run(mut self) {
         while let Some(term) = self.leadership().await {
-            if !self.lead(term).await {
-                break;
+            let (is_busy, shared) = (self.feedback.load.is_busy(), self.shared.clone());
+            let lead = async move { self.lead(term, is_busy).await.then_some(self) }.boxed();
+            // While it leads a busy group, the proposer runs where its submissions come from.
+            let proposer = match is_busy {
+                true => AbortOnDropHandle::new(shared.spawn(lead.in_current_span())).await,
+                false => Ok(lead.await),
+            };
+            match proposer {
+                Ok(Some(proposer)) => self = proposer,
+                Ok(None) | Err(_) => break,
             }
         }
     }
@@ -304,6 +336,7 @@ impl Proposer {
             if role.serving {
                 return Some(role.term);
             }
+            self.feedback.load.set_busy(false);
             let patience = if role.state == RoleState::Leader {
                 SERVE_WITHIN
             } else {
@@ -340,9 +373,9 @@ impl Proposer {
         role.serving && role.term == term
     }
 
-    /// Proposes entries until this member's leadership of the term ends. False when the proposer
-    /// has to end, as its handles are gone or the Raft core has stopped.
-    async fn lead(&mut self, term: u64) -> bool {
+    /// Proposes entries until this member's leadership of the term ends, or `is_busy` changes. False
+    /// when the proposer has to end, as its handles are gone or the Raft core has stopped.
+    async fn lead(&mut self, term: u64, is_busy: bool) -> bool {
         let mut space = room::SpaceGate::default();
         // Every entry of an earlier term has its outcome before the first counter is loaded.
         let mut counters = match self.all_resolved(term).await {
@@ -351,7 +384,7 @@ impl Proposer {
         };
         let mut time_ms = self.clock.store_time(last_store_time(&self.log));
         let mut proposed = Instant::now();
-        loop {
+        while self.feedback.load.is_busy() == is_busy {
             let first = match self.carried.take() {
                 Some(item) => item,
                 None => tokio::select! {
@@ -423,6 +456,8 @@ impl Proposer {
                 place: Some(place),
                 begun: proposed,
                 sends,
+                admission: Arc::clone(&self.admission),
+                shared: is_busy.then(|| self.shared.clone()),
                 feedback: Arc::clone(&self.feedback),
                 durations: Arc::clone(&self.durations),
             };
@@ -438,6 +473,7 @@ impl Proposer {
                 return false;
             }
         }
+        true
     }
 
     /// Where the next entry begins, if it may be padded. Wrong if the last entry is not appended
@@ -556,66 +592,4 @@ fn keep_those_of(term: u64, mut items: Vec<Item>) -> Vec<Item> {
         item.refuse(ProposeError::NotLeader { leader: None });
     }
     items
-}
-
-/// An entry whose outcome is not known. Dropped with the Raft core if that ends first.
-struct EntryUnderWay {
-    submissions: Option<Vec<UnderWay>>,
-    stale: Arc<AtomicBool>,
-    place: Option<OwnedSemaphorePermit>,
-    begun: Instant,
-    sends: usize,
-    feedback: Arc<Feedback>,
-    durations: Arc<Durations>,
-}
-
-impl EntryUnderWay {
-    /// Called on the apply task, or on the Raft core's for an entry that is not applied.
-    fn complete(mut self, result: ClientWriteResult) {
-        let submissions = self.submissions.take().unwrap_or_default();
-        let error = match result {
-            Ok(response) => {
-                let duration = self.begun.elapsed();
-                self.durations.add(duration);
-                self.feedback
-                    .senders
-                    .lock()
-                    .committed(self.begun + duration, duration, self.sends);
-                if !response.data.refused.is_empty() {
-                    self.stale.store(true, Ordering::Release);
-                }
-                drop(self.place.take());
-                for submission in submissions {
-                    submission.applied(&response.data);
-                }
-                return;
-            }
-            // Refused before it was appended.
-            Err(ClientWriteError::ForwardToLeader(to)) => ProposeError::NotLeader {
-                leader: to.leader_id,
-            },
-            // The entry was appended here and then replaced by a new leader's. A member that still
-            // has it may become leader later and commit it.
-            Err(
-                ClientWriteError::LogEntryDiscarded(_)
-                | ClientWriteError::ChangeMembershipError(_)
-                | ClientWriteError::PreconditionFailed(_),
-            ) => ProposeError::Unknown,
-        };
-        self.stale.store(true, Ordering::Release);
-        drop(self.place.take());
-        for submission in submissions {
-            submission.failed(error.clone());
-        }
-    }
-}
-
-impl Drop for EntryUnderWay {
-    fn drop(&mut self) {
-        if self.submissions.is_some() {
-            self.stale.store(true, Ordering::Release);
-        }
-        drop(self.place.take());
-        self.feedback.changed.notify_one();
-    }
 }

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::sim;
+
 /// Each entry whose senders return in time adds to the score, up to this.
 const SCORE_MAX: u32 = 16;
 /// It adds one, and one more for so many senders: many sends are rarely early by chance.
@@ -19,6 +21,8 @@ const SENDERS_PER_POINT: usize = 8;
 const PENALTY: u32 = 3;
 /// What a commit may exceed twice the average by, so that one stall hardly moves the average.
 const OUTLIER: Duration = Duration::from_millis(8);
+/// From this average of sends in flight on, they are many, until it falls by a quarter.
+const MANY: usize = 160;
 
 #[derive(Default)]
 pub(super) struct Senders {
@@ -34,6 +38,9 @@ pub(super) struct Senders {
     /// says little, because entries that overlap can be committed together.
     recent_time: Duration,
     recent_sends: f64,
+    /// The moving average of the sends in flight.
+    in_flight: f64,
+    are_many: bool,
 }
 
 impl Senders {
@@ -57,6 +64,15 @@ impl Senders {
         let patience = (self.commit * 3 / 2).min(as_stream * 2 / 3);
         self.awaited = Some((missing, now + patience));
         self.points = 1 + (missing / SENDERS_PER_POINT).min(SCORE_MAX as usize / 2) as u32;
+    }
+
+    /// Takes the number of sends in flight at a commit. True while they are so many that they share
+    /// each wake-up, and gain more from other cores than they lose by a change of threads.
+    pub(super) fn are_many(&mut self, in_flight: usize) -> bool {
+        self.in_flight += (in_flight as f64 - self.in_flight) / 8.0;
+        let many = sim::threshold(MANY, 2) as f64;
+        self.are_many = self.in_flight > if self.are_many { many * 0.75 } else { many };
+        self.are_many
     }
 
     /// Counts a send. True if the wait for senders ends with it.
@@ -161,6 +177,20 @@ mod tests {
             }
             assert!(mistakes <= 10, "{mistakes} with {per_commit} sends");
         }
+    }
+
+    #[test]
+    fn a_burst_is_not_many_senders_and_a_dip_does_not_end_them() {
+        let mut senders = Senders::default();
+        let mut after = |commits, in_flight| {
+            let results = Vec::from_iter((0..commits).map(|_| senders.are_many(in_flight)));
+            results[commits - 1]
+        };
+        assert!(!after(1, 1000));
+        assert!(!after(100, MANY - 1));
+        assert!(after(10, 256));
+        assert!(after(100, MANY - 1));
+        assert!(!after(3, 1));
     }
 
     #[test]

@@ -68,8 +68,9 @@ impl From<Vec<Op>> for Submission {
     }
 }
 
-/// Receives the outcome of a submission: called exactly once, whatever happens; on the apply task when it is applied, on any
-/// other thread otherwise, also within [`crate::Group::submit`]. Must not block.
+/// Receives the outcome of a submission: called exactly once, whatever happens, on any thread, also
+/// within [`crate::Group::submit`]. Must not block. Applied submissions are told in the order of
+/// the log, before the next entries are applied, except that a busy group tells sends later.
 pub type Done = Box<dyn FnOnce(Result<Stored, ProposeError>) + Send>;
 
 /// Where messages were stored. They are committed and applied: consumers can read them.

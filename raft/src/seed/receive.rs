@@ -139,6 +139,7 @@ fn network(options: &GroupOptions, root: &Path) -> Network {
         raft: Arc::new(OnceLock::new()),
         election: Arc::default(),
         round_trip: Arc::default(),
+        load: crate::hand_over::Load::default(),
         witness: Arc::default(),
     }
 }

@@ -2,6 +2,7 @@
 //! each program would compile all of openraft for itself.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod busy;
 mod failover;
 mod health;
 mod membership;

@@ -92,10 +92,7 @@ impl CommitLog {
         for entry in entries {
             let next = last.map_or(0, |last| last.id.index + 1);
             let prev_crc = last.map_or(0, |last| last.crc);
-            let size = match &entry {
-                NewEntry::Fresh { body, .. } => (HEADER + body.len()) as u64,
-                NewEntry::Stored { raw } => raw.len() as u64,
-            };
+            let size = entry.size() as u64;
             let max = self.entry_bytes_max();
             if size > max {
                 return Err(Error::EntryTooLarge { size, max });

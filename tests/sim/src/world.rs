@@ -1,5 +1,6 @@
 //! Everything that the members' code asks of the simulation.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,6 +19,9 @@ use crate::os::{self, Nanos, SECOND};
 use crate::random::Random;
 use crate::run::Flaw;
 use crate::{adopted, link_source, steps};
+
+/// The events that members have counted. A process runs one seed.
+pub static COUNTS: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
 
 pub struct Surroundings {
     network: Network,
@@ -75,6 +79,10 @@ impl World for Surroundings {
 
     fn disk_latency(&self) -> Duration {
         Duration::from_nanos(self.network.disk_latency(os::node()))
+    }
+
+    fn count(&self, event: &'static str) {
+        *COUNTS.lock().entry(event).or_default() += 1;
     }
 
     fn skips(&self, safeguard: Safeguard) -> bool {

@@ -33,12 +33,16 @@ fn invariants_hold() {
 
 /// Otherwise the seeds would say nothing about them.
 #[test]
-fn flushes_overlap_in_some_seeds() {
-    assert!((0..25).any(|seed| {
+fn seeds_overlap_flushes_and_hand_work_over() {
+    let mut missing = vec!["overlapping-flushes", "hand-overs", "shared-responses"];
+    let has_all = (0..25).any(|seed| {
         let mut simulation = Command::new(env!("CARGO_BIN_EXE_raftmq-sim"));
         let output = simulation.arg(format!("{seed}..{}", seed + 1)).output();
-        String::from_utf8_lossy(&output.unwrap().stdout).contains("overlapping-flushes")
-    }));
+        let output = String::from_utf8(output.unwrap().stdout).unwrap();
+        missing.retain(|event| !output.contains(event));
+        missing.is_empty()
+    });
+    assert!(has_all, "no seed has {missing:?}");
 }
 
 #[test]

@@ -18,7 +18,6 @@ use crate::tls::{client, settings, unverified, with_tls};
 const LOOP: &str = "event-loop";
 /// Answered like `ECHO`, but not suitable for the loop.
 const OTHER: i32 = 100;
-const IN_FLIGHT_MAX: usize = 8;
 
 /// Responds with the request's body, and with the name of the handling thread as the remark.
 struct Telling {
@@ -61,7 +60,7 @@ impl Fixture {
         builder.worker_threads(1).thread_name(LOOP).enable_all();
         let runtime = builder.build().unwrap();
         let handler = Arc::new(Telling {
-            event_loop: EventLoop::new(runtime.handle().clone(), 1, IN_FLIGHT_MAX),
+            event_loop: EventLoop::new(runtime.handle().clone(), 1),
             kept: Mutex::default(),
             closed: Mutex::default(),
         });
@@ -126,12 +125,6 @@ async fn only_short_work_runs_on_the_loop() {
         let rejected = connection.request(request(DROP, 0, ""), SOON).await;
         assert_ne!(rejected.unwrap().code, 0);
         assert!(!runs_on_loop(&connection, ECHO, b"after a rejection").await);
-        join_loop(&connection).await;
-        for _ in 0..IN_FLIGHT_MAX {
-            let kept = connection.request(request(KEEP, 0, ""), Duration::ZERO);
-            assert!(matches!(kept.await, Err(ClientError::Timeout { .. })));
-        }
-        assert!(!runs_on_loop(&connection, ECHO, b"deep").await);
     }
 }
 
@@ -153,8 +146,6 @@ async fn moves_lose_no_request_of_concurrent_callers() {
         let (fixture, client) = (Fixture::start(), client(tls));
         let connection = fixture.connect(&client).await;
         let mut callers = JoinSet::new();
-        // Each caller, this task included, may count twice: a response is in flight until its
-        // writer runs again. Above `IN_FLIGHT_MAX` the connection would stay at home.
         for caller in 0..3_u8 {
             let connection = connection.clone();
             callers.spawn(async move {

@@ -56,7 +56,7 @@ use crate::random::Random;
 use crate::replay::mark;
 use crate::run::{Flaw, Variant};
 use crate::workload::{CLIENTS, Client};
-use crate::world::Surroundings;
+use crate::world::{COUNTS, Surroundings};
 use crate::{adopted, link_source};
 
 /// Between two checks whether all messages are consumed.
@@ -588,6 +588,7 @@ impl Simulation {
         single_delivery::check(replay)?;
         delivery_by_row::check(replay)?;
         delivery::check(&self.history)?;
+        self.counts.append(&mut COUNTS.lock());
         self.counts.insert("timers", replay.deliveries.len() as u64);
         // While members change, a single clock may be half of the voters'.
         let steady_time =

@@ -5,7 +5,7 @@
 //!                └ topic is missing ─▶ MetadataWriter ─▶ once more from the start
 //! ```
 //!
-//! Everything up to the proposal runs on the connection's task; the answer is written from the apply task.
+//! Everything up to the proposal runs on the connection's task; the response is built when its entry is applied.
 
 pub(crate) mod back;
 pub(crate) mod checks;
@@ -442,7 +442,7 @@ impl SendProcessor {
         }
     }
 
-    /// Answers a send whose outcome is known, or starts it over. Runs on the apply task if the message was stored.
+    /// Answers a send whose outcome is known, or starts it over.
     fn complete(self: &Arc<Self>, mut waiting: Waiting, outcome: Result<Stored, ProposeError>) {
         match outcome {
             Ok(stored) => {
