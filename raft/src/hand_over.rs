@@ -102,8 +102,11 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_is_dropped_closes_its_connection() {
         let (mut near, mut far) = tokio::io::duplex(16);
-        let write = async move { near.write_all(&[7; 100]).await };
+        let (alive, ended) = tokio::sync::oneshot::channel::<()>();
+        let write = async move { (near.write_all(&[7; 100]).await, alive) };
         assert!(poll_elsewhere(write.boxed()).now_or_never().is_none());
+        // A read during the poll would make room for more.
+        assert!(ended.await.is_err());
         assert_eq!(far.read_to_end(&mut Vec::new()).await.unwrap(), 16);
     }
 }
