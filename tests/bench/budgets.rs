@@ -20,7 +20,11 @@ use raftmq_tests::wire::Connection;
 use tempfile::NamedTempFile;
 
 const TOPIC: &str = "Counted";
-const COUNTED: [&str; 3] = ["instructions", "system calls", "allocations"];
+const COUNTED: [&str; 4] = ["instructions", "system calls", "allocations", ON_LOOP];
+/// Those of the busiest event loop, which bound a group's throughput.
+const ON_LOOP: &str = "instructions on the loop";
+/// Messages of a batch, whose entry is large enough for the loop to hand work over.
+const BATCH: usize = 256;
 const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
 const TOLERANCE: f64 = 1.05;
 /// Small counts may rise by this much, as the scheduler decides whether a wake-up is a system call.
@@ -34,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// round despite their slow clocks, so every round counts the same work.
 const UNTIL_APPLIED: Duration = Duration::from_millis(800);
 
-type Counts = [f64; 3];
+type Counts = [f64; 4];
 
 /// Fails if a count exceeds its budget, unless it `records` the counts as the new budgets.
 pub(crate) fn check(records: bool) -> Result<()> {
@@ -67,8 +71,8 @@ pub(crate) fn check(records: bool) -> Result<()> {
 }
 
 fn measure() -> Result<BTreeMap<String, f64>> {
-    let callgrind =
-        "valgrind -q --tool=callgrind --collect-systime=yes --compress-strings=no --dump-line=no";
+    let callgrind = "valgrind -q --tool=callgrind --collect-systime=yes --compress-strings=no --dump-line=no \
+         --separate-threads=yes";
     let (library, since) = (NamedTempFile::new()?, NamedTempFile::new()?);
     since.as_file().set_len(8)?;
     let mut compiler = Command::new("cc");
@@ -122,9 +126,11 @@ fn measure() -> Result<BTreeMap<String, f64>> {
         .as_file()
         .write_all_at(&(monotonic_ns() + 100_000_000).to_ne_bytes(), 0)?;
     let mut found = BTreeMap::new();
-    for kind in ["send", "pull", "pop"] {
-        let counts = typical(&cluster, || request(kind, &mut connection))?;
-        for (what, count) in COUNTED.iter().zip(counts) {
+    for kind in ["send", "pull", "pop", "batch"] {
+        let requests = if kind == "batch" { 4 } else { REQUESTS };
+        let counts = typical(&cluster, requests, || request(kind, &mut connection))?;
+        let counts = COUNTED.iter().zip(counts);
+        for (what, count) in counts.filter(|(what, _)| (**what == ON_LOOP) == (kind == "batch")) {
             found.insert(format!("{kind}: {what}"), (count * 10.0).round() / 10.0);
         }
     }
@@ -147,6 +153,10 @@ fn request(kind: &str, connection: &mut Connection) -> Result<()> {
     match kind {
         "send" => {
             calls::send(connection, &calls::send_request(TOPIC, 0, "", &[7; 1024]))?;
+        }
+        "batch" => {
+            let batch = calls::batch_request(TOPIC, 0, [("", [7; 1024]); BATCH]);
+            calls::call(connection, &batch).and_then(calls::sent)?;
         }
         "pull" => {
             let pulled = calls::pull(connection, kind, TOPIC, 0, 0, Duration::ZERO)?;
@@ -174,17 +184,21 @@ fn request(kind: &str, connection: &mut Connection) -> Result<()> {
 
 /// The second-lowest counts of several rounds. Background work adds to many rounds, and the lowest
 /// is often one in which wake-ups coincided.
-fn typical(cluster: &Cluster, mut request: impl FnMut() -> Result<()>) -> Result<Counts> {
+fn typical(
+    cluster: &Cluster,
+    requests: u32,
+    mut request: impl FnMut() -> Result<()>,
+) -> Result<Counts> {
     let mut rounds = [Counts::default(); ROUNDS];
     for round in &mut rounds {
-        (0..REQUESTS).try_for_each(|_| request())?;
+        (0..requests).try_for_each(|_| request())?;
         pause(UNTIL_APPLIED);
         *round = take_counts(cluster)?;
     }
     Ok(std::array::from_fn(|nth| {
         let mut counts = rounds.map(|round| round[nth]);
         counts.sort_by(f64::total_cmp);
-        counts[1] / f64::from(REQUESTS)
+        counts[1] / f64::from(requests)
     }))
 }
 
@@ -221,6 +235,9 @@ fn add_dump(path: &Path, counts: &mut Counts) -> Result<()> {
         match (words.next(), words.next()) {
             (Some("totals:"), Some(instructions)) => {
                 counts[0] += instructions.parse::<f64>()?;
+                if dump.contains("RaftCore") {
+                    counts[3] = counts[3].max(instructions.parse()?);
+                }
                 counts[1] += words.next().unwrap_or("0").parse::<f64>()?;
             }
             (Some("cfn"), Some(name)) => callee = name,

@@ -4,6 +4,7 @@
 //! bench                                       everything that can be started here
 //! bench --sides ours,earlier --earlier DIR    this version beside the programs in a folder
 //! bench --works send,drain --rounds 3         some of the work, the medians of three turns
+//! bench --callers 1024 --connections 32       the serial cost of a send with many producers
 //! bench --security --rounds 5 --kills 20      what signatures, policies and TLS cost
 //! bench --idle --groups 1,3,30                idle cost of each side, and of several groups
 //! bench --sides none --fleet 250,2500         so many mostly idle consumer processes
@@ -43,6 +44,7 @@ mod rocket;
 mod rocket_shared;
 mod samples;
 mod secure;
+mod serial;
 mod shared;
 mod side;
 mod standby;
@@ -61,6 +63,7 @@ use raftmq_tests::serial::turn;
 
 use cost::Cost;
 use report::{Figures, Report};
+use serial::Threads;
 use side::{Kind, Servers, Side};
 use work::{Load, Work};
 
@@ -105,7 +108,6 @@ fn main() -> Result<()> {
         works.retain(|work| !matches!(work, Work::Send { .. }));
         works.splice(..0, sends);
     }
-    let warm_up = Duration::from_secs(number(&matches, "warm-up"));
     let earlier = matches.get_one::<PathBuf>("earlier").cloned();
     let runtime = tokio::runtime::Runtime::new().context("start a runtime")?;
     let mut running = Vec::new();
@@ -115,7 +117,7 @@ fn main() -> Result<()> {
             continue;
         }
         match cloud::as_servers(|| Side::start(kind, earlier.as_deref())) {
-            Ok(side) => running.push(runtime.block_on(Running::new(side, seconds, warm_up))?),
+            Ok(side) => running.push(runtime.block_on(Running::new(side, &matches))?),
             Err(error) => say(format!("{} is left out: {error:#}", kind.name())),
         }
     }
@@ -169,7 +171,7 @@ fn main() -> Result<()> {
         runtime.block_on(one.load.end());
         one.side.end()?;
     }
-    let ratios = report.latency_ratios() + &report.rate_ratios();
+    let ratios = report.latency_ratios() + &report.rate_ratios() + &report.serial_costs();
     let mut text = report.table() + &ratios + &idle + &backlogs;
     if !failovers.is_empty() {
         text += &failover::table(&failovers);
@@ -313,6 +315,7 @@ fn command() -> Command {
                 .value_name("N,…")
                 .value_parser(value_parser!(u64).range(1..=100_000)),
         )
+        .arg(count("connections", "1", "Connections that the callers share, with our client"))
         .arg(count("polls", "10", "Long polls of each process of --fleet"))
         .arg(
             Arg::new("adopt")
@@ -408,8 +411,10 @@ struct Running {
 }
 
 impl Running {
-    async fn new(side: Side, seconds: u64, warm_up: Duration) -> Result<Running> {
-        let mut load = Load::new(&side, seconds).await?;
+    async fn new(side: Side, matches: &ArgMatches) -> Result<Running> {
+        let mut load = Load::new(&side, number(matches, "seconds")).await?;
+        load.spread_sends(number(matches, "connections"))?;
+        let warm_up = Duration::from_secs(number(matches, "warm-up"));
         // Opens connections, fetches routes, and has JVMs compile their code.
         load.warm_up(side.kind.name(), warm_up).await?;
         Ok(Running {
@@ -429,9 +434,13 @@ impl Running {
         }
         let client = self.load.process();
         let before = Cost::now(&self.side.processes, client)?;
+        let threads = Threads::now(&self.side.processes);
         let outcome = self.load.run(work).await?;
+        let serial = Threads::now(&self.side.processes).since(&threads);
         let cost = Cost::now(&self.side.processes, client)?.since(&before);
         let cost = outcome.cost.unwrap_or(cost);
-        Ok(Some(Figures::new(work, outcome, cost)))
+        let messages = outcome.messages;
+        let figures = Figures::new(work, outcome, cost);
+        Ok(Some(figures.with_serial(serial, messages)))
     }
 }

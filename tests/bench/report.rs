@@ -7,6 +7,7 @@ use anyhow::Result;
 
 use crate::cost::Cost;
 use crate::samples::record;
+use crate::serial::Serial;
 use crate::side::Kind;
 use crate::work::{Outcome, Work};
 
@@ -26,6 +27,8 @@ pub(crate) struct Figures {
     written: f64,
     /// KiB that all servers read for each message: with system calls, and from the device.
     read: [f64; 2],
+    /// The two times of [`Serial`], in microseconds a message.
+    serial: Option<[f64; 2]>,
 }
 
 const MEMBERS: f64 = 3.0;
@@ -51,7 +54,14 @@ impl Figures {
             written: cost.written as f64 / messages / work.bytes() as f64 / MEMBERS,
             read: [cost.reads.requested, cost.reads.from_device]
                 .map(|bytes| bytes as f64 / 1024.0 / messages),
+            serial: None,
         }
+    }
+
+    pub(crate) fn with_serial(self, serial: Option<Serial>, messages: u64) -> Figures {
+        let each = |time: std::time::Duration| time.as_secs_f64() * 1e6 / messages.max(1) as f64;
+        let serial = serial.map(|it| [it.busiest, it.handed_over].map(each));
+        Figures { serial, ..self }
     }
 
     pub(crate) fn record(&self, work: Work, kind: Kind) -> Result<()> {
@@ -105,7 +115,10 @@ fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 fn ratio_table(heading: &str, rows: impl Iterator<Item = String>) -> String {
     match String::from_iter(rows) {
         rows if rows.is_empty() => rows,
-        rows => format!("\n| work | side | {heading} |\n|---|---|---|\n{rows}"),
+        rows => {
+            let rule = "---|".repeat(heading.split('|').count());
+            format!("\n| work | side | {heading} |\n|---|---|{rule}\n{rows}")
+        }
     }
 }
 
@@ -169,6 +182,22 @@ impl Report {
                 .then(|| format!("| {} | {} | {cell} |\n", work.name(), kind.name()))
         });
         ratio_table("our rate ÷ its rate", rows)
+    }
+
+    /// The serial cost of a send, and how it compares with the earlier version's in the same round.
+    pub(crate) fn serial_costs(&self) -> String {
+        let rows = self.rounds.iter().filter_map(|((work, kind), rounds)| {
+            let of = |nth: usize| median(rounds.iter().filter_map(|it| Some(it.serial?[nth])));
+            let (busiest, handed_over) = (of(0)?, of(1)?);
+            let earlier = self.rounds.get(&(*work, Kind::Earlier));
+            let pairs = rounds.iter().zip(earlier.into_iter().flatten());
+            let ratios = pairs.filter_map(|(it, earlier)| Some(it.serial?[0] / earlier.serial?[0]));
+            let ratio = median(ratios).map_or_else(String::new, |it| format!("{it:.2}"));
+            let cells = format!("{busiest:.1} ({handed_over:.1}) | {ratio}");
+            matches!(work, Work::Send { .. } | Work::Batch)
+                .then(|| format!("| {} | {} | {cells} |\n", work.name(), kind.name()))
+        });
+        ratio_table("serial µs a message (handed over) | ÷ earlier", rows)
     }
 
     pub(crate) fn table(&self) -> String {

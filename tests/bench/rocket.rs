@@ -35,6 +35,8 @@ const QUIET: Duration = Duration::from_millis(500);
 pub(crate) struct RocketClient {
     nameservers: String,
     pub(crate) producer: Producer,
+    /// The producers of [`Work::Send`], each with a connection of its own.
+    senders: Vec<Producer>,
     /// How many consumers there were: each reads from the beginning.
     groups: usize,
     /// Topics of [`Work::Topics`].
@@ -42,21 +44,32 @@ pub(crate) struct RocketClient {
     pub(crate) shared: SharedTopics,
 }
 
+fn start_producer(nameservers: &str, security: &Security) -> Result<Producer> {
+    let options = ProducerOptions {
+        send_timeout: PATIENCE,
+        ..ProducerOptions::new("bench")
+    };
+    let instance = Instance::start_secure(&InstanceOptions::new(nameservers), security)?;
+    Ok(Producer::within(instance, options)?)
+}
+
 impl RocketClient {
     pub(crate) fn start(nameservers: &str, security: &Security) -> Result<RocketClient> {
-        let options = ProducerOptions {
-            send_timeout: PATIENCE,
-            ..ProducerOptions::new("bench")
-        };
-        let instance = Instance::start_secure(&InstanceOptions::new(nameservers), security)?;
-        let producer = Producer::within(instance, options)?;
+        let producer = start_producer(nameservers, security)?;
         Ok(RocketClient {
             nameservers: nameservers.to_owned(),
             shared: SharedTopics::new(nameservers, &producer),
+            senders: vec![producer.clone()],
             producer,
             groups: 0,
             topics: Arc::default(),
         })
+    }
+
+    pub(crate) fn add_sender(&mut self) -> Result<()> {
+        let sender = start_producer(&self.nameservers, self.producer.instance().security())?;
+        self.senders.push(sender);
+        Ok(())
     }
 
     pub(crate) async fn prepare(&mut self, work: Work) -> Result<()> {
@@ -95,8 +108,9 @@ impl RocketClient {
         let producer = self.producer.clone();
         match work {
             Work::Send { callers, bytes } => {
-                let send = move |_| {
-                    let producer = producer.clone();
+                let senders: Arc<[Producer]> = self.senders.as_slice().into();
+                let send = move |caller: usize| {
+                    let producer = senders[caller % senders.len()].clone();
                     async move {
                         producer.send(Message::new(TOPIC, vec![7; bytes])).await?;
                         Ok(())

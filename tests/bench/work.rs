@@ -289,6 +289,15 @@ impl Load {
         })
     }
 
+    /// Has the callers of [`Work::Send`] share so many connections.
+    pub(crate) fn spread_sends(&mut self, connections: u64) -> Result<()> {
+        match &mut self.client {
+            Client::Rocket(client) => (1..connections).try_for_each(|_| client.add_sender()),
+            _ if connections == 1 => Ok(()),
+            _ => anyhow::bail!("--connections needs sides that use our client"),
+        }
+    }
+
     /// A JVM takes sends until its rate is steady, or for the `longest` time.
     pub(crate) async fn warm_up(&mut self, side: &str, longest: Duration) -> Result<()> {
         let work = Work::Send {
