@@ -1,6 +1,7 @@
 //! What administrators ask of nameservers and brokers (RocketMQ: `DefaultMQAdminExt`).
 
 mod groups;
+mod old_servers;
 mod pop;
 mod servers;
 
@@ -93,12 +94,7 @@ impl Admin {
         request: RemotingCommand,
         timeout: Duration,
     ) -> Result<T> {
-        let reply = self
-            .instance
-            .inner
-            .call_address(address, request, timeout)
-            .await?;
-        read_body(address, reply)
+        read_body(address, self.call(address, request, timeout).await?)
     }
 
     /// Sends any request to the broker or nameserver with this address, such as one about users or
@@ -112,20 +108,11 @@ impl Admin {
         request: RemotingCommand,
         timeout: Duration,
     ) -> Result<RemotingCommand> {
-        let inner = &self.instance.inner;
-        check(
-            address,
-            inner.call_address(address, request, timeout).await?,
-        )
+        check(address, self.call(address, request, timeout).await?)
     }
 
     pub(crate) async fn tell(&self, address: &str, request: RemotingCommand) -> Result<()> {
-        let reply = self
-            .instance
-            .inner
-            .call_address(address, request, TIMEOUT)
-            .await?;
-        expect_success(address, reply)
+        expect_success(address, self.call(address, request, TIMEOUT).await?)
     }
 
     /// The clusters, their broker groups and members.

@@ -15,7 +15,7 @@ use raftmq_proto::header::{
     GetTopicConfigRequestHeader, ResetOffsetRequestHeader,
 };
 
-use super::{Admin, serving_addresses};
+use super::{Admin, read_body, serving_addresses};
 use crate::error::{Error, Result};
 
 impl Admin {
@@ -73,7 +73,17 @@ impl Admin {
             ..GetTopicConfigRequestHeader::default()
         };
         let request = RemotingCommand::request(request::GET_TOPIC_CONFIG).with_header(&header);
-        self.ask(address, request).await
+        match self.ask(address, request).await {
+            // RocketMQ 4 has no request for one topic or one consumer group.
+            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+                let mut all = self.topic_table(address).await?.topic_config_table;
+                let remark = format!("topic {topic} does not exist");
+                let absent = RemotingCommand::failure(response::TOPIC_NOT_EXIST, remark);
+                all.remove(topic)
+                    .map_or_else(|| read_body(address, absent), Ok)
+            }
+            outcome => outcome,
+        }
     }
 
     /// A consumer group's settings at the broker with this address, `None` if the broker does not have it.
@@ -94,6 +104,10 @@ impl Admin {
             Ok(config) => Ok(Some(config)),
             Err(Error::Refused { code, .. }) if code == response::SUBSCRIPTION_GROUP_NOT_EXIST => {
                 Ok(None)
+            }
+            Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
+                let mut all = self.group_table(address).await?.subscription_group_table;
+                Ok(all.remove(group))
             }
             Err(error) => Err(error),
         }

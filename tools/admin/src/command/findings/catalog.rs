@@ -348,6 +348,9 @@ findings! {
     adoption_fails(group, cause):
         "the adoption of {group}: {cause}",
         "see adoptBroker";
+    group_is_rocketmq(group):
+        "broker group {group} runs RocketMQ, so its members and replication were not checked",
+        "use RocketMQ's own tools, or move it with adoptBroker -g {group}";
     adoption_unfinished(group, stage):
         "the adoption of {group} is in stage {stage}",
         "keep the old brokers running until adoptBroker -g {group} --to finish succeeds";

@@ -101,7 +101,9 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             continue;
         }
         findings.extend(broker_group(name, members, &absent));
-        if lacks_endpoint(members) {
+        if members.iter().any(|it| it.is_rocketmq) {
+            advice.push(catalog::group_is_rocketmq(name));
+        } else if lacks_endpoint(members) {
             without_endpoint.push(name.as_str());
         }
         let mut tables = members.iter().filter_map(|it| it.runtime.as_ref());
@@ -301,6 +303,8 @@ async fn nameservers(
 struct Responses<'a> {
     address: &'a str,
     status: Option<GroupMembers>,
+    /// It responds, but knows no request for the status.
+    is_rocketmq: bool,
     settings: Option<BTreeMap<String, String>>,
     runtime: Option<KvTable>,
 }
@@ -312,8 +316,10 @@ impl<'a> Responses<'a> {
             admin.broker_settings(address),
             admin.broker_runtime(address)
         );
+        let code = status.as_ref().err().and_then(raftmq_client::Error::code);
         Responses {
             address,
+            is_rocketmq: code == Some(response::REQUEST_CODE_NOT_SUPPORTED),
             status: status.ok(),
             settings: gaps.ok("settings", settings),
             runtime: gaps.ok("disks and limits", runtime),
@@ -333,10 +339,9 @@ fn lacks_endpoint(members: &[Responses<'_>]) -> bool {
 fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec<Finding> {
     let mut findings = Vec::new();
     let members = responses.iter().find_map(|it| it.status.as_ref());
-    let Some(members) = members else {
-        findings.push(catalog::group_silent(&name));
-        return findings;
-    };
+    if members.is_none() && !responses.iter().any(|it| it.is_rocketmq) {
+        return vec![catalog::group_silent(&name)];
+    }
     let mut troubles = Troubles::default();
     let mut versions = BTreeMap::<String, BTreeSet<&str>>::new();
     let mut differing = BTreeMap::new();
@@ -387,7 +392,8 @@ fn broker_group(name: &str, responses: &[Responses<'_>], absent: &Absent) -> Vec
         let version = text("brokerVersionDesc").to_owned();
         versions.entry(version).or_default().insert(address);
     }
-    findings.splice(..0, of_members(name, members, &troubles, absent));
+    let of_members = members.map(|it| of_members(name, it, &troubles, absent));
+    findings.splice(..0, of_members.unwrap_or_default());
     findings.extend(
         differing
             .into_iter()
