@@ -1,6 +1,7 @@
 //! Finds what would not carry over from the source, and names the remedy.
 
 use raftmq_proto::body::{TopicConfig, perm};
+use raftmq_proto::message::name;
 use serde::Serialize;
 
 use super::{Issue, SEAL_KEY, SEAL_VALUE, Settings, setting};
@@ -180,21 +181,30 @@ impl Report {
         let total = counts.iter().fold(0u64, |sum, it| sum.saturating_add(*it));
         self.topics += 1;
         self.messages = self.messages.saturating_add(total);
-        let mut hidden = counts
-            .iter()
-            .skip(config.read_queue_nums.try_into().unwrap_or(0));
-        let text = match unsupported(config, is_static) {
-            Some(text) => text,
-            None if total > 0 && !perm::is_readable(config.perm) => {
-                "it is not readable; allow that with updateTopicPerm -p 6"
-            }
-            None if hidden.any(|count| *count > 0) => {
-                "it has messages beyond its readQueueNums; raise that with alterTopic -r"
-            }
-            None => return,
-        };
-        self.issues.push(Issue::of_topic(&config.topic_name, text));
+        let topic = &config.topic_name;
+        if let Err(why) = name::check_topic(topic) {
+            let text = "its clients keep working, but RaftMQ cannot change it or create it again";
+            self.notices.push(format!("topic {topic}: {text} ({why})"));
+        }
+        let last = counts.iter().rposition(|count| *count > 0);
+        let text = unsupported(config, is_static).map(str::to_owned);
+        let text = text.or_else(|| unreadable(config, last?));
+        self.issues
+            .extend(text.map(|it| Issue::of_topic(topic, &it)));
     }
+}
+
+/// Why the source does not serve a queue, and the remedy. The new group itself makes the topics of
+/// dead letters readable, which RocketMQ up to 4.9.1 creates write-only.
+pub fn unreadable(config: &TopicConfig, queue_id: usize) -> Option<String> {
+    let (topic, count) = (&config.topic_name, queue_id + 1);
+    let at = format!("-b MASTER -t {topic}");
+    if !perm::is_readable(config.perm) && !name::is_dlq_topic(topic) {
+        return Some(format!("it is not readable; run updateTopicPerm {at} -p 6"));
+    }
+    (count > config.read_queue_nums.try_into().unwrap_or(0)).then(|| {
+        format!("it has messages beyond its readQueueNums; run alterTopic {at} -r {count}")
+    })
 }
 
 impl Rule {

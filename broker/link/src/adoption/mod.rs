@@ -15,7 +15,9 @@
 //! 4. Only an operator discards copies, or passes an [`Issue`].
 
 pub mod check;
+pub mod content;
 mod drain;
+pub mod export;
 mod queue;
 #[cfg(test)]
 mod tests;
@@ -26,7 +28,7 @@ use raftmq_proto::message::name;
 use raftmq_proto::properties_file;
 use serde::{Deserialize, Serialize};
 
-pub use drain::{Pending, REVIVE_GROUP};
+pub use drain::{Pending, REVIVE_GROUP, Timers};
 pub use queue::{Bounds, Copying, Progress, difference, pull_request};
 
 /// Field of `RAFT_ADOPTION_STATUS` that asks for the [`Status::cuts`] of a topic.
@@ -43,6 +45,8 @@ pub const SOURCE: &str = "source";
 pub const CLIENTS: &str = "clients";
 /// Most issues in a status, and most abandoned topics.
 pub const ITEMS_MAX: usize = 1000;
+/// RocketMQ 4.9.4 as a response's `version`.
+pub const VERSION_4_9_4: i32 = 401;
 /// See [`Row::mib_per_second`].
 pub const DEFAULT_MIB_PER_SECOND: u32 = 100;
 

@@ -32,6 +32,17 @@ pub struct Bounds {
     pub last_ms: i64,
 }
 
+impl Bounds {
+    /// Where RocketMQ of this `version` moves a consumer whose offset is beyond the end, as it is
+    /// after its topic was deleted and created again.
+    pub fn corrected_offset(&self, version: i32) -> u64 {
+        match version < super::VERSION_4_9_4 && self.min == 0 {
+            true => 0,
+            false => self.max,
+        }
+    }
+}
+
 /// The value of a row of [`ADOPTED_QUEUES`]: `cut` and `strays` as big-endian integers, then the
 /// cursor. The key is that of a cursor whose link and broker have empty names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

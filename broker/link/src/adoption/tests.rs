@@ -1,9 +1,16 @@
 use bytes::BytesMut;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use raftmq_proto::body::TopicConfig;
-use raftmq_proto::code::response::{PULL_NOT_FOUND, PULL_OFFSET_MOVED, SUCCESS};
+use raftmq_proto::code::request::GET_MAX_OFFSET;
+use raftmq_proto::code::response::{
+    NO_PERMISSION, PULL_NOT_FOUND, PULL_OFFSET_MOVED, PULL_RETRY_IMMEDIATELY, SUCCESS,
+};
+use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::record::{self, NewRecord, RecordRef};
 
 use super::check::Report;
+use super::content::{Server, Topic};
 use super::*;
 use crate::{Pulled, Purpose, Target};
 
@@ -201,6 +208,8 @@ fn an_absent_count_is_not_zero() {
         "RMQ_SYS_TRANS_HALF_TOPIC@CID_RMQ_SYS_TRANS".into(),
         [(0, 5)].into(),
     );
+    assert_eq!(items(&pending.issues()), ["timers"], "they were not read");
+    pending.timers = Some(0);
     assert_eq!(pending.issues(), []);
     pending.settings = settings_of(b"popConsumerKVServiceEnable=true");
     assert_eq!(items(&pending.issues()), ["pops"]);
@@ -217,11 +226,121 @@ fn the_check_names_what_would_be_lost() {
     report.add_topic(&TopicConfig::new("plain", 1, 6), false, &[4, 0]);
     report.add_topic(&TopicConfig::new("shrunk", 1, 6), false, &[4, 1]);
     report.add_topic(&TopicConfig::new("closed", 1, 2), false, &[1]);
+    report.add_topic(&TopicConfig::new("%DLQ%billing", 1, 2), false, &[1]);
     report.add_topic(&TopicConfig::new("static", 1, 6), true, &[0]);
     let expected = "Setting:enableLmq Setting:fileReservedTime Setting:aclEnable Topic:shrunk \
                     Topic:closed Topic:static";
     assert_eq!(
         (items(&report.issues).join(" ").as_str(), report.messages),
-        (expected, 10)
+        (expected, 11)
+    );
+}
+
+/// Responds by a request's code, queue and offset.
+struct Scripted<F>(F);
+
+impl<F: Fn(i32, u64, u64) -> RemotingCommand + Sync> Server for Scripted<F> {
+    fn exchange(&self, request: RemotingCommand) -> BoxFuture<'_, Result<RemotingCommand, String>> {
+        let number = |key| {
+            request
+                .ext_fields
+                .get(key)
+                .map_or(0, |it| it.parse().unwrap())
+        };
+        let response = self.0(request.code, number("queueId"), number("queueOffset"));
+        async { Ok(response) }.boxed()
+    }
+}
+
+fn first_stored(pull: impl Fn(u64) -> RemotingCommand + Sync) -> u64 {
+    let server = Scripted(|_, _, offset| pull(offset));
+    let found = Topic(&server, "Orders").first_stored(0, 0..9);
+    found.now_or_never().unwrap().unwrap()
+}
+
+fn stored(offset: u64) -> RemotingCommand {
+    let queue = "a".repeat(offset as usize + 1);
+    RemotingCommand::success().with_body(respond(&queue, offset).records)
+}
+
+#[test]
+fn only_messages_that_are_proven_to_have_expired_are_passed() {
+    let failure = |code| RemotingCommand::failure(code, "");
+    for first in 0..=9 {
+        let pull = |at| match at < first {
+            true => failure(PULL_RETRY_IMMEDIATELY),
+            false => stored(at),
+        };
+        assert_eq!(first_stored(pull), first);
+        // In place of position 0, RocketMQ sends a part of another record.
+        let part = || RemotingCommand::success().with_body(stored(7).body.to_bytes().slice(..50));
+        let with_part = |at| if at == 0 { part() } else { pull(at) };
+        assert_eq!(first_stored(with_part), first.max(1));
+    }
+    assert_eq!(first_stored(|_| failure(NO_PERMISSION)), 0);
+    let is_reset = std::sync::atomic::AtomicBool::new(true);
+    let once = |at| match is_reset.swap(false, std::sync::atomic::Ordering::Relaxed) {
+        true => failure(PULL_OFFSET_MOVED),
+        false => stored(at),
+    };
+    assert_eq!(first_stored(once), 0);
+}
+
+#[test]
+fn former_queues_are_found_beyond_unused_ones() {
+    for (used, count) in [(&[1, 6][..], 7), (&[1], 4), (&[67, 131], 132), (&[68], 4)] {
+        let server = Scripted(|code, id, _| {
+            assert_eq!(code, GET_MAX_OFFSET);
+            let end = u8::from(used.contains(&id)).to_string();
+            RemotingCommand::success().with_field("offset", end)
+        });
+        let found = Topic(&server, "Orders").used_queues(4).now_or_never();
+        assert_eq!(found, Some(Ok(count)), "{used:?}");
+    }
+}
+
+#[test]
+fn a_repeated_recall_hides_no_other_timer() {
+    let mut timers = Timers::default();
+    let mut add = |due: i64, name: &str, value: &str, done_ms| {
+        let properties = &format!("TIMER_OUT_MS\u{1}{due}\u{2}{name}\u{1}{value}\u{2}");
+        let (new, mut record) = (
+            NewRecord::new(([10, 0, 0, 1], 1).into(), "t", b"0"),
+            BytesMut::new(),
+        );
+        NewRecord { properties, ..new }.encode(&mut record).unwrap();
+        assert!(timers.add(&record, done_ms));
+        timers.pending()
+    };
+    assert_eq!(add(50, "UNIQ_KEY", "A", 0), 1);
+    assert_eq!(add(90, "UNIQ_KEY", "B", 0), 2);
+    assert_eq!(add(90, "TIMER_DEL_UNIQKEY", "Orders+B", 0), 1);
+    assert_eq!(add(90, "TIMER_DEL_UNIQKEY", "B", 0), 1);
+    // A long timer is stored again when it rolls.
+    assert_eq!(add(90, "UNIQ_KEY", "B", 50), 1);
+    assert_eq!(add(10, "UNIQ_KEY", "C", 51), 0);
+
+    let text = b"bootTimestamp=7\ntimerReadBehind=1\nruntime=[ 1,000 days, 0 hours, 1 minutes, 4 seconds ]";
+    let pending = Pending {
+        runtime: settings_of(text),
+        ..Pending::default()
+    };
+    assert_eq!(pending.timers_done_ms(), Some(86_400_060_007));
+}
+
+#[test]
+fn an_offset_beyond_the_end_moves_as_at_the_source() {
+    let moved = |min, version| {
+        Bounds {
+            min,
+            max: 9,
+            last_ms: 0,
+        }
+        .corrected_offset(version)
+    };
+    let versions = [VERSION_4_9_4 - 1, VERSION_4_9_4];
+    assert_eq!(
+        versions.map(|it| [moved(0, it), moved(1, it)]),
+        [[0, 9], [9, 9]]
     );
 }

@@ -7,8 +7,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use raftmq_link::adoption::content::{Topic, about};
 use raftmq_link::adoption::{
     self, Bounds, Copying, DEFAULT_MIB_PER_SECOND, ITEMS_MAX, Issue, Progress, Row, SOURCE, Status,
+    Timers, check,
 };
 use raftmq_link::{Purpose, Target};
 use raftmq_proto::body::TopicConfig;
@@ -21,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Term;
 use super::mirror::{Metadata, rows};
-use super::source::{Broker, about};
+use super::source::Broker;
 use crate::base::request::{Refusal, wire};
 use crate::base::runtime::spawn_blocking;
 use crate::features::cluster::metadata_writer::Change;
@@ -43,6 +45,8 @@ struct Queue {
     progress: Progress,
     /// What the source had when its last message was compared with the copy.
     compared: Bounds,
+    /// Bounds that the source has reported, and the first offset that it really had then.
+    searched: Option<(Bounds, u64)>,
 }
 
 pub(super) struct Copier {
@@ -52,6 +56,7 @@ pub(super) struct Copier {
     diverged: BTreeSet<String>,
     /// The end of the source's log, and since when nothing has been pending at that end.
     pub(super) quiet: Option<(String, Instant)>,
+    pub(super) timers: Timers,
 }
 
 /// What the queues of one round share.
@@ -89,6 +94,7 @@ impl Copier {
             queues,
             diverged: BTreeSet::new(),
             quiet: None,
+            timers: Timers::default(),
         })
     }
 
@@ -125,6 +131,11 @@ impl Copier {
     pub(super) fn next(&self, topic: &str, id: i32) -> u64 {
         let queue = self.queues.get(topic).and_then(|it| it.get(&id));
         queue.map_or(0, |it| it.progress.cursor.next)
+    }
+
+    /// The number of a topic's queues that the rounds copy.
+    pub(super) fn count(&self, topic: &str) -> usize {
+        self.queues.get(topic).map_or(0, BTreeMap::len)
     }
 
     /// Runs a round, and publishes its outcome. Returns the pause until the next one. The round of
@@ -183,7 +194,11 @@ impl Copier {
         if row.stage.is_before_cut() {
             metadata.store_settings(term, master).await?;
         }
-        let bounds = self.survey(master, &metadata).await?;
+        let mut bounds = self.survey(master, &metadata).await?;
+        if row.stage.is_before_cut() {
+            metadata.correct_offsets(master, &bounds).await?;
+        }
+        self.skip_expired(term, master, &mut bounds).await?;
         let idle = (began.elapsed() * 4).clamp(IDLE_MIN, IDLE_MAX);
         let mib = row.mib_per_second.unwrap_or(DEFAULT_MIB_PER_SECOND).max(1);
         let round = Round {
@@ -248,7 +263,8 @@ impl Copier {
                 .max(config.read_queue_nums)
                 .unsigned_abs();
             lookups.push(async move {
-                Ok::<_, String>((topic.clone(), master.bounds(topic, count as usize).await?))
+                let bounds = Topic(&master, topic).bounds(count as usize).await?;
+                Ok::<_, String>((topic.clone(), bounds))
             });
         }
         let all: BTreeMap<_, _> = stream::iter(lookups)
@@ -262,6 +278,43 @@ impl Copier {
             }
         }
         Ok(all)
+    }
+
+    /// Replaces each minimum offset that matters with the first offset that the source can serve.
+    async fn skip_expired(
+        &mut self,
+        term: &Term,
+        master: Broker<'_>,
+        bounds: &mut BTreeMap<String, Vec<Bounds>>,
+    ) -> Result<(), String> {
+        let mut searches = Vec::new();
+        let own = self.queues.iter_mut();
+        let own = Vec::from_iter(own.filter(|it| bounds.contains_key(it.0)));
+        for ((topic, own), reported) in own.into_iter().zip(bounds.values_mut()) {
+            for ((&id, queue), source) in own.iter_mut().zip(reported) {
+                // The store time of an expired message is -1.
+                let may_be_empty = queue.progress.cursor.copied == 0 || source.last_ms < 0;
+                let own_min = queues::bounds(term.adoption.cx.state(), topic, id).min;
+                match queue.searched {
+                    _ if !may_be_empty && own_min <= source.min => {}
+                    Some((was, first)) if was == *source => source.min = first,
+                    Some((was, first)) if was.min == source.min && !may_be_empty => {
+                        source.min = first.min(source.max);
+                    }
+                    _ => searches.push(async move {
+                        let reported = source.min..source.max;
+                        let first = Topic(&master, topic).first_stored(id, reported).await?;
+                        // A queue that is not readable yet has to be searched again.
+                        let is_proven = first > source.min || !may_be_empty;
+                        queue.searched = is_proven.then_some((*source, first));
+                        source.min = first;
+                        Ok::<_, String>(())
+                    }),
+                }
+            }
+        }
+        let searches = stream::iter(searches).buffer_unordered(IN_FLIGHT);
+        searches.try_collect().await
     }
 
     /// Finds the messages that only one side has, although copying is not behind.
@@ -365,8 +418,8 @@ impl Copier {
                 let master = Broker::new(&term.copies, address);
                 for (id, queue) in own.iter_mut().filter(|it| it.1.progress.cursor.diverged) {
                     let search = about(SEARCH_OFFSET_BY_TIMESTAMP, &topic, id);
-                    let found =
-                        master.offset(search.with_field("timestamp", row.cut_ms.to_string()));
+                    let search = search.with_field("timestamp", row.cut_ms.to_string());
+                    let found = Topic(&master, &topic).offset(search);
                     let mut progress = queue.progress.clone();
                     let cursor = &mut progress.cursor;
                     cursor.next = found.await.map_err(Refusal::busy)?.min(progress.cut);
@@ -423,8 +476,11 @@ impl Round<'_> {
         } else {
             ""
         };
-        let issue =
-            |why| Issue::of_topic(&config.topic_name, &format!("queue {id}: {why}{remedy}"));
+        let issue = |why| {
+            let hidden = check::unreadable(config, id.unsigned_abs() as usize);
+            let text = hidden.unwrap_or_else(|| format!("queue {id}: {why}{remedy}"));
+            Issue::of_topic(&config.topic_name, &text)
+        };
         (
             source
                 .max

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftmq_link::adoption::{Issue, Row, check, is_carried};
+use raftmq_link::adoption::{Bounds, Issue, Row, check, is_carried};
 use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, MessageRequestModeSerializeWrapper, SubscriptionGroupWrapper,
-    TopicConfig, TopicConfigSerializeWrapper,
+    TopicConfig, TopicConfigSerializeWrapper, perm,
 };
 use raftmq_proto::code::request;
 use raftmq_proto::command::{OffsetRow, Op, SaveOffsets, Step, Write};
+use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::message::name;
 use raftmq_proto::table::POP_MODES;
 
 use super::Term;
@@ -57,6 +59,13 @@ impl Metadata {
             issues.extend(obstacle.map(|why| Issue::of_topic(topic, why)));
             obstacle.is_none()
         });
+        for (topic, config) in &mut topics {
+            // RocketMQ up to 4.9.1 creates these topics write-only, also after the cut.
+            if name::is_dlq_topic(topic) && !perm::is_readable(config.perm) {
+                let allowed = master.allow_reads(config).await;
+                issues.extend(allowed.err().map(|why| Issue::of_topic(topic, &why)));
+            }
+        }
         let mut offsets = Vec::new();
         for (key, queues) in consumed.offset_table {
             let (topic, group) = key.split_once('@').unwrap_or_default();
@@ -124,6 +133,29 @@ impl Metadata {
         ops.extend(self.topics.values().filter(differs).map(put_topic));
         for ops in ops.chunks(BATCH) {
             term.apply(ops.to_vec()).await.map_err(|it| it.remark)?;
+        }
+        Ok(())
+    }
+
+    /// Moves the offsets that are beyond their queue's end as the source would at the next pull.
+    /// The `bounds` are as it has reported them, after the offsets.
+    pub(super) async fn correct_offsets(
+        &mut self,
+        master: Broker<'_>,
+        bounds: &BTreeMap<String, Vec<Bounds>>,
+    ) -> Result<(), String> {
+        let of = |it: &OffsetRow| {
+            let queue = bounds
+                .get(&it.topic)?
+                .get(usize::try_from(it.queue_id).ok()?);
+            queue.filter(|queue| it.offset > wire(queue.max))
+        };
+        if self.offsets.iter().any(|it| of(it).is_some()) {
+            let any = RemotingCommand::request(request::GET_BROKER_CONFIG);
+            let version = master.call(any).await?.version;
+            for row in &mut self.offsets {
+                row.offset = of(row).map_or(row.offset, |it| wire(it.corrected_offset(version)));
+            }
         }
         Ok(())
     }

@@ -253,7 +253,7 @@ impl LeaderService for Adoption {
                             .attempts
                             .run(|it| async move { term.change(&it).await });
                         // The changes never end, so a finished adoption still reports its status.
-                        tokio::join!(term.copy(), term.watch(), changes);
+                        tokio::join!(term.copy(), term.watch(), term.announce(), changes);
                     }
                     Err(it) => log_limited!(warn, cause = it.remark, "cannot resume the adoption"),
                 }

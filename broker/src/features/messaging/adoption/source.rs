@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use raftmq_link::Pulled;
+use raftmq_link::adoption::content::{Found, Server, Topic, marker};
 use raftmq_link::adoption::{
-    self, Bounds, Pending, REVIVE_GROUP, SEAL_KEY, SEAL_VALUE, Settings, setting,
+    self, Pending, REVIVE_GROUP, SEAL_KEY, SEAL_VALUE, Settings, Timers, setting,
 };
 use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, KvTable, SubscriptionGroupConfig, SubscriptionGroupWrapper,
-    TopicStatsTable,
+    TopicConfig, perm,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
+use raftmq_proto::header::CreateTopicRequestHeader;
 use raftmq_proto::message::name;
 use raftmq_proto::message::record::{RecordRef, records};
 use raftmq_remoting::Client;
@@ -23,8 +26,8 @@ pub(super) const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 /// RocketMQ 5 scans its whole timer wheel for its runtime info, which takes seconds on a busy host.
 /// It does not stop for a request that has timed out, so an early retry is slower still.
 const RUNTIME_WITHIN: Duration = Duration::from_secs(40);
-/// Most queues of one topic that are looked at.
-const QUEUES_MAX: usize = 65_536;
+/// For how long one attempt to finish reads timers. Copying waits meanwhile.
+const TIMERS_SLICE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
 pub(super) struct Broker<'a>(Servers<'a>);
@@ -37,9 +40,10 @@ impl<'a> std::ops::Deref for Broker<'a> {
     }
 }
 
-pub(super) fn about(code: i32, topic: &str, queue_id: impl ToString) -> RemotingCommand {
-    let request = RemotingCommand::request(code).with_field("topic", topic);
-    request.with_field("queueId", queue_id.to_string())
+impl Server for Broker<'_> {
+    fn exchange(&self, request: RemotingCommand) -> BoxFuture<'_, Result<RemotingCommand, String>> {
+        Box::pin(async move { Ok(self.ask(request).await?) })
+    }
 }
 
 impl<'a> Broker<'a> {
@@ -58,53 +62,23 @@ impl<'a> Broker<'a> {
         Ok(adoption::settings_of(&response.body.to_bytes()))
     }
 
-    pub(super) async fn offset(self, request: RemotingCommand) -> Result<u64, String> {
-        let response = self.call(request).await?;
-        let offset = response
-            .ext_fields
-            .get("offset")
-            .and_then(|it| it.parse::<i64>().ok());
-        Ok(offset
-            .ok_or_else(|| Failure::rejected(self.address(), &response))?
-            .max(0)
-            .cast_unsigned())
-    }
-
-    /// The bounds of a topic's queues, of which there are at least `count`.
-    pub(super) async fn bounds(self, topic: &str, count: usize) -> Result<Vec<Bounds>, String> {
-        if count > QUEUES_MAX {
-            return Err(format!(
-                "topic {topic} has {count} queues, the limit is {QUEUES_MAX}"
-            ));
-        }
-        let request = about(request::GET_TOPIC_STATS_INFO, topic, 0);
-        let stats: TopicStatsTable = self
-            .get_unless(request, &[response::TOPIC_NOT_EXIST])
-            .await?
-            .unwrap_or_default();
-        let listed = (0..)
-            .zip(stats.offset_table)
-            .take_while(|(id, it)| it.0.queue_id == *id);
-        let mut all = Vec::from_iter(listed.map(|(_, (_, it))| Bounds {
-            min: it.min_offset.max(0).cast_unsigned(),
-            max: it.max_offset.max(0).cast_unsigned(),
-            last_ms: it.last_update_timestamp,
-        }));
-        // RocketMQ 4 lists only the write queues.
-        for id in all.len()..count {
-            let min = self
-                .offset(about(request::GET_MIN_OFFSET, topic, id))
-                .await?;
-            let max = self
-                .offset(about(request::GET_MAX_OFFSET, topic, id))
-                .await?;
-            all.push(Bounds {
-                min,
-                max,
-                last_ms: 0,
-            });
-        }
-        Ok(all)
+    /// Makes a topic readable, and changes nothing else.
+    pub(super) async fn allow_reads(self, config: &mut TopicConfig) -> Result<(), String> {
+        config.perm |= perm::READ;
+        let header = CreateTopicRequestHeader {
+            topic: config.topic_name.clone(),
+            default_topic: name::AUTO_CREATE_TOPIC.to_owned(),
+            read_queue_nums: config.read_queue_nums,
+            write_queue_nums: config.write_queue_nums,
+            perm: config.perm,
+            topic_filter_type: config.topic_filter_type.name().to_owned(),
+            topic_sys_flag: Some(config.topic_sys_flag),
+            order: config.order,
+            ..CreateTopicRequestHeader::default()
+        };
+        let update = RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC);
+        self.call(update.with_header(&header)).await?;
+        Ok(())
     }
 
     async fn pull(self, topic: &str, id: i32, offset: u64, tags: &str) -> Result<Pulled, String> {
@@ -120,16 +94,7 @@ impl<'a> Broker<'a> {
     /// order of its log, so this sends a marker and waits until it can be read. That also proves
     /// that the broker is still the master.
     pub(super) async fn barrier(self) -> Result<i64, String> {
-        let topic = name::BENCHMARK_TOPIC;
-        let mut marker = about(request::SEND_MESSAGE, topic, 0)
-            .with_field("producerGroup", adoption::CLIENT_ID)
-            .with_field("defaultTopic", name::AUTO_CREATE_TOPIC)
-            .with_field("defaultTopicQueueNums", "1")
-            .with_field("properties", "TAGS\u{1}cut\u{2}")
-            .with_body(b"RaftMQ adopts this broker".to_vec());
-        for field in ["sysFlag", "flag", "bornTimestamp"] {
-            marker.ext_fields.insert(field, "0");
-        }
+        let (topic, marker) = (name::BENCHMARK_TOPIC, marker("RaftMQ adopts this broker"));
         // A master without its slave reports an error, but has stored the marker.
         let (sent, began) = (self.ask(marker).await?, Instant::now());
         let offset = sent
@@ -147,6 +112,22 @@ impl<'a> Broker<'a> {
             "{} does not add new messages to its queues",
             self.address()
         ))
+    }
+
+    /// Whether this is the store that was cut. A new store, or a replica that was behind, lacks the
+    /// marker of the [`barrier`](Self::barrier), and with it pending messages.
+    pub(super) async fn has_marker(self, cut_ms: i64) -> Result<bool, String> {
+        let topic = Topic(&self, name::BENCHMARK_TOPIC);
+        let Some(last) = topic.end(0).await?.checked_sub(1) else {
+            return Ok(false);
+        };
+        match topic.read(0, last).await? {
+            Found::Record(it) => {
+                Ok(RecordRef::parse(&it).is_ok_and(|it| it.store_timestamp() >= cut_ms))
+            }
+            Found::Expired => Ok(true),
+            Found::Unknown(why) => Err(format!("the marker of the cut is unreadable: {why}")),
+        }
     }
 
     /// Also rejects new consumer groups, which could read until they are disabled.
@@ -197,7 +178,33 @@ impl<'a> Broker<'a> {
         Ok(())
     }
 
-    pub(super) async fn pending(self) -> Result<Pending, String> {
+    /// Reads on in the timer topic. Returns the number of pending timers once it has read all.
+    async fn read_timers(self, all: &mut Timers, of: &Pending) -> Result<Option<u64>, String> {
+        let (topic, began) = (name::TIMER_TOPIC, Instant::now());
+        let (Some(sum @ ..=0), Some(done_ms)) = (of.timer_sum(), of.timers_done_ms()) else {
+            return Ok(None);
+        };
+        let bounds = Topic(&self, topic).bounds(1).await?[0];
+        if all.next > bounds.max {
+            *all = Timers::default();
+        }
+        all.next = all.next.max(bounds.min);
+        let mut has_room = all.add(&[], done_ms);
+        while all.next < bounds.max && has_room && began.elapsed() < TIMERS_SLICE {
+            let pull = adoption::pull_request(topic, 0, all.next, "*");
+            let response = self.ask(pull).await?;
+            // The first versions of RocketMQ 5 do not serve this topic, and have no recall API.
+            if response.code == response::TOPIC_NOT_EXIST {
+                return Ok(Some(sum.unsigned_abs()));
+            }
+            let pulled = Pulled::of(response)?;
+            has_room = all.add(&pulled.records, done_ms);
+            all.next = pulled.next;
+        }
+        Ok((all.next >= bounds.max).then(|| all.pending()))
+    }
+
+    pub(super) async fn pending(self, timers: &mut Timers) -> Result<Pending, String> {
         let settings = self.settings().await?;
         let levels = setting(&settings, "messageDelayLevel")
             .split_whitespace()
@@ -215,11 +222,12 @@ impl<'a> Broker<'a> {
                 .await?
                 .table,
             offsets: offsets.await?.offset_table,
-            levels: self.bounds(name::SCHEDULE_TOPIC, levels).await?,
-            halves: self.bounds(name::TRANS_HALF_TOPIC, 1).await?[0],
-            checkpoints: 0,
+            levels: Topic(&self, name::SCHEDULE_TOPIC).bounds(levels).await?,
+            halves: Topic(&self, name::TRANS_HALF_TOPIC).bounds(1).await?[0],
+            ..Pending::default()
         };
-        for (id, bounds) in (0..).zip(self.bounds(&revived, 0).await?) {
+        pending.timers = self.read_timers(timers, &pending).await?;
+        for (id, bounds) in (0..).zip(Topic(&self, &revived).bounds(0).await?) {
             // The group's offset never passes the acks that follow the last checkpoint.
             let done = pending.offset(&revived, REVIVE_GROUP, id);
             let mut next = done.map_or(0, |last| last + 1).max(bounds.min);

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use raftmq_link::adoption::{CLIENTS, Change, Issue, Row, SOURCE, Stage, is_carried, setting};
-use raftmq_proto::code::request::GET_MAX_OFFSET;
+use raftmq_link::adoption::content::Topic;
+use raftmq_link::adoption::{
+    CLIENTS, Change, Issue, Row, SOURCE, Stage, check, is_carried, setting,
+};
 use raftmq_proto::message::name;
 use raftmq_proto::table::FEATURE_LEVEL_SAFEGUARDS;
 use tokio::time::{Instant, timeout};
@@ -13,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::Term;
 use super::copier::Copier;
 use super::mirror::{BATCH, Metadata};
-use super::source::{Broker, about};
+use super::source::Broker;
 use super::watch::Seal;
 use crate::base::request::Refusal;
 use crate::features::cluster::metadata_writer::require_level;
@@ -220,13 +222,23 @@ impl Term {
     async fn undrained(&self, copier: &mut Copier, change: &Change) -> Vec<Issue> {
         // A slow count says nothing about the time that it has taken.
         let asked = Instant::now();
-        let counted = async { Broker::new(&self.copies, &self.master()?).pending().await };
+        let counted = async {
+            let (address, cut_ms) = (self.master()?, self.adoption.row().cut_ms);
+            let master = Broker::new(&self.copies, &address);
+            let is_same = cut_ms == 0 || master.has_marker(cut_ms).await?;
+            let text = "lacks the marker of the cut, and so may lack pending messages; start the \
+                        master of that time with its store";
+            let other = Issue::new(format!("Broker:{address}"), format!("{address} {text}"));
+            let pending = master.pending(&mut copier.timers).await?;
+            Ok::<_, String>((pending, (!is_same).then_some(other)))
+        };
         let (quiet, (counted, ())) = (copier.quiet.take(), tokio::join!(counted, self.visit_all()));
-        let pending = match counted {
-            Ok(pending) => pending,
+        let (pending, other_store) = match counted {
+            Ok(counted) => counted,
             Err(why) => return vec![Issue::new(SOURCE, format!("nothing is counted: {why}"))],
         };
         let mut issues = pending.issues();
+        issues.extend(other_store);
         if issues.iter().all(|it| change.abandoned.contains(&it.item)) {
             // Abandoned messages may keep the log growing.
             let end = if issues.is_empty() {
@@ -250,8 +262,9 @@ impl Term {
         issues
     }
 
-    /// Finds messages in topics that the source does not list. RocketMQ replicates a new topic
-    /// later than its messages, so a failover can lose only the topic.
+    /// Finds messages in topics and queues that the source does not list. RocketMQ replicates a new
+    /// topic later than its messages, so a failover can lose only the topic. And it delivers a
+    /// delayed message to its queue even if the topic has fewer queues by then.
     async fn unlisted(&self, copier: &Copier) -> Result<Vec<Issue>, String> {
         let (state, names, row) = (
             self.adoption.cx.state(),
@@ -277,10 +290,15 @@ impl Term {
             is_carried(topic, &names.cluster, &names.broker) && !is_handled
         });
         let mut issues = Vec::new();
+        for (topic, config) in &listed {
+            let known = copier.count(topic);
+            let used = Topic(&master, topic).used_queues(known).await?;
+            let text = (used > known).then(|| check::unreadable(config, used - 1));
+            issues.extend(text.flatten().map(|it| Issue::of_topic(topic, &it)));
+        }
         for (topic, count) in topics {
             for id in 0..count {
-                if master.offset(about(GET_MAX_OFFSET, &topic, id)).await? > copier.next(&topic, id)
-                {
+                if Topic(&master, &topic).end(id).await? > copier.next(&topic, id) {
                     let text = "the source has its messages only; create it there with updateTopic";
                     issues.push(Issue::of_topic(&topic, text));
                     break;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftmq_link::adoption::{Issue, Stage, is_master};
+use raftmq_proto::adoption::ADOPTERS;
 use raftmq_proto::body::{HeartbeatData, ProducerData};
-use raftmq_proto::code::request;
+use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::message::properties::{PGROUP, REAL_TOPIC};
 use raftmq_proto::message::record::RecordRef;
@@ -16,10 +17,13 @@ use raftmq_remoting::{Client, Handler, Responder, log_limited};
 use tokio::time::sleep;
 
 use super::Term;
-use super::source::Broker;
+use super::source::{Broker, RESPONSE_WITHIN};
+use crate::features::cluster::servers::Failure;
 use crate::features::messaging::transactions::Transactions;
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// Most addresses in a nameserver's entry for the adoption.
+const MEMBERS_MAX: usize = 9;
 
 /// Whether consumers can read at the source, which decides where the overlaps end.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +69,44 @@ impl Term {
             }
             sleep(PERIOD).await;
         }
+    }
+
+    /// Keeps this leader in the nameservers' list of adoptions, by which tools find the group. The
+    /// log is the record, so a nameserver that has lost its disk learns of the adoption again.
+    pub(super) async fn announce(&self) {
+        let cx = &self.adoption.cx;
+        while cx.lifecycle.adoption().is_some() {
+            let nameservers = cx.nameservers().chunks(1);
+            for failure in join_all(nameservers.map(|it| self.announce_at(it))).await {
+                if let Err(cause) = failure {
+                    log_limited!(warn, %cause, "cannot record the adoption at a nameserver");
+                }
+            }
+            sleep(PERIOD * 5).await;
+        }
+    }
+
+    async fn announce_at(&self, address: &[String]) -> Result<(), Failure> {
+        let cx = &self.adoption.cx;
+        let nameserver = cx.servers(address, RESPONSE_WITHIN);
+        let entry = |code| {
+            let request = RemotingCommand::request(code).with_field("namespace", ADOPTERS);
+            request.with_field("key", &cx.names.broker)
+        };
+        let found = nameserver.find(entry(request::GET_KV_CONFIG), &[response::QUERY_NOT_FOUND]);
+        let found = found.await?.map(|it| it.1.ext_fields).unwrap_or_default();
+        let (known, own) = (found.get("value"), cx.addresses.reachable().to_string());
+        let mut members = Vec::from_iter(known.iter().flat_map(|it| it.split(';')));
+        // The row is read last, because the command deletes the entry after the last stage.
+        let row = self.adoption.row();
+        let is_due = row.stage.copies() && row.history == self.adoption.history(&self.leadership);
+        if is_due && !members.contains(&&*own) {
+            members.insert(0, &own);
+            members.truncate(MEMBERS_MAX);
+            let put = entry(request::PUT_KV_CONFIG).with_field("value", members.join(";"));
+            nameserver.call(put).await?;
+        }
+        Ok(())
     }
 
     /// The nameservers hide the source, so its brokers are asked for their roles.
@@ -182,11 +224,7 @@ impl Term {
         };
         let request = RemotingCommand::request(request::HEART_BEAT).with_body(heartbeat.to_json());
         if let Err(cause) = Broker::new(client, address).call(request).await {
-            log_limited!(
-                            warn,
-            %cause,
-                            "the adopted broker cannot check its transactions"
-                        );
+            log_limited!(warn, %cause, "the adopted broker cannot check its transactions");
         }
     }
 }

@@ -87,8 +87,11 @@ pub(crate) fn place(
             format!("the broker[{}] sending message is forbidden", rules.host),
         ));
     }
-    name::check_topic(&header.topic)
-        .map_err(|error| Refusal::invalid(error.to_string()).because(Reason::TopicName))?;
+    // RocketMQ 4.5 leaves this check to its clients, so an adopted topic may have any name.
+    if known.is_none() {
+        name::check_topic(&header.topic)
+            .map_err(|error| Refusal::invalid(error.to_string()).because(Reason::TopicName))?;
+    }
     if name::is_sending_forbidden(&header.topic) {
         return Err(Refusal::new(
             response::NO_PERMISSION,

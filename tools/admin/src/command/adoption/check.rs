@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftmq_client::Admin;
 use raftmq_link::adoption::check::Report;
-use raftmq_link::adoption::{CLIENT_ID, Change, Issue, is_carried, setting};
+use raftmq_link::adoption::{CLIENT_ID, Change, Issue, VERSION_4_9_4, is_carried, setting};
 use raftmq_proto::body::{AclInfo, ConsumeType, UserInfo, from_json};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 
-use super::sides::{Sides, WITHIN, group_at};
+use super::sides::{OldBroker, Sides, WITHIN, group_at};
 use crate::command::scaling::Group;
-
-const VERSION_4_9_4: i32 = 401;
 
 /// Leaves out the abandoned issues.
 pub(super) async fn check(sides: &Sides<'_>, change: &Change) -> anyhow::Result<Report> {
@@ -20,13 +18,33 @@ pub(super) async fn check(sides: &Sides<'_>, change: &Change) -> anyhow::Result<
     let mut report = Report::of(&settings, sides.target_settings().await?.as_ref());
     let topics = admin.topic_table(master).await?;
     let statics = topics.topic_queue_mapping_detail_map.unwrap_or_default();
+    let old = OldBroker(admin, master);
+    let (offsets, version) = (old.offsets().await?, version(admin, master).await?);
     for (topic, config) in &topics.topic_config_table {
         if is_carried(topic, setting(&settings, "brokerClusterName"), sides.name)
             && !sides.status.row.abandoned_topics.contains(topic)
         {
-            let ranges = sides.ranges(master, topic, config.read_queue_nums).await?;
-            let counts = Vec::from_iter(ranges.iter().map(|it| it.end.saturating_sub(it.start)));
+            let own = offsets.range(format!("{topic}@")..format!("{topic}A"));
+            let ids = own.clone().flat_map(|it| it.1.keys());
+            let count = ids.fold(config.read_queue_nums, |count, id| {
+                count.max(id.saturating_add(1))
+            });
+            let queues = old.queues(topic, count.try_into().unwrap_or(0)).await?;
+            let counts =
+                Vec::from_iter(queues.iter().map(|(_, it)| it.end.saturating_sub(it.start)));
             report.add_topic(config, statics.contains_key(topic), &counts);
+            for (key, offsets) in own {
+                let stale = (0..).zip(&queues).find_map(|(id, (it, _))| {
+                    (*offsets.get(&id)? > it.max.cast_signed()).then_some((id, it))
+                });
+                report.notices.extend(stale.map(|(id, it)| {
+                    let offset = it.corrected_offset(version);
+                    format!(
+                        "the offset of {key} is beyond the end of queue {id}; as at the source, \
+                         its consumers continue at offset {offset}"
+                    )
+                }));
+            }
         }
     }
     for address in sides.nameservers(change).await? {
@@ -74,6 +92,11 @@ pub(super) async fn check(sides: &Sides<'_>, change: &Change) -> anyhow::Result<
         .issues
         .retain(|it| !change.abandoned.contains(&it.item));
     Ok(report)
+}
+
+async fn version(admin: &Admin, address: &str) -> anyhow::Result<i32> {
+    let any = RemotingCommand::request(request::GET_BROKER_CONFIG);
+    Ok(admin.invoke(address, any, WITHIN).await?.version)
 }
 
 /// What each user of ACL 2.0 may do, by `User:NAME`.
@@ -130,8 +153,7 @@ impl Clients {
     pub(super) async fn of(admin: &Admin, address: &str) -> anyhow::Result<Clients> {
         let mut clients = Clients::default();
         // An earlier version may not respond to an unknown request at all.
-        let probe = RemotingCommand::request(request::GET_BROKER_CONFIG);
-        if admin.invoke(address, probe, WITHIN).await?.version >= VERSION_4_9_4 {
+        if version(admin, address).await? >= VERSION_4_9_4 {
             let all = admin.all_producers(address).await?.data.into_values();
             clients.ids.extend(all.flatten().map(|it| it.client_id));
             clients.has_producers = true;

@@ -1,14 +1,18 @@
 //! Finds the old brokers and the new group. The nameservers list only one of them at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use raftmq_client::Admin;
-use raftmq_link::adoption::{Change, Settings, Status, is_master, setting, settings_of};
+use raftmq_link::adoption::content::{Server, Topic};
+use raftmq_link::adoption::{Bounds, Change, Settings, Status, is_master, setting, settings_of};
 use raftmq_proto::adoption::ADOPTERS;
-use raftmq_proto::body::{ClusterInfo, KvTable, TopicStatsTable, from_json};
+use raftmq_proto::body::{
+    ClusterInfo, ConsumerOffsetSerializeWrapper, KvTable, TopicStatsTable, from_json,
+};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 
@@ -192,41 +196,55 @@ impl<'a> Sides<'a> {
             .and_then(|mut it| it.broker_addrs.remove(&0))
             .context("it lists no master")
     }
+}
 
-    /// The offsets in each queue of a topic at the source, with those that the topic had earlier.
-    pub(super) async fn ranges(
-        &self,
-        master: &str,
-        topic: &str,
-        count: i32,
-    ) -> anyhow::Result<Vec<std::ops::Range<u64>>> {
-        const QUEUES_MAX: i32 = 65_536;
-        let mut all = ranges_of(self.admin.topic_stats_at(master, topic).await?);
-        for id in i32::try_from(all.len())?..QUEUES_MAX {
-            let mut ends = [0; 2];
-            for (end, code) in ends
-                .iter_mut()
-                .zip([request::GET_MIN_OFFSET, request::GET_MAX_OFFSET])
-            {
-                let query = about(code, topic).with_field("queueId", id.to_string());
-                let fields = self.admin.invoke(master, query, WITHIN).await?.ext_fields;
-                *end = fields
-                    .get("offset")
-                    .unwrap_or_default()
-                    .parse::<i64>()?
-                    .max(0)
-                    .cast_unsigned();
-            }
-            if id >= count && ends[1] == 0 {
-                break;
-            }
-            all.push(ends[0]..ends[1]);
-        }
-        Ok(all)
+/// A broker of RocketMQ, by its address.
+pub(super) struct OldBroker<'a>(pub(super) &'a Admin, pub(super) &'a str);
+
+impl Server for OldBroker<'_> {
+    fn exchange(&self, request: RemotingCommand) -> BoxFuture<'_, Result<RemotingCommand, String>> {
+        Box::pin(async move {
+            let outcome = self.0.invoke(self.1, request, WITHIN).await;
+            outcome.or_else(|error| match error.code() {
+                Some(code) => Ok(RemotingCommand::failure(code, error.to_string())),
+                None => Err(error.to_string()),
+            })
+        })
     }
 }
 
-pub(super) fn ranges_of(stats: TopicStatsTable) -> Vec<std::ops::Range<u64>> {
+impl OldBroker<'_> {
+    /// The consumer offsets, by `topic@group` and queue.
+    pub(super) async fn offsets(&self) -> anyhow::Result<BTreeMap<String, BTreeMap<i32, i64>>> {
+        let query = RemotingCommand::request(request::GET_ALL_CONSUMER_OFFSET);
+        let body = self.0.invoke(self.1, query, WITHIN).await?.body;
+        Ok(from_json::<ConsumerOffsetSerializeWrapper>(&body.to_bytes())?.offset_table)
+    }
+
+    /// For each queue of a topic, with those that it had earlier: the reported bounds, and the
+    /// offsets of the messages that it really has.
+    pub(super) async fn queues(
+        &self,
+        topic: &str,
+        count: usize,
+    ) -> anyhow::Result<Vec<(Bounds, Range<u64>)>> {
+        let (topic, mut all) = (Topic(self, topic), Vec::new());
+        let read = async {
+            for (id, it) in (0..).zip(topic.bounds(topic.used_queues(count).await?).await?) {
+                all.push((it, topic.first_stored(id, it.min..it.max).await?..it.max));
+            }
+            Ok(all)
+        };
+        read.await.map_err(anyhow::Error::msg::<String>)
+    }
+
+    pub(super) async fn ranges(&self, topic: &str, count: i32) -> anyhow::Result<Vec<Range<u64>>> {
+        let all = self.queues(topic, count.try_into().unwrap_or(0)).await?;
+        Ok(all.into_iter().map(|it| it.1).collect())
+    }
+}
+
+pub(super) fn ranges_of(stats: TopicStatsTable) -> Vec<Range<u64>> {
     let offset = |it: i64| it.max(0).cast_unsigned();
     stats
         .offset_table

@@ -18,7 +18,7 @@ use raftmq_proto::message::record::records;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::sides::{Sides, WITHIN, about, ranges_of, status_of};
+use super::sides::{OldBroker, Sides, WITHIN, about, ranges_of, status_of};
 use crate::command::scaling::Progress;
 
 const TOPICS_IN_FLIGHT: usize = 8;
@@ -119,7 +119,9 @@ pub(super) async fn compare(sides: &Sides<'_>, rate: Option<u32>) -> anyhow::Res
         if is_wanted(&topic) {
             wanted.insert(
                 topic.clone(),
-                sides.ranges(master, &topic, config.read_queue_nums).await?,
+                OldBroker(sides.admin, master)
+                    .ranges(&topic, config.read_queue_nums)
+                    .await?,
             );
             topics.insert(topic);
         }
@@ -207,8 +209,8 @@ impl Verifier<'_> {
         // The source is asked again after the copy, which must not be ahead of it.
         let now = match self.wanted.contains_key(topic) {
             true => {
-                self.sides
-                    .ranges(self.master, topic, wanted.len().try_into()?)
+                OldBroker(self.sides.admin, self.master)
+                    .ranges(topic, wanted.len().try_into()?)
                     .await?
             }
             false => Vec::new(),
