@@ -151,7 +151,7 @@ pub fn all() -> Vec<Command> {
     all.extend(quotas::COMMANDS);
     all.extend(scaling::COMMANDS);
     all.extend(archive::COMMANDS);
-    all.push(adoption::COMMAND);
+    all.extend(adoption::COMMANDS);
     all.extend(alter::COMMANDS);
     all
 }

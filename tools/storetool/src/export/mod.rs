@@ -8,6 +8,7 @@
 //! Invariant: the target directory exists only once it is complete and flushed. RocketMQ would
 //! serve a partial store without a warning.
 
+mod config;
 mod member;
 mod omissions;
 mod pending;
@@ -26,12 +27,14 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use raftmq_broker::adoption_stage;
 use raftmq_broker::config::Config;
 use raftmq_broker::options::store_options;
-use raftmq_link::adoption::{SEAL_KEY, Stage};
+use raftmq_link::adoption::Stage;
+use raftmq_link::adoption::export::MANIFEST_FILE;
 use raftmq_store::State;
 use serde::Serialize;
 
 use crate::output::Output;
 use crate::{conf_arg, path, read_conf, require_space};
+use config::OldFiles;
 use member::Member;
 use queued::Queued;
 use rocketmq::{Sizes, Writer};
@@ -41,6 +44,7 @@ pub(crate) fn command() -> Command {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     let to = Arg::new("to").long("to").value_name("DIR").required(true);
     let peer = Arg::new("peer").long("peer").value_name("MEMBER=ENTRY");
+    let old = Arg::new("rocketmq-conf").long("rocketmq-conf");
     Command::new("export")
         .about("Creates a store for RocketMQ from that of a stopped member")
         .args([
@@ -51,6 +55,10 @@ pub(crate) fn command() -> Command {
                 .value_delimiter(',')
                 .value_parser(member::parse_peer)
                 .help("Each other voter's lastEntry from storetool marks, such as n1=3-1200"),
+            old.value_name("FILE")
+                .action(ArgAction::Append)
+                .value_parser(value_parser!(PathBuf))
+                .help("Each old broker's config file, the master's first: writes their new ones"),
             flag("allow-stale").help("Export although acknowledged messages may be missing"),
             flag("skip-archive").help("Leave out the messages that are only in the archive"),
             flag("skip-lite").help("Export although lite topics will not be delivered"),
@@ -70,6 +78,8 @@ struct Report {
     not_carried: Vec<String>,
     /// The lines that RocketMQ's config file needs for this store.
     broker_config: Vec<String>,
+    /// The complete config files, if the old ones were named.
+    config_files: Vec<PathBuf>,
 }
 
 pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
@@ -89,6 +99,9 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
         partial.display()
     );
     let parent = to.parent().unwrap_or(&to);
+    let old = given.get_many("rocketmq-conf").into_iter().flatten();
+    let old = OldFiles::read(&Vec::from_iter(old.cloned()), &conf.group.broker_name)?;
+    let sizes = Sizes::new(store_options(&conf.group, &conf.node).segment_bytes);
     let member = Member::open(&conf, parent)?;
     let created = DirBuilder::new().mode(0o750).create(&partial);
     created.with_context(|| format!("cannot create {}", partial.display()))?;
@@ -104,7 +117,10 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
             "this store may lack acknowledged messages (--allow-stale accepts that): {}",
             doubts.join("; ")
         );
-        let mut report = write(&conf, &state, given, &partial)?;
+        let mut report = write(&conf, sizes, &state, given, &partial)?;
+        let lines = [config::paths(&to), config::needed(&conf, sizes)].concat();
+        let names = old.write(&partial, &lines)?;
+        report.config_files = names.iter().map(|it| to.join(it)).collect();
         let doubts = doubts
             .iter()
             .map(|it| format!("possibly the last messages: {it}"));
@@ -124,7 +140,13 @@ pub(crate) fn run(given: &ArgMatches, out: &mut Output) -> anyhow::Result<()> {
     report.print(&to, out)
 }
 
-fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow::Result<Report> {
+fn write(
+    conf: &Config,
+    sizes: Sizes,
+    state: &State,
+    given: &ArgMatches,
+    dir: &Path,
+) -> anyhow::Result<Report> {
     let settings = Settings::read(state)?;
     let mut not_carried = omissions::find(state, &settings, given)?;
     let bucket = crate::backup::patient(conf)?;
@@ -132,7 +154,6 @@ fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow
     let queued = Queued::plan(state, &settings, bucket, &mut not_carried)?;
     require_space(dir, queued.bytes(), "export")?;
 
-    let sizes = Sizes::new(store_options(&conf.group, &conf.node).segment_bytes);
     let mut writer = Writer::new(dir, sizes, state.applied_position())?;
     let messages = queued.copy(&mut writer)?;
     let levels = &conf.node.delays.levels;
@@ -143,13 +164,11 @@ fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow
          delivers: confirm such a target with --with-timers, or wait until they are delivered",
         waiting.timed
     );
-    writer.finish()?;
+    let manifest = settings.manifest(conf, writer.finish()?);
     settings.write(&dir.join("config"))?;
+    fs::write(dir.join(MANIFEST_FILE), serde_json::to_vec(&manifest)?)?;
 
-    let levels: Vec<_> = levels
-        .iter()
-        .map(|it| format!("{}s", it.as_secs()))
-        .collect();
+    let needed = config::needed(conf, sizes).into_iter();
     Ok(Report {
         topics: settings.topics.len(),
         groups: settings.groups.len(),
@@ -157,18 +176,8 @@ fn write(conf: &Config, state: &State, given: &ArgMatches, dir: &Path) -> anyhow
         messages,
         waiting,
         not_carried,
-        broker_config: vec![
-            format!("brokerClusterName={}", conf.group.cluster),
-            format!("brokerName={}", conf.group.broker_name),
-            "enableDLegerCommitLog=false".to_owned(),
-            // An adoption has changed this line in the files of the old brokers.
-            format!("{SEAL_KEY}=0"),
-            format!("mappedFileSizeCommitLog={}", sizes.segment),
-            format!("mappedFileSizeConsumeQueue={}", sizes.queue_file),
-            format!("maxHashSlotNum={}", sizes.index_slots),
-            format!("maxIndexNum={}", sizes.index_entries),
-            format!("messageDelayLevel={}", levels.join(" ")),
-        ],
+        broker_config: needed.map(|(key, it)| format!("{key}={it}")).collect(),
+        config_files: Vec::new(),
     })
 }
 
@@ -204,10 +213,23 @@ impl Report {
         for what in &self.not_carried {
             out.text(format!("not carried: {what}"))?;
         }
-        out.text("RocketMQ's config file needs this directory as storePathRootDir, and:")?;
-        for line in &self.broker_config {
-            out.text(format!("  {line}"))?;
+        if self.config_files.is_empty() {
+            out.text("RocketMQ's config file needs these lines; --rocketmq-conf writes it:")?;
+            for (key, value) in config::paths(to) {
+                out.text(format!("  {key}={value}"))?;
+            }
+            for line in &self.broker_config {
+                out.text(format!("  {line}"))?;
+            }
         }
+        for file in &self.config_files {
+            out.text(format!("start RocketMQ with: -c {}", file.display()))?;
+        }
+        let manifest = to.join(MANIFEST_FILE);
+        out.text(format!(
+            "then run: mqadmin checkExport -f {}",
+            manifest.display()
+        ))?;
         out.value(&serde_json::to_value(self)?)?;
         out.flush()
     }

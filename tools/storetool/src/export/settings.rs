@@ -5,10 +5,12 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
+use raftmq_broker::config::Config;
+use raftmq_link::adoption::export::{Manifest, Queue};
 use raftmq_pop::{Now, Subscription, rows};
 use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, SubscriptionGroupConfig, SubscriptionGroupWrapper, TopicConfig,
-    TopicConfigSerializeWrapper,
+    TopicConfigSerializeWrapper, perm,
 };
 use raftmq_proto::message::name;
 use raftmq_proto::table;
@@ -115,6 +117,36 @@ impl Settings {
         Ok(())
     }
 
+    fn offset_table(&self) -> BTreeMap<String, BTreeMap<i32, i64>> {
+        let mut table = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for ((group, topic, id), offset) in &self.offsets {
+            let queues = table.entry(format!("{topic}@{group}"));
+            queues.or_default().insert(*id, *offset);
+        }
+        table
+    }
+
+    pub(super) fn manifest(
+        &self,
+        conf: &Config,
+        mut queues: BTreeMap<String, BTreeMap<i32, Queue>>,
+    ) -> Manifest {
+        for (topic, queues) in &mut queues {
+            let config = self.topics.get(topic);
+            let config = config.filter(|it| perm::is_readable(it.perm));
+            let hidden = queues.range_mut(config.map_or(0, |it| it.read_queue_nums)..);
+            hidden.for_each(|(_, queue)| queue.samples.clear());
+        }
+        let groups = self.groups.values().filter(|it| it.consume_enable);
+        Manifest {
+            broker_name: conf.group.broker_name.clone(),
+            creates_groups: conf.node.topics.get().auto_create_group,
+            groups: groups.map(|it| it.group_name.clone()).collect(),
+            offsets: self.offset_table(),
+            queues,
+        }
+    }
+
     pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
         let topics = TopicConfigSerializeWrapper {
             topic_config_table: self.topics.clone(),
@@ -124,11 +156,10 @@ impl Settings {
             subscription_group_table: self.groups.clone(),
             ..Default::default()
         };
-        let mut offsets = ConsumerOffsetSerializeWrapper::default();
-        for ((group, topic, id), offset) in &self.offsets {
-            let queues = offsets.offset_table.entry(format!("{topic}@{group}"));
-            queues.or_default().insert(*id, *offset);
-        }
+        let offsets = ConsumerOffsetSerializeWrapper {
+            offset_table: self.offset_table(),
+            ..Default::default()
+        };
         let modes = serde_json::to_vec(&json!({"messageRequestModeMap": self.modes}))?;
         fs::create_dir(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         for (name, content) in [

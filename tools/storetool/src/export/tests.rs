@@ -316,3 +316,34 @@ fn each_unit_finds_its_record_across_files() {
         assert_eq!(index_files as u64, count.div_ceil(5));
     }
 }
+
+#[test]
+fn old_config_files_get_the_new_store_and_lose_the_seal() {
+    let member = Member::new();
+    let old = member.path("old.conf");
+    let option = format!(
+        "{PEERS} --rocketmq-conf {0} --rocketmq-conf {0}",
+        old.display()
+    );
+    fs::write(&old, "brokerName=other").unwrap();
+    assert!(member.export(&option).unwrap_err().contains("'other'"));
+    let text = "brokerName = g\r\nstorePathCommitLog=/old\r\nenableControllerMode=true\r\n\
+                autoCreateSubscriptionGroup=false\r\nlistenPort=7";
+    fs::write(&old, text).unwrap();
+    let report = member.export(&option).unwrap();
+    let log = member.path("out/commitlog");
+    for (nth, id, role) in [(0, "0", "SYNC_MASTER"), (1, "1", "SLAVE")] {
+        let new = fs::read(report["configFiles"][nth].as_str().unwrap()).unwrap();
+        let new = raftmq_link::adoption::settings_of(&new);
+        for (key, value) in [
+            ("storePathCommitLog", log.to_str().unwrap()),
+            ("autoCreateSubscriptionGroup", "true"),
+            ("enableControllerMode", "false"),
+            ("listenPort", "7"),
+            ("brokerId", id),
+            ("brokerRole", role),
+        ] {
+            assert_eq!(new[key], value, "{key}");
+        }
+    }
+}

@@ -3,6 +3,7 @@
 //! The stage is in the new group's log, so the command can be interrupted and repeated at any time.
 
 mod check;
+mod check_export;
 mod drive;
 mod sides;
 mod status;
@@ -25,7 +26,9 @@ const fn optional(short: &'static str, long: &'static str, description: &'static
     Opt::value(short, long, Need::Optional, description)
 }
 
-pub(super) const COMMAND: Command = Command {
+pub(super) const COMMANDS: [Command; 2] = [COMMAND, check_export::COMMAND];
+
+const COMMAND: Command = Command {
     name: "adoptBroker",
     class: "AdoptBrokerCommand",
     description: "Check, copy and replace a running RocketMQ broker, with its name and offsets.",

@@ -3,12 +3,13 @@
 mod files;
 mod index;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::ensure;
 use bytes::BufMut as _;
+use raftmq_link::adoption::export::Queue;
 use raftmq_proto::message::record::{RecordRef, stamp_physical_offset};
 use raftmq_proto::message::{properties, tags_code};
 
@@ -52,7 +53,7 @@ pub(super) struct Writer {
     sizes: Sizes,
     start: u64,
     log: Files,
-    queues: HashMap<(String, i32), Files>,
+    queues: HashMap<(String, i32), (Files, Queue)>,
     index: KeyIndex,
     newest_ms: i64,
 }
@@ -85,7 +86,7 @@ impl Writer {
 
     pub(super) fn next_offset(&self, topic: &str, id: i32) -> u64 {
         let queue = self.queues.get(&(topic.to_owned(), id));
-        queue.map_or(0, |queue| queue.position() / UNIT_BYTES)
+        queue.map_or(0, |queue| queue.0.position() / UNIT_BYTES)
     }
 
     /// Prepares a queue for messages with these offsets. Any other queue starts at 0.
@@ -99,10 +100,10 @@ impl Writer {
         let first = offsets.start.saturating_sub(offsets.is_empty().into());
         let first = first - first % (self.sizes.queue_file / UNIT_BYTES);
         let fillers = unit(0, FILLER_SIZE, 0).repeat((offsets.start - first).try_into()?);
-        self.queue(topic, id, first)?.append(&fillers)
+        self.queue(topic, id, first)?.0.append(&fillers)
     }
 
-    fn queue(&mut self, topic: &str, id: i32, first: u64) -> anyhow::Result<&mut Files> {
+    fn queue(&mut self, topic: &str, id: i32, first: u64) -> anyhow::Result<&mut (Files, Queue)> {
         ensure!(
             Path::new(topic)
                 .components()
@@ -114,11 +115,10 @@ impl Writer {
             .entry((topic.to_owned(), id))
             .or_insert_with(|| {
                 let dir = self.root.join(format!("consumequeue/{topic}/{id}"));
-                Files::new(
-                    dir,
-                    self.sizes.queue_file,
-                    first * UNIT_BYTES,
-                    QUEUE_BUFFER_BYTES,
+                let (size, start) = (self.sizes.queue_file, first * UNIT_BYTES);
+                (
+                    Files::new(dir, size, start, QUEUE_BUFFER_BYTES),
+                    Queue::default(),
                 )
             }))
     }
@@ -152,17 +152,25 @@ impl Writer {
         self.log.append(&bytes)?;
         let code = due_ms.or_else(|| record.property(properties::TAGS).map(tags_code));
         let unit = unit(position, record.total_size(), code.unwrap_or(0));
-        self.queue(topic, id, 0)?.append(&unit)?;
+        let (files, Queue { samples, .. }) = self.queue(topic, id, 0)?;
+        files.append(&unit)?;
+        samples.truncate(1);
+        samples.push(record.into());
         self.newest_ms = self.newest_ms.max(stored_ms);
         record
             .keys()
             .try_for_each(|key| self.index.add(topic, key, stored_ms, position))
     }
 
-    /// Writes what is buffered, but does not flush it to the disk.
-    pub(super) fn finish(mut self) -> anyhow::Result<()> {
+    /// Writes what is buffered, but does not flush it to the disk. Returns the queues.
+    pub(super) fn finish(mut self) -> anyhow::Result<BTreeMap<String, BTreeMap<i32, Queue>>> {
         self.log.flush()?;
-        self.queues.values_mut().try_for_each(Files::flush)?;
+        let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for ((topic, id), (mut files, mut queue)) in self.queues {
+            queue.end = files.position() / UNIT_BYTES;
+            files.flush()?;
+            all.entry(topic).or_default().insert(id, queue);
+        }
         self.index.end_file()?;
         // The times up to which the log, the queues and the index are flushed.
         let mut checkpoint = self.newest_ms.to_be_bytes().repeat(3);
@@ -174,7 +182,8 @@ impl Writer {
             CHECKPOINT_BYTES,
             0,
             &checkpoint,
-        )
+        )?;
+        Ok(all)
     }
 }
 
