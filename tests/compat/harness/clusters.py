@@ -224,9 +224,12 @@ class StockCluster(Cluster):
             for name in names:
                 wait_until(lambda it=name: not self.pid(it), STOCK_STOP_SECONDS, f"{name} to stop")
 
-    def restart(self, member: str) -> str:
+    def stop_one(self, member: str) -> None:
         self._signal(member, signal.SIGTERM)
         wait_until(lambda: self.pid(member) is None, 60, f"{member} to stop")
+
+    def restart(self, member: str) -> str:
+        self.stop_one(member)
         self.start_one(member)
         return f"restarted {member} (pid {self.pid(member)})"
 

@@ -27,6 +27,10 @@ _opaque = itertools.count(1)
 class RemoteError(Exception):
     """The server answered with a code other than 0."""
 
+    def __init__(self, text: str, code: int = 0, fields: dict[str, str] | None = None) -> None:
+        super().__init__(text)
+        self.code, self.fields = code, fields or {}
+
 
 @dataclasses.dataclass(frozen=True)
 class Login:
@@ -75,7 +79,7 @@ def exchange(
     header_length = struct.unpack(">I", answer[:4])[0] & 0xFFFFFF
     reply = json.loads(answer[4 : 4 + header_length])
     if reply.get("code", 0) != 0:
-        raise RemoteError(f"{reply.get('code')}: {reply.get('remark')}")
+        raise RemoteError(f"{reply['code']}: {reply.get('remark')}", reply["code"], reply.get("extFields"))
     return reply.get("extFields") or {}, answer[4 + header_length :]
 
 

@@ -52,17 +52,18 @@ ACCOUNTS = f"""accounts:
 class MasterSlave(StockCluster):
     """RocketMQ 4, with synchronous replication."""
 
-    members = MEMBERS[:2]
+    members: tuple[str, ...] = MEMBERS[:2]
+    version, master, master_role = "4.9.7", "n0", "SYNC_MASTER"
 
     def _conf(self, name: str) -> Path:
         home = self.folder / f"{name}.home/conf"
         home.mkdir(parents=True, exist_ok=True)
         (home / "logback_broker.xml").write_text(TOOLS_LOGBACK, encoding="utf-8")
         (home / "plain_acl.yml").write_text(ACCOUNTS, encoding="utf-8")
-        role = "SYNC_MASTER" if name == "n0" else "SLAVE"
+        number, role = (0, self.master_role) if name == self.master else (1, "SLAVE")
         config = super()._conf(name)
         with config.open("a", encoding="utf-8") as file:
-            file.write(f"enableDLegerCommitLog=false\nbrokerId={name[1]}\nbrokerRole={role}\n")
+            file.write(f"enableDLegerCommitLog=false\nbrokerId={number}\nbrokerRole={role}\n")
         return config
 
 
@@ -97,7 +98,7 @@ class Site(contextlib.ExitStack):
         self.old.namesrv = self.namesrv
         # DLedger allocates several MiB for each thread that appends, and pops append too.
         self.old.broker_memory.append("-Xmx1g")
-        self.is_modern = kind is not MasterSlave
+        self.is_modern = not issubclass(kind, MasterSlave)
         self.addresses = {name: f"127.0.0.1:{port}" for name, port in self.ports.broker.items()}
         self.members: dict[str, Child] = {}
         self.starts = 0
@@ -113,8 +114,8 @@ class Site(contextlib.ExitStack):
 
     def _start_source(self) -> None:
         (self.work / "conf").mkdir(parents=True, exist_ok=True)
-        if not self.is_modern:
-            self.old.jars = ServerJars("servers-4.9.7")
+        if isinstance(self.old, MasterSlave) and self.old.version < "5":
+            self.old.jars = ServerJars(f"servers-{self.old.version}")
             (self.work / "conf/plain_acl.yml").write_text(ACCOUNTS, encoding="utf-8")
         self.old.jars.fetch()
         self.start_nameserver()
@@ -130,7 +131,7 @@ class Site(contextlib.ExitStack):
             return 0 in listed and len(listed) == len(self.old.members)
 
         wait_until(is_complete, 120, "the source's brokers to register")
-        if not self.is_modern:
+        if type(self.old) is MasterSlave:
             wait_until(self._replicates, 60, "the slave to connect", 0.5)
 
     def _replicates(self) -> bool:
@@ -226,14 +227,16 @@ class Site(contextlib.ExitStack):
                 self.master()
             self.old.start_one(name)
 
-    def mqadmin(self, *words: str, succeeds: bool = True) -> str:
+    def mqadmin(self, *words: str, succeeds: bool | None = True) -> str:
+        """With `succeeds=None`, any exit code will do."""
         return self._logged([binaries() / "mqadmin", *words], self.env, succeeds)
 
-    def _logged(self, command: list[Any], env: dict[str, str], succeeds: bool) -> str:
+    def _logged(self, command: list[Any], env: dict[str, str], succeeds: bool | None) -> str:
         done = run(command, seconds=700, env=env)
         with open(self.work / "commands.log", "a", encoding="utf-8") as log:
             log.write(f"$ {' '.join(command[1:])}\n{done.stdout}\n")
-        check((done.returncode == 0) == succeeds, f"{command}: {done.returncode}\n{done.stdout}")
+        is_expected = succeeds in (None, done.returncode == 0)
+        check(is_expected, f"{command}: {done.returncode}\n{done.stdout}")
         return str(done.stdout)
 
     def adopt(self, *words: str, succeeds: bool = True) -> dict[str, Any]:
@@ -244,11 +247,11 @@ class Site(contextlib.ExitStack):
         found = re.search(r"^\{$.*^\}$", text, re.M | re.S)
         return dict(json.loads(found[0])) if found else {"error": text}
 
-    def manual(self, step: int, *options: str) -> str:
+    def manual(self, step: int | str, *options: str, block: int = 0) -> str:
         """Runs the commands of one step of the manual, with more options for each."""
         text = (PROJECT / "docs/migration.md").read_text(encoding="utf-8")
-        block = re.findall(rf"^### {step}\. .*?^```sh\n(.*?)^```", text, re.M | re.S)[0]
-        script = "\n".join(" ".join([line, *options]) for line in block.splitlines())
+        lines = re.findall(r"^```sh\n(.*?)^```", text.split(f"\n### {step}")[1], re.M | re.S)[block]
+        script = "\n".join(" ".join([line, *options]) for line in lines.splitlines())
         env = {"PATH": f"{binaries()}:{os.environ['PATH']}", "NAME": GROUP}
         env |= self.env | {"NEW": ";".join(self.addresses.values())}
         return self._logged(["bash", "-euc", script], env, True)

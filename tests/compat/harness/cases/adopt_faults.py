@@ -260,6 +260,28 @@ def lost_topic(ctx: Context) -> None:
         check(remoting.stored(site.addresses["n0"], "late") == 1, "the message was not copied")
 
 
+@plain_case("adopt/other-store", JAVA, False, "ours", is_long=True)
+def other_store(ctx: Context) -> None:
+    """The source restarts on an empty disk, which says nothing about its pending messages."""
+    with Site(ctx.work, Single) as site:
+        site.create_topic("late", 1)
+        site.start_group()
+        site.adopt("--to", "relay", "-w", "0")
+        check(send(site.master_address(), "late", "delayed", "DELAY\0012\2") is not None, "no send")
+        site.adopt("--to", "cut", "-w", "0")
+        store, aside = site.old.folder / "store-n0", site.old.folder / "aside"
+        site.old.stop_one("n0")
+        store.rename(aside)
+        site.old.start_one("n0")
+        rejected(site, "lacks the marker of the cut", "--to", "finish", *AT_ONCE)
+        site.old.stop_one("n0")
+        shutil.rmtree(store)
+        aside.rename(store)
+        site.old.start_one("n0")
+        site.adopt("--to", "finish")
+        check(remoting.stored(site.addresses["n0"], "late") == 1, "the message was not copied")
+
+
 @plain_case("adopt/send-back", JAVA, False, "ours", is_long=True)
 def send_back(ctx: Context) -> None:
     """A consumer can send back only those of the source's messages that it may read."""
