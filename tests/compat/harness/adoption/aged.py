@@ -40,7 +40,7 @@ class Queue:
     messages: list[tuple[str, int]] = dataclasses.field(default_factory=list)
 
 
-def call(broker: str, code: int, body: bytes = b"", **fields: object) -> dict[str, str]:
+def call(broker: str, code: int, body: bytes = b"", /, **fields: object) -> dict[str, str]:
     texts = {key: str(value) for key, value in fields.items()}
     return remoting.exchange(broker, code, texts, body, 30)[0]
 
@@ -270,6 +270,6 @@ class History:
                 check(end == queue.end, f"{place} ends at {end}, and not at {queue.end}")
             got = consume(self.broker, place, end - len(bodies)) if bodies else []
             check(got == bodies, f"{place} has {got} instead of {bodies}")
-        for (group, place), bodies in owed.items():
-            missed = bodies - set(resume(self.broker, group, place)) if bodies else set()
+        for (group, place), wanted in owed.items():
+            missed = wanted - set(resume(self.broker, group, place))
             check(not missed, f"{group} skips {sorted(missed)} in {place}")

@@ -6,10 +6,9 @@ import os
 import random
 import re
 
-from .. import remoting
 from ..adoption.aged import SEGMENT, Aging, History, consume, send
 from ..adoption.site import Site
-from ..clusters import GROUP, MEMBERS
+from ..clusters import MEMBERS
 from ..process import Failure, check, wait_until
 from ..registry import JAVA, Context, plain_case
 from .move import storetool
@@ -53,7 +52,7 @@ def lose_tail(history: History) -> None:
 
 
 def check_doctor(text: str) -> None:
-    """A healthy old broker is no problem, although it ignores the requests that it does not know."""
+    """A healthy old broker is no problem, although it ignores unknown requests."""
     found = re.findall(r"problem: .*?id: (\w+)", text, re.S)
     check(set(found) <= {"consumers_offline"}, f"doctor has false alarms: {text}")
     check("adoption_unfinished" in text and "group_is_rocketmq" in text, f"doctor says {text}")
@@ -66,8 +65,9 @@ def replace_nameserver(site: Site) -> None:
     wait_until(lambda: "draining" in site.mqadmin("adoptBroker"), 60, "the adoption's entry", 1)
 
 
-def way_back(site: Site, old: Aging) -> None:
+def way_back(history: History) -> None:
     """The old broker's config file is as the seal has left it."""
+    site, old = history.site, history.old
     for member in site.members.values():
         member.kill()
     last = {it: storetool("marks", site.work / it, "--json")["lastEntry"] for it in MEMBERS}
@@ -86,8 +86,8 @@ def way_back(site: Site, old: Aging) -> None:
         old.stop_one(old.master)
         old.given = config
         old.start_one(old.master)
-        address = site.master_address()
-        wait_until(lambda it=address: remoting.members(site.namesrv, GROUP).get(0) == it, 90, "routes")
+        history.broker = site.master_address()
+        history.wait_for_route()
         if config == sealed:
             found = site.mqadmin(*checking, "--json", succeeds=False)
             check("ends at offset" in found, f"the old store has passed: {found}")
@@ -137,8 +137,7 @@ def aged(version: str, seed: int, ctx: Context) -> None:
 
         history.broker = site.addresses[site.leader()]
         check_all()
-        way_back(site, old)
-        history.broker = site.master_address()
+        way_back(history)
         check_all()
         check_doctor(diagnosis)
 
