@@ -16,73 +16,29 @@ use raftmq_scaling::split_list;
 use serde_json::json;
 
 use super::message_text::visible;
-use super::{Call, Command, Running};
-use crate::options::{Given, Need, Opt};
+use super::{Call, Command};
+use crate::options::Given;
 use drive::Driver;
 use sides::Sides;
 pub(super) use status::findings;
 
-const fn optional(short: &'static str, long: &'static str, description: &'static str) -> Opt {
-    Opt::value(short, long, Need::Optional, description)
-}
-
 pub(super) const COMMANDS: [Command; 2] = [COMMAND, check_export::COMMAND];
 
-const COMMAND: Command = Command {
-    name: "adoptBroker",
-    class: "AdoptBrokerCommand",
-    description: "Check, copy and replace a running RocketMQ broker, with its name and offsets.",
-    own_options: &[
-        optional(
-            "g",
-            "brokerName",
-            "the broker's name; without it, all adoptions are shown",
-        ),
-        optional(
-            "b",
-            "brokerAddr",
-            "all members of the new group; needed only the first time",
-        ),
-        optional(
-            "",
-            "to",
-            "how far to go: shadow, relay, cut or finish (default: only check)",
-        ),
-        Opt::flag("", "verify", "compare both sides, message by message"),
-        option! { "" "cancel" Flag "before the cut: give the routes back, and stop copying" },
-        option! { "" "recopy" Flag "discard the copies of topics that no longer match the source" },
-        optional(
-            "",
-            "abandon",
-            "what may be lost or changed: the items that are shown in brackets",
-        ),
-        optional(
-            "f",
-            "from",
-            "all old brokers (default: those at the nameserver)",
-        ),
-        optional(
-            "",
-            "rate",
-            "limit for copying and verifying, in MiB/s (default: 100)",
-        ),
-        optional(
-            "w",
-            "waitSeconds",
-            "time for clients to follow a new route (default: 65)",
-        ),
-        optional(
-            "",
-            "pauseMillis",
-            "longest pause of clients in the cut (default: 1500)",
-        ),
-        optional(
-            "",
-            "timeoutSeconds",
-            "repeat the command to resume after it (default: 600)",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(run(call)) },
+const COMMAND: Command = command! {
+    "adoptBroker" as "AdoptBrokerCommand" => run,
+    "Check, copy and replace a running RocketMQ broker, with its name and offsets.",
+    "g" "brokerName" Optional "the broker's name; without it, all adoptions are shown",
+    "b" "brokerAddr" Optional "all members of the new group; needed only the first time",
+    "" "to" Optional "how far to go: shadow, relay, cut or finish (default: only check)",
+    "" "verify" Flag "compare both sides, message by message",
+    "" "cancel" Flag "before the cut: give the routes back, and stop copying",
+    "" "recopy" Flag "discard the copies of topics that no longer match the source",
+    "" "abandon" Optional "what may be lost or changed: the items that are shown in brackets",
+    "f" "from" Optional "all old brokers (default: those at the nameserver)",
+    "" "rate" Optional "limit for copying and verifying, in MiB/s (default: 100)",
+    "w" "waitSeconds" Optional "time for clients to follow a new route (default: 65)",
+    "" "pauseMillis" Optional "longest pause of clients in the cut (default: 1500)",
+    "" "timeoutSeconds" Optional "repeat the command to resume after it (default: 600)",
 };
 
 fn goal(given: &Given) -> anyhow::Result<Option<Stage>> {
