@@ -233,14 +233,14 @@ class StockCluster(Cluster):
         self.start_one(member)
         return f"restarted {member} (pid {self.pid(member)})"
 
-    def start_one(self, name: str) -> None:
+    def start_one(self, name: str, conf: Path | None = None) -> None:
         """Starts the nameserver or one member unless it runs, and waits for its boot line."""
         if self.pid(name):
             return
         server = "org.apache.rocketmq.namesrv.NamesrvStartup" if name == "namesrv" else "org.apache.rocketmq.broker.BrokerStartup"
         memory = ("-Xms64m", "-Xmx128m") if name == "namesrv" else tuple(self.broker_memory)
         home = self.folder / f"{name}.home"
-        conf = self._conf(name)
+        conf = conf or self._conf(name)
         options = (*memory, *self.jvm_options, f"-Drocketmq.home.dir={home}")
         command = self.jars.command(server, ["-c", conf], home, None, options)
         log = self.folder / "logs" / f"{name}.out"

@@ -7,7 +7,6 @@ import random
 import re
 import shutil
 from collections import defaultdict
-from pathlib import Path
 
 from .. import remoting
 from ..clusters import GROUP
@@ -26,11 +25,6 @@ class Aging(MasterSlave):
     """A master, and perhaps a slave that it does not wait for."""
 
     master_role = "ASYNC_MASTER"
-    # Replaces the generated config file.
-    given: Path | None = None
-
-    def _conf(self, name: str) -> Path:
-        return self.given or super()._conf(name)
 
 
 @dataclasses.dataclass

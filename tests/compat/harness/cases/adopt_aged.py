@@ -5,10 +5,12 @@ import json
 import os
 import random
 import re
+from pathlib import Path
 
+from .. import remoting
 from ..adoption.aged import SEGMENT, Aging, History, consume, send
-from ..adoption.site import Site
-from ..clusters import MEMBERS
+from ..adoption.site import KINDS, Site
+from ..clusters import GROUP, MEMBERS, StockCluster
 from ..process import Failure, check, wait_until
 from ..registry import JAVA, Context, plain_case
 from .move import storetool
@@ -65,14 +67,14 @@ def replace_nameserver(site: Site) -> None:
     wait_until(lambda: "draining" in site.mqadmin("adoptBroker"), 60, "the adoption's entry", 1)
 
 
-def way_back(history: History) -> None:
+def way_back(site: Site, master: str) -> None:
     """The old broker's config file is as the seal has left it."""
-    site, old = history.site, history.old
+    old = site.old
     for member in site.members.values():
         member.kill()
     last = {it: storetool("marks", site.work / it, "--json")["lastEntry"] for it in MEMBERS}
     newest = max(MEMBERS, key=lambda it: [int(part) for part in last[it].split("-")])
-    exported, sealed = site.work / "exported", old.folder / f"conf/{old.master}.conf"
+    exported, sealed = site.work / "exported", old.folder / f"conf/{master}.conf"
     site.env |= {
         "CONF": str(site.work / f"conf/{newest}.conf"),
         "PEERS": ",".join(f"{it}={last[it]}" for it in MEMBERS if it != newest),
@@ -82,15 +84,18 @@ def way_back(history: History) -> None:
     site.manual("The way back")
     checking = "checkExport", "-f", str(exported / "export.json")
     check("no master" in site.mqadmin(*checking, succeeds=False), "a stopped broker has passed")
-    for config in sealed, exported / "broker-0.conf":
-        old.stop_one(old.master)
-        old.given = config
-        old.start_one(old.master)
-        history.broker = site.master_address()
-        history.wait_for_route()
-        if config == sealed:
-            found = site.mqadmin(*checking, "--json", succeeds=False)
-            check("ends at offset" in found, f"the old store has passed: {found}")
+    address = f"127.0.0.1:{old.ports.broker[master]}"
+
+    def start(config: Path) -> None:
+        old.stop_one(master)
+        old.start_one(master, config)
+        wait_until(lambda: remoting.members(site.namesrv, GROUP).get(0) == address, 90, "a route")
+
+    if isinstance(old, Aging):
+        start(sealed)
+        found = site.mqadmin(*checking, "--json", succeeds=False)
+        check("ends at offset" in found, f"the old store has passed: {found}")
+    start(exported / "broker-0.conf")
     site.manual("The way back", block=1)
 
 
@@ -137,11 +142,30 @@ def aged(version: str, seed: int, ctx: Context) -> None:
 
         history.broker = site.addresses[site.leader()]
         check_all()
-        way_back(history)
+        way_back(site, old.master)
+        history.broker = site.master_address()
         check_all()
         check_doctor(diagnosis)
 
 
+def replicated(kind: type[StockCluster], ctx: Context) -> None:
+    """The config file of a broker in DLedger or Controller mode becomes that of a master."""
+    with Site(ctx.work, kind) as site:
+        place, master = ("orders", 0), site.master()
+        site.create_topic(place[0], 1)
+        send(site.master_address(), place, "<message 0>")
+        site.start_group()
+        site.adopt("--to", "finish", *SOON)
+        site.old.stop_in_order()
+        send(site.addresses[site.leader()], place, "<message 1>")
+        way_back(site, master)
+        got = consume(site.master_address(), place, 0, "newcomer")
+        check(got == ["<message 0>", "<message 1>"], f"RocketMQ serves {got}")
+
+
+for mode in "dledger", "controller":
+    register = plain_case(f"adopt/way-back-{mode}", JAVA, False, "ours", 60, True)
+    register(functools.partial(replicated, KINDS[mode]))
 plain_case("adopt/aged-short", JAVA, False, "ours", 60)(functools.partial(aged, "4.8.0", 0))
 for release in VERSIONS:
     for number in range(1, 6):
