@@ -190,16 +190,8 @@ impl Admin {
             }
         });
         let header = CreateTopicRequestHeader {
-            topic: config.topic_name.clone(),
-            default_topic: name::AUTO_CREATE_TOPIC.to_owned(),
-            read_queue_nums: config.read_queue_nums,
-            write_queue_nums: config.write_queue_nums,
-            perm: config.perm,
-            topic_filter_type: config.topic_filter_type.name().to_owned(),
-            topic_sys_flag: Some(config.topic_sys_flag),
-            order: config.order,
             attributes: Some(attributes.collect::<Vec<_>>().join(",")),
-            ..CreateTopicRequestHeader::default()
+            ..config.into()
         };
         let request =
             RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC).with_header(&header);

@@ -1,6 +1,25 @@
 //! Topics.
 
 use super::headers;
+use crate::body::TopicConfig;
+use crate::message::name::AUTO_CREATE_TOPIC;
+
+/// The request for these settings. It leaves the topic's attributes as they are.
+impl From<&TopicConfig> for CreateTopicRequestHeader {
+    fn from(config: &TopicConfig) -> Self {
+        CreateTopicRequestHeader {
+            topic: config.topic_name.clone(),
+            default_topic: AUTO_CREATE_TOPIC.to_owned(),
+            read_queue_nums: config.read_queue_nums,
+            write_queue_nums: config.write_queue_nums,
+            perm: config.perm,
+            topic_filter_type: config.topic_filter_type.name().to_owned(),
+            topic_sys_flag: Some(config.topic_sys_flag),
+            order: config.order,
+            ..CreateTopicRequestHeader::default()
+        }
+    }
+}
 
 headers! {
     /// Creates or changes a topic (17); `attributes` is a list like `+key=value,-key`.

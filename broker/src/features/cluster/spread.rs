@@ -258,17 +258,7 @@ impl TopicPropagation {
         } else if known.code != response::TOPIC_NOT_EXIST {
             return Err(Failure::rejected(leader, &known));
         }
-        let header = CreateTopicRequestHeader {
-            topic: topic.topic_name.clone(),
-            default_topic: name::AUTO_CREATE_TOPIC.to_owned(),
-            read_queue_nums: topic.read_queue_nums,
-            write_queue_nums: topic.write_queue_nums,
-            perm: topic.perm,
-            topic_filter_type: topic.topic_filter_type.name().to_owned(),
-            topic_sys_flag: Some(topic.topic_sys_flag),
-            order: topic.order,
-            ..CreateTopicRequestHeader::default()
-        };
+        let header = CreateTopicRequestHeader::from(topic);
         let change =
             RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC).with_header(&header);
         server.call(change).await.map(drop)

@@ -65,17 +65,7 @@ impl<'a> Broker<'a> {
     /// Makes a topic readable, and changes nothing else.
     pub(super) async fn allow_reads(self, config: &mut TopicConfig) -> Result<(), String> {
         config.perm |= perm::READ;
-        let header = CreateTopicRequestHeader {
-            topic: config.topic_name.clone(),
-            default_topic: name::AUTO_CREATE_TOPIC.to_owned(),
-            read_queue_nums: config.read_queue_nums,
-            write_queue_nums: config.write_queue_nums,
-            perm: config.perm,
-            topic_filter_type: config.topic_filter_type.name().to_owned(),
-            topic_sys_flag: Some(config.topic_sys_flag),
-            order: config.order,
-            ..CreateTopicRequestHeader::default()
-        };
+        let header = CreateTopicRequestHeader::from(&*config);
         let update = RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC);
         self.call(update.with_header(&header)).await?;
         Ok(())

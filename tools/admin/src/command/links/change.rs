@@ -19,7 +19,7 @@ use super::Survey;
 use crate::command::access::password;
 use crate::command::message_text::visible;
 use crate::command::rollout::{Rollout, naming};
-use crate::command::{Call, Command, Running, clusters};
+use crate::command::{Call, Command, clusters};
 use crate::moment;
 use crate::options::{Given, Need, Opt};
 
@@ -29,62 +29,23 @@ const TIMES: &str = "first, last, milliseconds since 1970 (13 digits) or yyyy-MM
 const CLUSTER: Opt = option! { "c" "clusterName" Required "the destination cluster" };
 const LINK: Opt = Opt::value("l", "linkName", Need::Required, "name of the link");
 
-const fn optional(short: &'static str, long: &'static str, description: &'static str) -> Opt {
-    Opt::value(short, long, Need::Optional, description)
-}
-
-pub(super) const UPDATE: Command = Command {
-    name: "updateLink",
-    class: "UpdateLinkCommand",
-    description: "Create, change or pause a link that copies topics from another cluster.",
-    own_options: &[
-        CLUSTER,
-        LINK,
-        optional("f", "from", "nameservers of the source cluster"),
-        optional(
-            "t",
-            "topics",
-            "list of TOPIC, TOPIC=NEW, PREFIX* or PREFIX*=NEW*",
-        ),
-        optional(
-            "s",
-            "start",
-            "where a new queue begins: first (default), last or a time",
-        ),
-        optional(
-            "g",
-            "brokerName",
-            "broker groups that share a new link (default: all)",
-        ),
-        optional(
-            "",
-            "tags",
-            "copy only these tags, such as 'a || b'; * for all",
-        ),
-        optional(
-            "",
-            "sql",
-            "copy only what matches this SQL92 expression; '' for all",
-        ),
-        optional("u", "username", "user at the source; '' for none"),
-        optional(
-            "p",
-            "password",
-            "that user's password; - reads it from standard input",
-        ),
-        optional(
-            "",
-            "tls",
-            "true or false (default: the brokers' tls.enable)",
-        ),
-        optional("", "paused", "true or false"),
-        optional(
-            "",
-            "copies",
-            "true also copies what another link has copied, which may loop; false does not",
-        ),
-    ],
-    run: |call| -> Running<'_> { Box::pin(update(call)) },
+pub(super) const UPDATE: Command = command! {
+    "updateLink" as "UpdateLinkCommand" => update,
+    "Create, change or pause a link that copies topics from another cluster.",
+    use CLUSTER,
+    use LINK,
+    "f" "from" Optional "nameservers of the source cluster",
+    "t" "topics" Optional "list of TOPIC, TOPIC=NEW, PREFIX* or PREFIX*=NEW*",
+    "s" "start" Optional "where a new queue begins: first (default), last or a time",
+    "g" "brokerName" Optional "broker groups that share a new link (default: all)",
+    "" "tags" Optional "copy only these tags, such as 'a || b'; * for all",
+    "" "sql" Optional "copy only what matches this SQL92 expression; '' for all",
+    "u" "username" Optional "user at the source; '' for none",
+    "p" "password" Optional "that user's password; - reads it from standard input",
+    "" "tls" Optional "true or false (default: the brokers' tls.enable)",
+    "" "paused" Optional "true or false",
+    "" "copies" Optional
+        "true also copies what another link has copied, which may loop; false does not",
 };
 
 pub(super) const RESET: Command = command! {
@@ -93,16 +54,8 @@ pub(super) const RESET: Command = command! {
     use CLUSTER,
     use LINK,
     "s" "start" Required "first, last, a time, or next to skip a rejected message",
-    use optional(
-        "t",
-        "topic",
-        "all queues of this source topic (default: the stopped ones)",
-    ),
-    use optional(
-        "g",
-        "brokerName",
-        "all queues of this broker group of the source",
-    ),
+    "t" "topic" Optional "all queues of this source topic (default: the stopped ones)",
+    "g" "brokerName" Optional "all queues of this broker group of the source",
 };
 
 pub(super) const DELETE: Command = command! {
