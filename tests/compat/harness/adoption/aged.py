@@ -1,7 +1,6 @@
 """A real RocketMQ with a seeded past, and a ledger of what it must still serve."""
 
 import dataclasses
-import functools
 import itertools
 import random
 import re
@@ -69,8 +68,9 @@ def consume(broker: str, place: Place, offset: int, group: str = "TOOLS_CONSUMER
 
 def resume(broker: str, group: str, place: Place) -> list[str]:
     """What a consumer group gets from its stored offset; nothing if it has none."""
+    fields = {"consumerGroup": group, "topic": place[0], "queueId": place[1]}
     try:
-        stored = call(broker, QUERY_OFFSET, consumerGroup=group, topic=place[0], queueId=place[1])
+        stored = call(broker, QUERY_OFFSET, **fields, setZeroIfNotFound="false")
     except remoting.RemoteError:
         return []
     return consume(broker, place, int(stored["offset"]), group)
@@ -186,21 +186,23 @@ class History:
     def sync_slave(self) -> None:
         """A slave fetches the topics, groups and offsets only now and then."""
 
+        topics = sorted({it[0] for it in self.ledger} | set(self.writable))
+        # A slave of 5.5.0 cannot parse its master's offsets.
+        keys = [f"{place[0]}@{group}" for group, place in self.groups if self.old.version < "5"]
+
         def tables(broker: str) -> list[object]:
-            ask = functools.partial(remoting.call, broker, seconds=30)
+            def table(code: int, name: str) -> dict[str, object]:
+                return dict(remoting.loads(remoting.call(broker, code, seconds=30))[name])
+
             return [
-                remoting.loads(ask(ALL_TOPICS))["topicConfigTable"],
-                sorted(remoting.loads(ask(ALL_GROUPS))["subscriptionGroupTable"]),
-                [remoting.loads(ask(ALL_OFFSETS))["offsetTable"].get(f"{place[0]}@{group}")
-                 for group, place in self.groups if place in self.ledger],
-            ]  # fmt: skip
+                *map(table(ALL_TOPICS, "topicConfigTable").get, topics),
+                *map(table(ALL_OFFSETS, "offsetTable").get, keys),
+                sorted(table(ALL_GROUPS, "subscriptionGroupTable")),
+            ]
 
         def is_equal() -> bool:
             master, slave = map(tables, self.addresses())
-            assert isinstance(master[0], dict) and isinstance(slave[0], dict)
-            own = {it[0] for it in self.ledger} | set(self.writable)
-            topics = [[side.get(it) for it in sorted(own)] for side in (master[0], slave[0])]
-            return topics[0] == topics[1] and master[1:] == slave[1:]
+            return master == slave
 
         wait_until(is_equal, 120, "the slave to fetch the metadata", 1)
         self.settle()
