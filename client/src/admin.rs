@@ -191,7 +191,7 @@ impl Admin {
         });
         let header = CreateTopicRequestHeader {
             attributes: Some(attributes.collect::<Vec<_>>().join(",")),
-            ..config.into()
+            ..CreateTopicRequestHeader::of(config)
         };
         let request =
             RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC).with_header(&header);

@@ -4,9 +4,9 @@ use super::headers;
 use crate::body::TopicConfig;
 use crate::message::name::AUTO_CREATE_TOPIC;
 
-/// The request for these settings. It leaves the topic's attributes as they are.
-impl From<&TopicConfig> for CreateTopicRequestHeader {
-    fn from(config: &TopicConfig) -> Self {
+impl CreateTopicRequestHeader {
+    /// The request for these settings. It leaves the topic's attributes as they are.
+    pub fn of(config: &TopicConfig) -> Self {
         CreateTopicRequestHeader {
             topic: config.topic_name.clone(),
             default_topic: AUTO_CREATE_TOPIC.to_owned(),

@@ -258,7 +258,7 @@ impl TopicPropagation {
         } else if known.code != response::TOPIC_NOT_EXIST {
             return Err(Failure::rejected(leader, &known));
         }
-        let header = CreateTopicRequestHeader::from(topic);
+        let header = CreateTopicRequestHeader::of(topic);
         let change =
             RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC).with_header(&header);
         server.call(change).await.map(drop)

@@ -65,7 +65,7 @@ impl<'a> Broker<'a> {
     /// Makes a topic readable, and changes nothing else.
     pub(super) async fn allow_reads(self, config: &mut TopicConfig) -> Result<(), String> {
         config.perm |= perm::READ;
-        let header = CreateTopicRequestHeader::from(&*config);
+        let header = CreateTopicRequestHeader::of(config);
         let update = RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC);
         self.call(update.with_header(&header)).await?;
         Ok(())
