@@ -206,7 +206,11 @@ impl Ledger {
         }
         account.idle = (pull.is_at_end && pull.route.leads).then_some((term, next));
         if pull.is_removed {
-            account.passed.push(offset..next);
+            // A consumer that comes from the source is reported with its offset there, which can be
+            // beyond the cut. The removed messages below that offset belong to the same pass.
+            let is_from_source = account.served.is_some_and(|it| it.1 == Route::SOURCE);
+            let first = if is_from_source { 0 } else { offset };
+            account.passed.push(first..next);
             self.passes += 1;
             self.count("passes", 1);
         }
