@@ -194,12 +194,12 @@ impl Report {
     }
 }
 
-/// Why the source does not serve a queue, and the remedy. The new group itself makes the topics of
-/// dead letters readable, which RocketMQ up to 4.9.1 creates write-only.
+/// Why the source does not serve a queue, and the remedy. A missing read permission may be
+/// deliberate, so only an operator grants it.
 pub fn unreadable(config: &TopicConfig, queue_id: usize) -> Option<String> {
     let (topic, count) = (&config.topic_name, queue_id + 1);
     let at = format!("-b MASTER -t {topic}");
-    if !perm::is_readable(config.perm) && !name::is_dlq_topic(topic) {
+    if !perm::is_readable(config.perm) {
         return Some(format!("it is not readable; run updateTopicPerm {at} -p 6"));
     }
     (count > config.read_queue_nums.try_into().unwrap_or(0)).then(|| {

@@ -229,7 +229,7 @@ fn the_check_names_what_would_be_lost() {
     report.add_topic(&TopicConfig::new("%DLQ%billing", 1, 2), false, &[1]);
     report.add_topic(&TopicConfig::new("static", 1, 6), true, &[0]);
     let expected = "Setting:enableLmq Setting:fileReservedTime Setting:aclEnable Topic:shrunk \
-                    Topic:closed Topic:static";
+                    Topic:closed Topic:%DLQ%billing Topic:static";
     assert_eq!(
         (items(&report.issues).join(" ").as_str(), report.messages),
         (expected, 11)

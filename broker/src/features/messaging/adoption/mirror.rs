@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftmq_link::adoption::{Bounds, Issue, Row, check, is_carried};
 use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, MessageRequestModeSerializeWrapper, SubscriptionGroupWrapper,
-    TopicConfig, TopicConfigSerializeWrapper, perm,
+    TopicConfig, TopicConfigSerializeWrapper,
 };
 use raftmq_proto::code::request;
 use raftmq_proto::command::{OffsetRow, Op, SaveOffsets, Step, Write};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::message::name;
 use raftmq_proto::table::POP_MODES;
 
 use super::Term;
@@ -59,13 +58,6 @@ impl Metadata {
             issues.extend(obstacle.map(|why| Issue::of_topic(topic, why)));
             obstacle.is_none()
         });
-        for (topic, config) in &mut topics {
-            // RocketMQ up to 4.9.1 creates these topics write-only, also after the cut.
-            if name::is_dlq_topic(topic) && !perm::is_readable(config.perm) {
-                let allowed = master.allow_reads(config).await;
-                issues.extend(allowed.err().map(|why| Issue::of_topic(topic, &why)));
-            }
-        }
         let mut offsets = Vec::new();
         for (key, queues) in consumed.offset_table {
             let (topic, group) = key.split_once('@').unwrap_or_default();

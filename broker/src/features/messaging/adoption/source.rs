@@ -10,11 +10,9 @@ use raftmq_link::adoption::{
 };
 use raftmq_proto::body::{
     ConsumerOffsetSerializeWrapper, KvTable, SubscriptionGroupConfig, SubscriptionGroupWrapper,
-    TopicConfig, perm,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::CreateTopicRequestHeader;
 use raftmq_proto::message::name;
 use raftmq_proto::message::record::{RecordRef, records};
 use raftmq_remoting::Client;
@@ -60,15 +58,6 @@ impl<'a> Broker<'a> {
             .call(RemotingCommand::request(request::GET_BROKER_CONFIG))
             .await?;
         Ok(adoption::settings_of(&response.body.to_bytes()))
-    }
-
-    /// Makes a topic readable, and changes nothing else.
-    pub(super) async fn allow_reads(self, config: &mut TopicConfig) -> Result<(), String> {
-        config.perm |= perm::READ;
-        let header = CreateTopicRequestHeader::of(config);
-        let update = RemotingCommand::request(request::UPDATE_AND_CREATE_TOPIC);
-        self.call(update.with_header(&header)).await?;
-        Ok(())
     }
 
     async fn pull(self, topic: &str, id: i32, offset: u64, tags: &str) -> Result<Pulled, String> {
