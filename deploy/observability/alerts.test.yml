@@ -154,6 +154,18 @@ tests:
           - {labels: '{alertname="RaftMQStandbyBehind",member="4"}', value: 1}
           - {labels: '{alertname="RaftMQMemberFenced",member="0"}', value: 1}
 
+  - name: consumers
+    interval: 1m
+    input_series:
+      - {series: 'raftmq_consumer_problem{cause="queue_blocked"}', values: 1x10}
+      - {series: 'raftmq_consumer_problem{cause="consumers_offline"}', values: 1x10}
+      - {series: 'raftmq_consumer_problem{cause="(others)"}', values: 0x10}
+    promql_expr_test:
+      - expr: sum by (cause) (ALERTS{alertname="RaftMQConsumerProblem",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{cause="queue_blocked"}', value: 1}
+
   - name: quotas
     interval: 1m
     input_series:

@@ -118,6 +118,16 @@ groups:
           summary: "More than 1% of sends to {{ $labels.group }} fail"
           action: "The outcome label of raftmq_requests_total shows the cause. MESSAGE_ILLEGAL and TOPIC_NOT_EXIST are producer errors."
 
+      - alert: RaftMQConsumerProblem
+        # RaftMQConsumersBehind covers groups that are only offline.
+        expr: raftmq_consumer_problem{cause!="consumers_offline",cause!="(others)"} > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Consumer group {{ $labels.consumer_group }} has the problem {{ $labels.cause }}"
+          action: "mqadmin diagnose -g {{ $labels.consumer_group }} names the evidence and the remedy."
+
       - alert: RaftMQConsumersBehind
         expr: raftmq_consumer_lag_seconds > 900
         for: 5m

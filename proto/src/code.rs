@@ -289,6 +289,14 @@ codes! {
         RAFT_ADOPT = 41_039,
         /// A topic link tells its source which topics it copies, including future ones.
         RAFT_LINK_TOPICS = 41_040,
+        /// Why a consumer group does not get its messages; see [`crate::diagnosis`].
+        RAFT_DIAGNOSE_GROUP = 41_041,
+        /// The same for all consumer groups.
+        RAFT_DIAGNOSE_ALL = 41_042,
+        /// The state of the messages that have a key, in each consumer group.
+        RAFT_DIAGNOSE_MESSAGE = 41_043,
+        /// Between members: the consumers that pop, with their subscriptions.
+        RAFT_MEMBER_CONSUMERS = 41_044,
         DELETE_TOPIC_IN_BROKER_LIST = 5002,
         DELETE_SUBSCRIPTION_GROUP_LIST = 5003,
     }

@@ -20,6 +20,7 @@ pub mod body;
 pub mod code;
 pub mod command;
 pub mod dedup;
+pub mod diagnosis;
 pub mod filter;
 pub mod frame;
 pub mod header;

@@ -82,6 +82,9 @@ tables! {
     LITE_SUBSCRIPTIONS = 23 "liteSubscriptions";
     /// How far each queue of an adopted broker is copied. `raftmq_link::adoption` describes it.
     ADOPTED_QUEUES = 24 "adoptedQueues";
+    /// The offsets that a consumer group has skipped, as JSON. Key: as in [`RESETS`]. It needs no
+    /// feature level, because only diagnoses read it, and they recognize outdated rows.
+    SKIPS = 25 "skips";
     /// Messages that are to be delivered later. Key: delivery time in ms, then the record's physical offset. The value starts with the
     /// CRC-32 of the message's unique key. `raftmq_store::pending` describes the rest, and
     /// relocated rows.

@@ -8,6 +8,7 @@
 //! bench --security --rounds 5 --kills 20      what signatures, policies and TLS cost
 //! bench --idle --groups 1,3,30                idle cost of each side, and of several groups
 //! bench --sides none --fleet 250,2500         so many mostly idle consumer processes
+//! bench --sides none --diagnosis 10000        the diagnosis of so many consumer groups
 //! bench --flush 2 --round-trip 1              with the disks and zones of a cloud, as root
 //! ```
 //!
@@ -29,6 +30,7 @@ mod budgets;
 mod cloud;
 mod cost;
 mod dedup;
+mod diagnosis;
 mod echo;
 mod failover;
 mod fleet;
@@ -188,6 +190,9 @@ fn main() -> Result<()> {
         let (sizes, polls) = (Vec::from_iter(sizes.copied()), number(&matches, "polls"));
         text += &fleet::table(&runtime, &sizes, polls, Duration::from_secs(seconds))?;
     }
+    for groups in matches.get_many::<usize>("diagnosis").into_iter().flatten() {
+        text += &diagnosis::table(&runtime, *groups)?;
+    }
     if matches.get_flag("adopt") {
         let warm_up = Duration::from_secs(number(&matches, "warm-up"));
         match adopt::table(
@@ -314,6 +319,11 @@ fn command() -> Command {
             list("fleet", "Last measures a group with each of these numbers of consumer processes")
                 .value_name("N,…")
                 .value_parser(value_parser!(u64).range(1..=100_000)),
+        )
+        .arg(
+            list("diagnosis", "Last measures the diagnosis of each of these numbers of groups")
+                .value_name("N,…")
+                .value_parser(value_parser!(usize)),
         )
         .arg(count("connections", "1", "Connections that the callers share, with our client"))
         .arg(count("polls", "10", "Long polls of each process of --fleet"))

@@ -117,6 +117,34 @@ pub fn restored_deadline(wall_ms: i64, invisible_ms: u32, is_renewable: bool, no
     now.steady_ms + wait
 }
 
+/// What a row says about an open message.
+#[derive(Debug, Clone, Copy)]
+pub struct Delivery {
+    /// 0 if it waits behind others of its key.
+    pub attempts: u32,
+    /// For how much longer it is invisible. This is 0 only some seconds after its deadline.
+    pub invisible_ms: i64,
+    /// It is with a consumer, which has not set a time for its next attempt.
+    pub is_held: bool,
+    /// Later messages of its key wait for it.
+    pub is_orderly: bool,
+}
+
+impl Delivery {
+    /// Reads the row of [`open_key`](crate::rows::open_key); `None` unless the message is open.
+    pub fn of(row: &[u8], offset: u64, wall_ms: i64) -> Option<Delivery> {
+        let steady_ms = 0;
+        let state = Block::decode(row, Now { wall_ms, steady_ms })?.get(offset)?;
+        let is_unchanged = state.is_renewable || state.issued_ms == state.delivered_ms;
+        (!state.is_acked).then_some(Delivery {
+            attempts: state.attempts,
+            invisible_ms: state.deadline.max(0),
+            is_held: is_unchanged && state.deadline > 0,
+            is_orderly: state.is_orderly,
+        })
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Block {
     /// Invariant: the masks are disjoint and not empty.

@@ -18,7 +18,7 @@ mod queue;
 pub mod rows;
 mod subscription;
 
-pub use block::restored_deadline;
+pub use block::{Delivery, restored_deadline};
 pub use pop::{Message, Pop, Popped, Received, Retries, Scan, Source};
 pub use subscription::{HandleError, Progress, Receipt, Subscription};
 

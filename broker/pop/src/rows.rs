@@ -48,6 +48,11 @@ pub fn cursor_key(prefix: &[u8], queue: i32) -> Vec<u8> {
     [prefix, &queue.to_be_bytes()].concat()
 }
 
+/// The key of the row that has a message while it is open.
+pub fn open_key(prefix: &[u8], queue: i32, offset: u64) -> Vec<u8> {
+    block_key(prefix, queue, offset / crate::block::SPAN)
+}
+
 pub(crate) fn block_key(prefix: &[u8], queue: i32, number: u64) -> Vec<u8> {
     [prefix, &queue.to_be_bytes(), &number.to_be_bytes()].concat()
 }

@@ -146,6 +146,7 @@ fn check(
     let clients = ClientConfig {
         notify_changes: values.flag("notifyConsumerIdsChangedEnable"),
         expiry: millis(values, "channelExpiredTimeout", 10_000, 3_600_000),
+        problem_after: millis(values, "consumerProblemAfter", 30_000, 86_400_000),
     };
     let logging = LogConfig {
         dir: values.optional("logDir").map(PathBuf::from),

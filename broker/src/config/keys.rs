@@ -151,6 +151,7 @@ const ROWS: &[Key] = &[
     key("enableRequestMetrics", Flag, "true", Applied).own(),
     key("enableLagAndDlqMetrics", Flag, "true", Applied).own(),
     key("channelExpiredTimeout", In(Millis), "120000", Applied),
+    key("consumerProblemAfter", In(Millis), "600000", Applied),
     key("enableMixedMessageType", Flag, "false", Changeable),
     key("configBlackList", Text, "configBlackList;brokerConfigPath", Applied),
     key("clearRetryTopicWhenDeleteTopic", Flag, "true", Later),

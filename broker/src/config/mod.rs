@@ -358,6 +358,8 @@ pub struct ClientConfig {
     pub notify_changes: bool,
     /// `channelExpiredTimeout`: a client without heartbeat for this long is dropped.
     pub expiry: Duration,
+    /// `consumerProblemAfter`: for how long a queue may stall before that is a problem.
+    pub problem_after: Duration,
 }
 
 /// Where the log of the process goes.

@@ -29,6 +29,7 @@ use crate::base::access::Action;
 use crate::base::principal::Sender;
 use crate::base::request::{PendingRequest, Redirect, unless_closed};
 use crate::features::admin::Admin;
+use crate::features::admin::diagnosis::Diagnosis;
 use crate::features::admin::scaling::Scaling;
 use crate::features::clients::Clients;
 use crate::features::cluster::context::Context;
@@ -65,6 +66,7 @@ pub(crate) struct Dispatch {
     pub(crate) offsets: Arc<Offsets>,
     pub(crate) stalled: Arc<StalledConsumers>,
     pub(crate) admin: Arc<Admin>,
+    pub(crate) diagnosis: Arc<Diagnosis>,
     pub(crate) archive: Arc<Archive>,
     pub(crate) links: Arc<Links>,
     pub(crate) adoption: Arc<Adoption>,
@@ -239,6 +241,7 @@ impl Dispatch {
     /// Answers `UPDATE_CONSUMER_OFFSET` (15). Most saves are one-way: they are noted at once, and cost no task.
     pub(crate) fn save_offset(self: &Arc<Self>, pending: PendingRequest) {
         let pending = self.offsets.mark_sender(pending);
+        self.diagnosis.note_commit(&pending.request);
         if pending.request.is_oneway() && self.offsets.update(&pending.request).is_ok() {
             return pending.answer(RemotingCommand::success());
         }

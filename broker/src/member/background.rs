@@ -130,6 +130,7 @@ impl Dispatch {
             Arc::new(name),
             Arc::clone(&self.guard.rules) as _,
             Arc::clone(&self.stalled) as _,
+            Arc::clone(&self.diagnosis) as _,
             Arc::clone(&self.archive) as _,
             Arc::clone(&self.scaling) as _,
             Arc::clone(&self.admin.expiry) as _,

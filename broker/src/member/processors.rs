@@ -12,6 +12,7 @@ use crate::config::Config;
 use crate::dispatch::Dispatch;
 use crate::dispatch::forward::Forwarder;
 use crate::features::admin::Admin;
+use crate::features::admin::diagnosis::Diagnosis;
 use crate::features::admin::scaling::Scaling;
 use crate::features::admin::settings::Settings;
 use crate::features::admin::settings::retention::RetentionChanges;
@@ -189,6 +190,7 @@ pub(super) fn assemble(
             lites: Arc::clone(&lites),
             quotas,
             traces,
+            resending: tokio::sync::Mutex::default(),
             waiting: Mutex::default(),
             dispatch: Weak::<Dispatch>::clone(dispatch),
         });
@@ -199,6 +201,7 @@ pub(super) fn assemble(
             Arc::clone(&sends),
             Arc::clone(&pops),
         );
+        let diagnosis = Diagnosis::new(Arc::clone(&admin), Arc::clone(&pops), Arc::clone(&locks));
         Dispatch {
             cx: cx(),
             adoption: Arc::new(adoption),
@@ -209,6 +212,7 @@ pub(super) fn assemble(
                 term: Mutex::default(),
             }),
             stalled: Arc::new(StalledConsumers::new(Arc::clone(&pulls), Arc::clone(&pops))),
+            diagnosis: Arc::new(diagnosis),
             forwarder: Forwarder::new(group.clone(), node.self_id, node.pull.get().held_max),
             event_loop: remoting::event_loop(group),
             front: std::sync::OnceLock::new(),

@@ -93,7 +93,8 @@ async fn resets_are_written_with_their_offsets_and_deleted_with_their_group() {
         let delete = command(request::DELETE_SUBSCRIPTIONGROUP, &fields);
         assert_eq!(
             entries_of(&member, delete).await,
-            ["group + 2048 resets", "2 resets"]
+            // One of these rows records the skipped messages.
+            ["group + 2048 resets", "3 resets"]
         );
     }
     assert_eq!(

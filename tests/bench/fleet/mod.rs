@@ -21,7 +21,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::cost::Cost;
-use process::{Fleet, Kind, LATE, MARK, SERVICE_SIZE, command, name};
+pub(crate) use process::command;
+use process::{Fleet, Kind, LATE, MARK, SERVICE_SIZE, name};
 
 /// Processes start within this time, which spreads the ends of their long polls.
 const START: Duration = Duration::from_secs(15);

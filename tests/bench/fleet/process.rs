@@ -91,7 +91,7 @@ impl Fleet {
     }
 }
 
-pub(super) fn command(code: i32, fields: &[(&str, &dyn ToString)]) -> RemotingCommand {
+pub(crate) fn command(code: i32, fields: &[(&str, &dyn ToString)]) -> RemotingCommand {
     let mut command = RemotingCommand::request(code);
     (command.language, command.version) = (LanguageCode::JAVA, JAVA_5_3_3);
     for (name, value) in fields {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftmq_proto::body::{BatchAck, BatchAckMessageRequestBody, LiteRenewals};
 use raftmq_proto::code::request;
+use raftmq_proto::diagnosis::HOLDER_FIELD;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_remoting::log_limited;
 use tokio::time::sleep;
@@ -164,15 +165,16 @@ pub(super) async fn renew_periodically(client: &Client, front: &Shared) {
             let caller = client.state.lock().caller.clone();
             join_all(
                 due.into_iter()
-                    .map(|(to, due)| renew(cluster, to, due, &caller)),
+                    .map(|(to, due)| renew(cluster, to, due, &caller, &client.id)),
             )
             .await;
         }
     }
 }
 
-async fn renew(cluster: &Cluster, broker: Arc<str>, due: Due, caller: &Caller) {
+async fn renew(cluster: &Cluster, broker: Arc<str>, due: Due, caller: &Caller, client: &str) {
     for request in due.requests(&broker) {
+        let request = request.with_field(HOLDER_FIELD, client);
         if let Err(status) = cluster.request(&broker, request, caller).await {
             tracing::debug!(
                 %broker,

@@ -1,6 +1,6 @@
 //! The clients that are connected (requests 203, 204, 328).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -52,7 +52,7 @@ impl Admin {
             return Err(Refusal::new(response::CONSUMER_NOT_ONLINE, text));
         };
         let body = ConsumerConnection {
-            connection_set: rows(group.members()),
+            connection_set: group.processes().into_iter().map(row).collect(),
             consume_from_where: group.consume_from_where,
             consume_type: group.consume_type,
             message_model: group.message_model,
@@ -76,7 +76,7 @@ impl Admin {
             )));
         }
         let body = ProducerConnection {
-            connection_set: rows(producers.iter()),
+            connection_set: newest(producers.iter()).into_values().map(row).collect(),
         };
         Ok(RemotingCommand::success().with_body(body.to_json()))
     }
@@ -157,13 +157,9 @@ fn merge(code: i32, own: Option<&RemotingCommand>, others: &[RemotingCommand]) -
 
 /// Adds the clients whose IDs are new.
 fn add<T>(all: &mut Vec<T>, more: Vec<T>, id: impl Fn(&T) -> &String) {
-    all.extend(more);
+    let known = BTreeSet::from_iter(all.iter().map(|it| id(it).clone()));
+    all.extend(more.into_iter().filter(|it| !known.contains(id(it))));
     all.sort_by(|a, b| id(a).cmp(id(b)));
-    all.dedup_by(|a, b| id(a) == id(b));
-}
-
-fn rows<'c>(clients: impl Iterator<Item = &'c Client<Session>>) -> Vec<ConnectionRow> {
-    newest(clients).into_values().map(row).collect()
 }
 
 /// Each client once, by its newest connection. A client has several connections to a leader whose

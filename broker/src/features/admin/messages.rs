@@ -20,7 +20,7 @@ use crate::queues;
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 /// Maximum size of the records in one answer, far below the 16 MiB of a frame. The first record is sent whatever its size.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
-const PARTIAL: &str = "only a part of the archive was searched; narrow the time range";
+pub(super) const PARTIAL: &str = "only a part of the archive was searched; narrow the time range";
 
 impl Admin {
     /// Answers `QUERY_MESSAGE` (12). The index is read from the disk, so this does not run on the connection's task.

@@ -7,6 +7,7 @@ mod cleaning;
 pub(crate) mod connections;
 mod delay_status;
 mod deletions;
+pub(crate) mod diagnosis;
 mod exports;
 pub(crate) mod groups;
 pub(crate) mod lag;

@@ -32,7 +32,11 @@ const PENDING_SCANNED_MAX: usize = 100_000;
 
 impl Admin {
     /// Whether a summary may show a topic or group to its sender.
-    fn visibility(&self, by: Sender<'_>, code: i32) -> impl Fn(Resource<'_>) -> bool + use<> {
+    pub(super) fn visibility(
+        &self,
+        by: Sender<'_>,
+        code: i32,
+    ) -> impl Fn(Resource<'_>) -> bool + use<> {
         let (guard, principal) = (Arc::clone(&self.clients.guard), by.principal.clone());
         let sees_all = guard.permits(&principal, code, Action::List, Resource::Cluster);
         move |on| sees_all || guard.permits(&principal, code, Action::Get, on)

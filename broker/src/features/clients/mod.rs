@@ -6,6 +6,7 @@
 //! these members ask the others.
 
 pub(crate) mod census;
+mod filters;
 pub(crate) mod hidden;
 pub(crate) mod ids;
 mod registrations;
@@ -321,7 +322,7 @@ impl Clients {
     }
 
     /// Whether there may be clients that other members know and this one does not.
-    fn may_lack_some(&self) -> bool {
+    pub(crate) fn may_lack_some(&self) -> bool {
         let role = self.cx.role();
         let leads_in = role.serving.then_some(role.term);
         let mut listening = self.listening.lock();

@@ -5,6 +5,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftmq_proto::body::{
@@ -12,6 +13,7 @@ use raftmq_proto::body::{
 };
 use raftmq_proto::frame::LanguageCode;
 
+use super::filters::Variants;
 use super::ids::{ClientIds, Source, reply_address};
 use super::registrations::{Kind, Registrations};
 use super::subscriptions::Subscriptions;
@@ -21,6 +23,8 @@ use crate::base::request::Refusal;
 
 /// Longest client id, in bytes. Some frameworks put the nameserver list into it.
 pub(crate) const CLIENT_ID_MAX: usize = 1024;
+/// Connections of one client ID that are compared with each other.
+const PROCESSES_PER_ID_MAX: usize = 128;
 /// Longest producer group name, in bytes.
 const PRODUCER_GROUP_MAX: usize = 255;
 
@@ -51,14 +55,21 @@ pub(crate) struct ConsumerGroup<C> {
     /// address, and one through the leader endpoint.
     connections: BTreeMap<String, BTreeSet<u64>>,
     /// By connection, as `members`.
-    signatures: HashMap<u64, Signatures>,
+    histories: HashMap<u64, History>,
+    variants: Variants,
     subscriptions: Subscriptions,
 }
 
-/// The last distinct signatures of a consumer's heartbeats, newest first. A signature is the sum of
-/// the subscription versions. Clients take these from their clocks, so they tell apart processes
-/// that share a client ID.
-type Signatures = [i64; 4];
+/// What the heartbeats on one connection have said.
+#[derive(Debug)]
+struct History {
+    first_seen: Instant,
+    /// The last distinct signatures, newest first. A signature is the sum of the subscription
+    /// versions. Clients take these from their clocks, so they tell apart processes that share a
+    /// client ID.
+    signatures: Option<[i64; 4]>,
+    filters: Option<Arc<str>>,
+}
 
 /// A consumer group whose members have to rebalance, and their connections.
 #[derive(Debug)]
@@ -168,7 +179,8 @@ impl<C: Clone> Registry<C> {
             consume_from_where: data.consume_from_where,
             members: BTreeMap::new(),
             connections: BTreeMap::new(),
-            signatures: HashMap::new(),
+            histories: HashMap::new(),
+            variants: Variants::default(),
             subscriptions: none,
         });
         let mut changed = group.update(client, data);
@@ -332,7 +344,7 @@ impl<C: Clone> Registry<C> {
                     if let Some(group) = self.consumers.get_mut(&name)
                         && let Some(client) = group.members.remove(&connection_id)
                     {
-                        group.signatures.remove(&connection_id);
+                        group.histories.remove(&connection_id);
                         let has_left = group.disconnect(&client);
                         if group.members.is_empty() {
                             self.subscribed -= group.subscriptions.used();
@@ -355,10 +367,19 @@ impl<C: Clone> ConsumerGroup<C> {
         self.consume_type = data.consume_type;
         self.message_model = data.message_model;
         self.consume_from_where = data.consume_from_where;
+        let history = self.histories.entry(client.connection_id);
+        let history = history.or_insert(History {
+            first_seen: client.seen,
+            signatures: None,
+            filters: None,
+        });
+        if !data.subscription_data_set.is_empty() {
+            history.filters = None;
+            history.filters = self.variants.share(&data.subscription_data_set);
+        }
         let versions = data.subscription_data_set.iter().map(|it| it.sub_version);
         if let Some(signature) = versions.reduce(i64::wrapping_add).filter(|it| *it != 0) {
-            let known = self.signatures.entry(client.connection_id);
-            let known = known.or_insert([signature; 4]);
+            let known = history.signatures.get_or_insert([signature; 4]);
             if known[0] != signature {
                 known.rotate_right(1);
                 known[0] = signature;
@@ -430,7 +451,47 @@ impl<C: Clone> ConsumerGroup<C> {
 
     /// The recent signatures of the member on a connection, newest first.
     pub(crate) fn signatures(&self, connection_id: u64) -> &[i64] {
-        self.signatures.get(&connection_id).map_or(&[], |it| it)
+        let history = self.histories.get(&connection_id);
+        history
+            .and_then(|it| it.signatures.as_ref())
+            .map_or(&[], |it| it)
+    }
+
+    /// What the member on a connection subscribes to, a line for each topic.
+    pub(crate) fn filters(&self, connection_id: u64) -> &str {
+        let history = self.histories.get(&connection_id);
+        history
+            .and_then(|it| it.filters.as_deref())
+            .unwrap_or_default()
+    }
+
+    /// Each process once, by its newest connection, in the order of the client IDs.
+    ///
+    /// One process may have several connections, and a restarted one leaves a dead connection
+    /// behind. So two connections of one ID are two processes only if each has sent a heartbeat
+    /// since the other's first, and neither has the other's signature.
+    pub(crate) fn processes(&self) -> Vec<&Client<C>> {
+        let is_apart = |one: &Client<C>, other: &Client<C>| {
+            let history = self.histories.get(&other.connection_id);
+            let newest = self.signatures(one.connection_id).first();
+            history.is_some_and(|it| it.first_seen < one.seen)
+                && newest.is_some_and(|it| !self.signatures(other.connection_id).contains(it))
+        };
+        let mut all = Vec::<&Client<C>>::new();
+        for own in self.connections.values() {
+            let mut clients = Vec::from_iter(own.iter().filter_map(|id| self.member(*id)));
+            clients.sort_by_key(|it| std::cmp::Reverse(it.seen));
+            let first = all.len();
+            for client in clients.into_iter().take(PROCESSES_PER_ID_MAX) {
+                if all[first..]
+                    .iter()
+                    .all(|it| is_apart(it, client) && is_apart(client, it))
+                {
+                    all.push(client);
+                }
+            }
+        }
+        all
     }
 
     /// Whether a connection is a member.
@@ -495,6 +556,25 @@ mod tests {
             .into_iter()
             .map(|change| (change.group, change.members))
             .collect()
+    }
+
+    #[test]
+    fn one_client_id_is_two_processes_only_with_alternating_heartbeats_and_own_versions() {
+        let count = |beats: &[(u64, i64)]| {
+            let (mut registry, start) = (Registry::default(), Instant::now());
+            for (nth, (connection, version)) in (0..).zip(beats) {
+                let mut sender = client(*connection, start + Duration::from_secs(nth));
+                sender.client_id = "same".to_owned();
+                let data = heartbeat(vec![consumer("g", &[("T", *version)])]);
+                accepted(&mut registry, &sender, &data, |_| true);
+            }
+            registry.consumer_group("g").unwrap().processes().len()
+        };
+        assert_eq!(count(&[(1, 5), (2, 7), (1, 5)]), 2);
+        // A restart, whose first connection is dead.
+        assert_eq!(count(&[(1, 5), (2, 7), (2, 7)]), 1);
+        // One process with two connections, in the middle of a round of heartbeats.
+        assert_eq!(count(&[(1, 5), (2, 5), (1, 6)]), 1);
     }
 
     #[test]

@@ -143,6 +143,15 @@ impl Peers<'_> {
         bodies(self.0.ask_reachable(&request, PATIENT).await)
     }
 
+    /// Each member's response to `RAFT_MEMBER_CONSUMERS`; `None` for one of an earlier version.
+    pub(crate) async fn popping<T: DeserializeOwned>(
+        self,
+        request: &RemotingCommand,
+    ) -> Vec<Option<T>> {
+        let responses = self.0.ask_reachable(request, PATIENT).await.into_iter();
+        responses.map(|it| bodies(vec![it]).pop()).collect()
+    }
+
     /// The first response to a tool's request that `is_from_consumer`, who may take `within`.
     pub(crate) async fn relay_to_consumer(
         self,

@@ -107,6 +107,23 @@ pub(super) fn write_lag(page: &mut Page, dispatch: &Dispatch) {
     page.gauge("raftmq_consumer_lag_seconds", age_help, &labels, oldest);
 }
 
+/// The problems that `mqadmin diagnose` would name. Groups that are only offline come last.
+pub(super) fn write_problems(page: &mut Page, dispatch: &Dispatch) {
+    let (mut problems, took) = dispatch.diagnosis.last_round();
+    problems.sort_by_cached_key(|it| (it.1 == "consumers_offline", it.clone()));
+    problems.dedup();
+    let rest = problems.split_off(problems.len().min(NAMES_TOLD));
+    let help = "1 for each of the first 50 problems of consumer groups, and the number of all \
+        others; from the leader.";
+    let named = problems.iter().map(|it| (&*it.0, &*it.1, 1));
+    for (group, cause, count) in named.chain([(OTHERS, OTHERS, rest.len())]) {
+        let labels = [("consumer_group", group), ("cause", cause)];
+        page.gauge("raftmq_consumer_problem", help, &labels, count);
+    }
+    let help = "How long the last diagnosis of all consumer groups took.";
+    page.gauge("raftmq_diagnosis_seconds", help, &[], took.as_secs_f64());
+}
+
 /// The lag of each consumer group in each topic by applied offsets. Those saved in the last 100 ms
 /// may not be applied yet.
 fn lags(state: &State) -> Vec<Lag> {

@@ -16,7 +16,7 @@ use super::adoption::write_adoption;
 use super::archive::write_archive;
 use super::checks;
 use super::dedup::write_dedup;
-use super::lag::write_lag;
+use super::lag::{write_lag, write_problems};
 use super::links::write_links;
 use super::lite::write_lite;
 use super::pop::write_pop;
@@ -123,6 +123,7 @@ impl MemberFigures {
         write_security(page, &dispatch);
         if dispatch.cx.group.serves() {
             write_lag(page, &dispatch);
+            write_problems(page, &dispatch);
         }
         true
     }

@@ -268,3 +268,43 @@ async fn a_users_quota_holds_for_replies_and_for_special_topic_names() {
     });
     assert_eq!(futures::future::join_all(stored).await, [0; 5]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_diagnosis_names_no_topic_or_group_that_its_user_may_not_see() {
+    let member = start_one("").await;
+    add_user(&member, "eve", &["Allow Get Topic:T", "Allow Get Group:g"]).await;
+    for (group, topic) in [("g", "T"), ("g", "secret"), ("hidden", "T")] {
+        store(&member, message(topic, "KEYS=k", b"x")).await;
+        let create = command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]);
+        let config = format!(r#"{{"groupName":"{group}"}}"#).into_bytes();
+        succeeds(&member, signed("root", create.with_body(config))).await;
+        let commit = crate::calls::save(0, 0).with_field("consumerGroup", group);
+        succeeds(&member, signed("root", commit.with_field("topic", topic))).await;
+    }
+    let requests = [
+        (
+            command(request::RAFT_DIAGNOSE_GROUP, &[("consumerGroup", "g")]),
+            "secret",
+        ),
+        (
+            command(
+                request::RAFT_DIAGNOSE_MESSAGE,
+                &[("topic", "T"), ("key", "k")],
+            ),
+            "hidden",
+        ),
+    ];
+    for (request, name) in requests {
+        for user in ["root", "eve"] {
+            let body = member
+                .ask(signed(user, request.clone()))
+                .await
+                .body
+                .into_bytes();
+            let text = String::from_utf8_lossy(&body);
+            assert!(text.contains("consumers_offline"), "{text}");
+            assert_eq!(text.contains(name), user == "root", "{text}");
+            assert_eq!(text.contains("permission Get"), user == "eve", "{text}");
+        }
+    }
+}

@@ -78,12 +78,14 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
     add(&[QUERY_CONSUMER_OFFSET], both.clone(), Each(&[(T, "Sub,Get"), (G, "Sub,Get")]));
     add(&[UPDATE_CONSUMER_OFFSET], both.clone(), Each(&[(T, "Sub,Update"), (G, "Sub,Update")]));
     add(&[QUERY_MESSAGE, GET_MAX_OFFSET, GET_MIN_OFFSET, SEARCH_OFFSET_BY_TIMESTAMP,
-          GET_EARLIEST_MSG_STORETIME, RAFT_PENDING_MESSAGES, RAFT_READ_QUEUE, RAFT_RESENT],
+          GET_EARLIEST_MSG_STORETIME, RAFT_PENDING_MESSAGES, RAFT_READ_QUEUE, RAFT_RESENT,
+          RAFT_DIAGNOSE_MESSAGE],
         topic.clone(),
         Each(&[(T, "Sub,Get")]));
     add(&[GET_TOPIC_STATS_INFO, QUERY_TOPIC_CONSUME_BY_WHO, GET_TOPIC_CONFIG,
           QUERY_CORRECTION_OFFSET], topic.clone(), Each(&[(T, "Get")]));
-    add(&[GET_CONSUMER_CONNECTION_LIST, GET_CONSUMER_RUNNING_INFO, RAFT_POP_STATS], group,
+    add(&[GET_CONSUMER_CONNECTION_LIST, GET_CONSUMER_RUNNING_INFO, RAFT_POP_STATS,
+          RAFT_DIAGNOSE_GROUP], group,
         Each(&[(G, "Get")]));
     add(&[QUERY_TOPICS_BY_CONSUMER, GET_SUBSCRIPTIONGROUP_CONFIG], with(&[("group", "g")]),
         Each(&[(G, "Get")]));
@@ -117,7 +119,7 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
           GET_BROKER_RUNTIME_INFO, GET_ALL_CONSUMER_OFFSET, GET_ALL_DELAY_OFFSET, GET_TIMER_METRICS,
           GET_SYSTEM_TOPIC_LIST_FROM_BROKER, GET_ALL_MESSAGE_REQUEST_MODE, RAFT_MEMBER_STATUS,
           RAFT_REGION_STATUS, RAFT_LIST_QUOTAS, RAFT_INVENTORY, RAFT_SCALING_STATUS,
-          RAFT_ARCHIVE_STATUS, GET_BROKER_LITE_INFO,
+          RAFT_ARCHIVE_STATUS, GET_BROKER_LITE_INFO, RAFT_DIAGNOSE_ALL,
           RAFT_SECURITY_STATUS, RAFT_TOPIC_SUMMARIES, RAFT_GROUP_SUMMARIES, RAFT_LINK_STATUS],
         with(&[]), Each(&[(C, "Get,List")]));
     add(&[UPDATE_BROKER_CONFIG, CLEAN_EXPIRED_CONSUMEQUEUE, CLEAN_UNUSED_TOPIC, RAFT_UPDATE_QUOTA,
@@ -130,7 +132,8 @@ fn expected(message: &Stored, half: &Stored) -> BTreeMap<i32, (RemotingCommand, 
         RAFT_SYNC_METADATA, RAFT_ADOPT],
         with(&[]), Needs::SuperUser);
     add(&[CHECK_TRANSACTION_STATE, NOTIFY_CONSUMER_IDS_CHANGED, PUSH_REPLY_MESSAGE_TO_CLIENT,
-          RAFT_AWAIT_RULES, RAFT_MEMBER_CLIENTS, RAFT_CHANGE_RETENTION], with(&[]), Needs::Member);
+          RAFT_AWAIT_RULES, RAFT_MEMBER_CLIENTS, RAFT_CHANGE_RETENTION, RAFT_MEMBER_CONSUMERS],
+        with(&[]), Needs::Member);
     all
 }
 

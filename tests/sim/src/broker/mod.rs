@@ -117,7 +117,9 @@ impl Broker {
             file += "transactionTimeOut=200\ntransactionCheckInterval=300\ntransactionCheckMax=100000\n";
         }
         let config = checked::read(file.as_bytes(), &[], &Environment::default());
-        let config = config.expect("a valid config file");
+        let mut config = config.expect("a valid config file");
+        // A run is shorter than the least value that a config file allows.
+        config.node.clients.problem_after = Duration::from_secs(3);
         *config.node.resolved_host.lock() = Some([127, 0, 0, 1].into());
         let pods = Box::new(ApiServer);
         let member = SimulatedBroker::start(group.clone(), config, pods, features.pull).await;

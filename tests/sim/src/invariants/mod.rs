@@ -14,6 +14,7 @@
 //! | [`no_skipped_message`] | with `--pull`, at the end | what consumers are owed |
 //! | [`no_needless_rewind`] | with `--pull`, with every response | the same |
 //! | [`transaction_outcomes`] | with `--services`, at the end | what a producer has decided |
+//! | [`true_diagnosis`] | with `--pull`, with every diagnosis | what operators were told |
 //! | [`single_owner`] | with `--services`, with every response | what orderly consumers were told |
 //! | [`pop_promises`] | with `--pop`, at the end | what consumers were told |
 //! | [`lite_promises`] | with `--lite`, at the end | the same |
@@ -65,5 +66,6 @@ pub mod single_delivery;
 pub mod single_owner;
 pub mod state_machine_order;
 pub mod transaction_outcomes;
+pub mod true_diagnosis;
 pub mod true_gaps;
 pub mod whole_steps;

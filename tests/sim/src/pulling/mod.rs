@@ -4,6 +4,7 @@
 //! written as asynchronous tasks, and the simulation polls them, so they outlive every member.
 
 mod consumer;
+mod doctor;
 pub mod ledger;
 mod locks;
 mod operator;
@@ -213,6 +214,7 @@ impl Applications {
         let mut tasks = Vec::from_iter(consumers);
         if !scenario.adopts {
             tasks.push(operator::operate(site.clone()).boxed_local());
+            tasks.push(doctor::run(site.clone()).boxed_local());
             tasks.push(operator::produce(site.clone()).boxed_local());
         }
         if scenario.services {

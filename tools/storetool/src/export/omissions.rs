@@ -108,6 +108,7 @@ fn describe(number: u16) -> Option<&'static str> {
         | table::POP_CURSORS..=table::POP_MODES
         | table::LINK_CURSORS
         | table::ADOPTED_QUEUES
+        | table::SKIPS
         | table::ARCHIVE_CHUNKS..=table::LITE_SUBSCRIPTIONS
         | table::TIMERS
         | table::TRANSACTIONS => return None,

@@ -99,6 +99,7 @@ fn of_row(write: &Write) -> Option<String> {
         | table::POP_CURSORS
         | table::POP_OPEN
         | table::DEDUP
+        | table::SKIPS
         | table::LINK_CURSORS
         | table::ARCHIVE..=table::ARCHIVE_DEAD
         | table::LITE_IDS..=table::LITE_SUBSCRIPTIONS

@@ -63,6 +63,8 @@ struct Lock {
     renewed: Instant,
     /// A change of the owner is under way: until it is applied no client gets the queue.
     changing: bool,
+    /// The checksum of the last client ID that was denied the lock, and when that was.
+    denied: Option<(u32, Instant)>,
 }
 
 impl Lock {
@@ -102,6 +104,7 @@ impl LockTable {
                 owner: Some(String::from_utf8_lossy(owner).into_owned()),
                 renewed: now,
                 changing: false,
+                denied: None,
             };
             used += usage(group, &queue);
             groups
@@ -134,7 +137,7 @@ impl LockTable {
                     lock.changing = true;
                     marked.push(queue.clone());
                 }
-                Some(_) => {}
+                Some(lock) => lock.denied = Some((crc32fast::hash(client.as_bytes()), now)),
                 None if rejection.is_some() => {}
                 None => {
                     let more = usage(group, queue);
@@ -150,6 +153,7 @@ impl LockTable {
                         owner: None,
                         renewed: now,
                         changing: true,
+                        denied: None,
                     };
                     locks.insert(queue.clone(), lock);
                     marked.push(queue.clone());
@@ -232,7 +236,7 @@ impl LockTable {
                 if let Some(lock) = locks.get_mut(queue) {
                     // If the owner is still the same, the takeover was not applied: the lock is as old as before.
                     if lock.owner.as_deref() != Some(&owner) {
-                        lock.renewed = now;
+                        (lock.renewed, lock.denied) = (now, None);
                     }
                     lock.owner = Some(owner);
                     lock.changing = false;
@@ -422,6 +426,14 @@ impl Locks {
     pub(crate) fn is_any_live(&self, group: &str) -> bool {
         self.table()
             .is_some_and(|table| table.is_any_live(group, Instant::now()))
+    }
+
+    /// The owner of a queue that another client asks for, and the checksum of that one's ID.
+    pub(crate) fn contention(&self, group: &str, queue: &MessageQueue) -> Option<(String, u32)> {
+        let table = self.table()?;
+        let lock = table.groups.get(group)?.get(queue)?;
+        let (client, _) = lock.denied.filter(|it| it.1.elapsed() < LOCK_LIFE)?;
+        Some((lock.owner.clone()?, client))
     }
 
     async fn free(

@@ -16,7 +16,7 @@ use crate::base::request::{Outcome, PendingRequest, Refusal, header};
 
 /// The client ID under which a request's connection consumes in its group; empty if it has sent no
 /// such heartbeat. Commits that members make for a client have no such field.
-const CLIENT_FIELD: &str = "raftmqConsumer";
+const CLIENT_FIELD: &str = raftmq_proto::diagnosis::HOLDER_FIELD;
 /// Marks the commit of a [`Sender::Owner`].
 const REWINDS_FIELD: &str = "raftmqRewinds";
 /// Marks the commit of a [`Sender::Foreign`].

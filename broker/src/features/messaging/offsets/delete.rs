@@ -33,7 +33,7 @@ impl Offsets {
                 topic: topic.clone(),
             });
             let mut ops = Vec::from_iter(std::iter::once(delete).chain(this.put_rows(&resets)?));
-            for table in [table::POP_CURSORS, table::POP_MODES] {
+            for table in [table::POP_CURSORS, table::POP_MODES, table::SKIPS] {
                 let is_hit =
                     |_: &str, of: &str, (source, _): (String, i32)| of == topic || source == topic;
                 ops.extend(this.delete_pop_rows(table, &[], is_hit)?);
@@ -113,7 +113,12 @@ impl Offsets {
         let prefix = [group.as_bytes(), &[0]].concat();
         let state = self.cx.state();
         let mut writes = Vec::new();
-        for table in [table::POP_CURSORS, table::RESETS, table::POP_MODES] {
+        for table in [
+            table::POP_CURSORS,
+            table::RESETS,
+            table::POP_MODES,
+            table::SKIPS,
+        ] {
             let rows = state.rows(table, &prefix, DELETES_PER_ENTRY - writes.len())?;
             let own = rows
                 .into_iter()

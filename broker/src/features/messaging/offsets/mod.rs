@@ -15,11 +15,12 @@ mod pulls;
 mod redirects;
 mod reset;
 mod reset_state;
+mod skips;
 mod starts;
 mod strangers;
 mod usage;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -80,6 +81,8 @@ pub(crate) struct Offsets {
     redirects: redirects::Redirects,
     lookups: Mutex<lookups::Lookups>,
     resets: Resets,
+    /// Moves of consumer groups that are not stored yet.
+    skips: Mutex<VecDeque<(OffsetKey, skips::Skip)>>,
     strangers: Strangers,
 }
 
@@ -100,6 +103,7 @@ impl Offsets {
             redirects: redirects::Redirects::default(),
             lookups: Mutex::default(),
             resets: Resets::default(),
+            skips: Mutex::default(),
             strangers: Strangers::default(),
         }
     }
@@ -169,6 +173,9 @@ impl Offsets {
             Effect::Advance | Effect::Rewind => {
                 if committed.is_none() {
                     self.admit(&pending, key.usage())?;
+                }
+                if effect == Effect::Rewind {
+                    self.note_skip(key.clone(), committed, offset);
                 }
                 if !pending.insert(key, offset, effect == Effect::Rewind) {
                     return Err(Refusal::busy(format!(
@@ -279,10 +286,15 @@ impl Offsets {
                 self.leave_to_next_leader();
                 *self.pulled.lock() = Pulled::default();
                 self.lookups.lock().clear();
+                self.skips.lock().clear();
                 self.strangers.forget_forks();
                 continue;
             }
             self.save_all().await;
+            if !self.skips.lock().is_empty() {
+                let _committing = self.committing.lock().await;
+                self.save_skips().await;
+            }
         }
     }
 

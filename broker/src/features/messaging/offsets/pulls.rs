@@ -106,12 +106,21 @@ impl Offsets {
         let Pulling {
             pending, header, ..
         } = pull;
+        let mut is_first = false;
         if pull.member == Member::Leader {
             (self.pulled.lock()).update(pull.group, pull.topic, header.queue_id, |at| {
+                is_first = at.last_pull.is_none();
                 at.pulled_by(pending.client(), header.queue_offset, pending.arrived());
             });
         }
         if !pull_sys_flag::has_commit_offset(header.sys_flag) {
+            // A consumer that has nothing to commit, in a group without an offset, starts here.
+            if is_first && header.queue_offset > 0 {
+                let facts = self.facts(pull);
+                if facts.caller == Caller::Clustering && facts.committed.is_none() {
+                    self.note_skip(pull.key(), None, header.queue_offset);
+                }
+            }
             return Ok(());
         }
         let (key, offset) = (pull.key(), header.commit_offset);

@@ -318,9 +318,11 @@ impl Offsets {
                         "resetting a consumer offset"
                     );
                     let before = self.pending_offsets.lock().get(&key).max(stored);
+                    self.note_skip(key.clone(), before.or(Some(0)), offset);
                     (key, offset, before)
                 }),
         );
+        self.save_skips().await;
         Ok(())
     }
 
@@ -359,7 +361,7 @@ impl Offsets {
     }
 
     /// `None` at feature level 1, which has no rows: only this leader knows the resets then.
-    fn write_rows(&self, writes: impl Iterator<Item = Write>) -> Option<Op> {
+    pub(super) fn write_rows(&self, writes: impl Iterator<Item = Write>) -> Option<Op> {
         let writes: Vec<_> = writes.collect();
         let has_rows = self.cx.state().feature_level() >= table::FEATURE_LEVEL_STEPS;
         (has_rows && !writes.is_empty()).then_some(Op::Step(Step { records: 0, writes }))
@@ -524,7 +526,7 @@ fn overwrite(offsets: &[(OffsetKey, i64)]) -> Op {
 }
 
 /// Group, topic and queue id with zero bytes between them: neither name can contain one.
-fn row_key(key: &OffsetKey) -> Vec<u8> {
+pub(super) fn row_key(key: &OffsetKey) -> Vec<u8> {
     let queue_id = key.queue_id.to_be_bytes();
     [key.group.as_bytes(), key.topic.as_bytes(), &queue_id].join(&0)
 }

@@ -121,8 +121,12 @@ impl Offsets {
             min: wire(bounds.min),
             max: wire(bounds.max),
         });
-        if matches!(begin, Begin::Known(_)) {
-            self.start_at_min(group, topic, queue_ids)?;
+        match begin {
+            Begin::Known(_) => self.start_at_min(group, topic, queue_ids)?,
+            Begin::New(at @ 1..) => {
+                self.note_skip(OffsetKey::new(group, topic, queue_id), None, at)
+            }
+            _ => {}
         }
         Ok(begin)
     }

@@ -105,8 +105,14 @@ impl Pops {
     }
 
     /// Handles `RAFT_POP_RENEW` (41004). A handle that is not current any more needs no renewal.
-    pub(crate) fn renew(self: &Arc<Self>, request: &RemotingCommand) -> Outcome {
+    /// `note` is told of each batch.
+    pub(crate) fn renew(
+        self: &Arc<Self>,
+        request: &RemotingCommand,
+        note: impl Fn(&BatchAck),
+    ) -> Outcome {
         for (batch, receipts) in batches(request)? {
+            note(&batch);
             drop(self.send_batch(&batch, Job::Renew(receipts)));
         }
         Ok(RemotingCommand::success())

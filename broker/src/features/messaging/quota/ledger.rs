@@ -25,6 +25,8 @@ struct Account {
     quota: Name,
     /// By [`Direction`].
     buckets: [Buckets; 2],
+    /// When it last delayed a pull or a pop.
+    delayed_at: Option<Instant>,
 }
 
 impl Account {
@@ -32,7 +34,11 @@ impl Account {
         let sent = [rates.send_messages, rates.send_bytes];
         let received = [rates.receive_messages, rates.receive_bytes];
         let buckets = [sent, received].map(|rates| Buckets::new(rates, now));
-        Account { quota, buckets }
+        Account {
+            quota,
+            buckets,
+            delayed_at: None,
+        }
     }
 }
 
@@ -118,6 +124,18 @@ impl Ledger {
                 .is_some_and(Buckets::is_limited)
         });
         names
+    }
+
+    pub(super) fn note_delay(&mut self, name: &str, now: Instant) {
+        if let Some(account) = self.accounts.get_mut(name) {
+            account.delayed_at = Some(now);
+        }
+    }
+
+    /// The quota that has delayed the receives of a subject within a time.
+    pub(super) fn delaying(&self, subject: Subject<'_>, within: Duration) -> Option<Name> {
+        let account = self.accounts.get(&*subject.to_string())?;
+        (account.delayed_at?.elapsed() < within).then(|| Arc::clone(&account.quota))
     }
 
     /// The longest wait among these accounts, and whose it is.

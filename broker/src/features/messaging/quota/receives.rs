@@ -1,7 +1,7 @@
 //! Gives pulls and pops their turns. A turn is charged in advance, so they are served in order.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use raftmq_proto::quota::Subject;
 
@@ -78,22 +78,13 @@ impl Quotas {
             return admit(turn);
         }
         let ledger = &mut self.inner.lock().ledger;
-        let (group, topic) = (it.group, it.topic);
-        let subjects = [
-            Subject::Topic(topic),
-            Subject::Group(group),
-            Subject::Subscription(group, topic),
-        ];
-        let names = ledger.accounts(
-            subjects.into_iter().chain(it.user.map(Subject::User)),
-            Receive,
-            now,
-        );
+        let names = ledger.accounts(subjects(it.group, it.topic, it.user), Receive, now);
         let Some((wait, slowest)) = ledger.wait(&names, Receive, now) else {
             return Admission::Unlimited;
         };
         if let Some(quota) = ledger.quota(&slowest).filter(|_| !wait.is_zero()) {
             quota.status.delayed_receives += 1;
+            ledger.note_delay(&slowest, now);
         }
         if wait > it.until.saturating_duration_since(now) {
             return Admission::Later(None);
@@ -111,7 +102,31 @@ impl Quotas {
         })
     }
 
+    /// A quota that has lately delayed these consumers.
+    pub(crate) fn delaying<'a>(
+        &self,
+        group: &'a str,
+        topic: &'a str,
+        users: impl Iterator<Item = &'a str>,
+    ) -> Option<Name> {
+        let ledger = &self.inner.lock().ledger;
+        subjects(group, topic, users).find_map(|it| ledger.delaying(it, Duration::from_secs(30)))
+    }
+
     pub(super) fn version(&self) -> u64 {
         self.inner.lock().ledger.version
     }
+}
+
+fn subjects<'a>(
+    group: &'a str,
+    topic: &'a str,
+    users: impl IntoIterator<Item = &'a str>,
+) -> impl Iterator<Item = Subject<'a>> {
+    let own = [
+        Subject::Topic(topic),
+        Subject::Group(group),
+        Subject::Subscription(group, topic),
+    ];
+    own.into_iter().chain(users.into_iter().map(Subject::User))
 }

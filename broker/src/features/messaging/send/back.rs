@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raftmq_proto::body::{SubscriptionGroupConfig, TopicConfig, perm};
 use raftmq_proto::code::response;
+use raftmq_proto::diagnosis::ONCE_FIELD;
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::ConsumerSendMsgBackRequestHeader;
 use raftmq_proto::message::record::RecordRef;
@@ -109,9 +110,20 @@ impl SendProcessor {
         step.writes
             .extend(due.map(|due| with_size(due.row(0, unique_key), bytes)));
         step.messages.push(messages);
+        let mut within = OUTCOME_WITHIN;
+        let _turn;
         if name::is_dlq_topic(record.topic())
             && name::group_of(record.topic()) == Some(&header.group)
         {
+            // The lock is held until the outcome is known, so a repeated request finds the mark.
+            if request.ext_fields.get(ONCE_FIELD).is_some() {
+                let turn = tokio::time::timeout(OUTCOME_WITHIN, self.resending.lock()).await;
+                let turn = turn.map_err(|_elapsed| Refusal::busy("another resend is in flight"))?;
+                if self.is_resent(&record)? {
+                    return Ok(RemotingCommand::success().with_body(ONCE_FIELD.as_bytes().to_vec()));
+                }
+                (within, _turn) = (Duration::MAX, turn);
+            }
             step.writes.extend(self.mark_resent(&record));
         }
         let outcome = match is_dead {
@@ -120,7 +132,7 @@ impl SendProcessor {
                 Some(messages) => self.cx.group.propose(messages, OUTCOME_WITHIN).await,
                 None => return Err(Refusal::ending()),
             },
-            false => self.cx.group.propose(step, OUTCOME_WITHIN).await,
+            false => self.cx.group.propose(step, within).await,
         };
         outcome.map_err(|error| refusal_of(&error))?;
         self.cx.lifecycle.check_unsealed()?;

@@ -76,6 +76,8 @@ pub(crate) struct SendProcessor {
     pub(crate) lites: Arc<Lites>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) traces: Arc<Traces>,
+    /// Held while a dead letter is resent that must be resent only once.
+    pub(crate) resending: tokio::sync::Mutex<()>,
     pub(crate) waiting: Mutex<WaitingTable<Waiting>>,
     /// Forwards sends when another member leads. Weak, because the dispatch holds this processor.
     pub(crate) dispatch: Weak<dyn Redirect>,

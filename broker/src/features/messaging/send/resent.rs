@@ -22,6 +22,11 @@ fn key(position: u64, topic: &str) -> Vec<u8> {
 }
 
 impl SendProcessor {
+    pub(super) fn is_resent(&self, dead: &RecordRef<'_>) -> Result<bool, Refusal> {
+        let key = key(dead.physical_offset(), dead.topic());
+        Ok(self.cx.state().row(RESENT, &key)?.is_some())
+    }
+
     /// The writes for the step that stores the retry.
     pub(super) fn mark_resent(&self, dead: &RecordRef<'_>) -> Vec<Write> {
         let state = self.cx.state();
