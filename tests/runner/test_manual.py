@@ -8,7 +8,7 @@ from .paths import PROJECT
 
 DOCS = PROJECT / "docs"
 WORDS_MAX = 34_000
-TOTAL_WORDS_MAX = 69_000
+TOTAL_WORDS_MAX = 72_000
 BLOCK = re.compile(r"(?ms)^ *```.*?^ *```")
 LINK = re.compile(r"\]\(([^)#:\s]*)(?:#([^)\s]+))?\)")
 
@@ -86,7 +86,7 @@ class Manual(unittest.TestCase):
     def test_troubleshooting_quotes_existing_messages(self):
         files = tracked("*/src/*.rs", ":!tests")
         source = re.sub(r"\\\n\s*", "", "".join(file.read_text() for file in files))
-        tables = (DOCS / "troubleshooting.md").read_text().partition("## Log messages")[2]
+        tables = (DOCS / "errors.md").read_text().partition("## Log messages")[2]
         cells = re.findall(r"(?m)^\| (`.*?) \|", tables)
         quotes = [quote for cell in cells for quote in re.findall(r"`([^`]+)`", cell)]
         self.assertGreater(len(quotes), 20)

@@ -102,6 +102,9 @@ func (c command) trace() *primitive.TraceConfig {
 // for transaction checks by the heartbeat that a starting consumer sends. It signs with
 // the credentials of its first client, and its name is logged, so the length stands for a password.
 func (c command) instance() string {
+	if c["instance"] != "" {
+		return c["instance"]
+	}
 	return c["topic"] + "-" + c["user"] + "-" + strconv.Itoa(len(c["password"]))
 }
 
@@ -143,7 +146,7 @@ func (c command) startConsumer() error {
 	}
 	started, err := rocketmq.NewPushConsumer(settings...)
 	if err == nil {
-		err = started.Subscribe(c["topic"], consumer.MessageSelector{}, c.consume)
+		err = started.Subscribe(c["topic"], consumer.MessageSelector{Type: consumer.TAG, Expression: c["tags"]}, c.consume)
 	}
 	if err == nil {
 		err = started.Start()
@@ -165,6 +168,10 @@ func (c command) consume(ctx context.Context, got ...*primitive.MessageExt) (con
 	failures, _ := strconv.Atoi(got[0].GetProperty("failures"))
 	say("got", "client", c["client"], "body", string(got[0].Body), "attempt", attempt,
 		"p.failures", failures, "queue", got[0].Queue.QueueId)
+	if c["hangs"] == "True" && got[0].GetProperty("hang") != "" {
+		select {}
+	}
+	time.Sleep(time.Duration(c.number("pause")) * time.Millisecond)
 	if attempt <= failures {
 		if c["orderly"] != "" {
 			return consumer.SuspendCurrentQueueAMoment, nil

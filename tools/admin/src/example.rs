@@ -21,6 +21,7 @@ const SAID: &[(&str, &str)] = &[
     ),
     ("deleteSubGroup", "-c DefaultCluster -g GroupTest -r true"),
     ("detachArchive", "-g broker-a"),
+    ("diagnose", "-g GroupTest"),
     ("doctor", ""),
     ("getBrokerConfig", "-c DefaultCluster"),
     (

@@ -320,7 +320,11 @@ async fn doctor_fails_only_for_a_cluster_that_is_partly_secured() {
     server.respond(request::RAFT_MEMBER_STATUS, &json!({"members": members}));
     server.respond(request::GET_NAMESRV_CONFIG, &json!(0));
     let older = server.run("doctor", &SIGNED).unwrap();
-    assert_eq!(older, "nothing is wrong with 1 broker group(s)\n");
+    assert_has(
+        &older,
+        "nothing is wrong with 1 broker group(s)\n advice: consumer groups were",
+    );
+    server.respond(request::RAFT_DIAGNOSE_ALL, &json!({}));
     let status = |access| json!({"access": access, "raftTlsMode": "disabled"});
     server.respond(request::RAFT_SECURITY_STATUS, &status("off"));
     let open = server.run("doctor", &SIGNED).unwrap();

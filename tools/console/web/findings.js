@@ -1,7 +1,8 @@
-// The findings of `doctor` in Chinese, by their identifiers. A cause that a server words itself
-// stays as it is in that server's log. Advice does not reach the console, and is not translated.
+// The findings of `doctor` and `diagnose` in Chinese, by their identifiers. A cause that a server
+// words itself stays in English. The advice of `doctor` does not reach the console.
 
-import { language } from "./texts.js";
+import { language, t } from "./texts.js";
+import { notice } from "./widgets.js";
 
 /**
  * The problem and the remedy. `{name}` is one of the finding's values.
@@ -139,6 +140,97 @@ const FINDINGS = {
   consumers_offline: [
     "{topic} 有 {count} 条消息等待消费组 {consumer_group}，但该组没有在线的消费者",
     "启动其消费者；如该组及其死信已不再需要：mqadmin deleteSubGroup",
+  ],
+  queue_blocked: [
+    "{consumer_group} 的消费者 {client} 持有消息 {message} 已 {seconds} 秒，阻塞了 {group} 中 " +
+      "{topic} 的队列 {queue}（位点 {offset}）",
+    "查看其堆栈（mqadmin consumerStatus -g {consumer_group} -s），然后修复或重启；如顺序消费反复失败，请设置 maxReconsumeTimes",
+  ],
+  subscriptions_differ: [
+    "{consumer_group} 中，消费者 {client} 订阅 {wants}，而 {other} 订阅 {other_wants}；只有一方需要的消息会被丢弃或无人消费",
+    "如非正在发布，请为每种订阅使用单独的消费组，再用 mqadmin resetOffsetByTime 找回漏掉的消息",
+  ],
+  client_id_shared: [
+    "位于 {addresses} 的进程在 {consumer_group} 中使用同一客户端 ID {client}，因此消费相同的队列",
+    "为每个进程设置不同的实例名（setInstanceName 或 -Drocketmq.client.name）",
+  ],
+  queue_unread: [
+    "{group} 中 {topic} 的队列 {queue} 有 {count} 条消息等待，但 {consumer_group} 已 {seconds} 秒无人读取",
+    "确认所有消费者使用相同的分配策略、没有被暂停，并且能访问 {group}",
+  ],
+  queue_locked: [
+    "{consumer_group} 的消费者 {client} 占用着 {group} 中 {topic} 的队列 {queue} 的锁，{other} " +
+      "无法获得；该队列已 {seconds} 秒没有进展",
+    "停止 {client}，其锁将在 60 秒内过期",
+  ],
+  consumption_limited: [
+    "{consumer_group} 的消费受到限制：{setting}",
+    "如非有意为之，请解除：{command}",
+  ],
+  consumers_slow: [
+    "{group} 中 {topic} 有 {count} 条消息等待 {consumer_group}，最早的已等待 {seconds} 秒；每秒接收 " +
+      "{received} 条，发送 {sent} 条",
+    "如非正在追赶，请增加消费者或线程；如每个队列已有消费者，请先增加队列",
+  ],
+  message_scheduled: [
+    "将在 {seconds} 秒后到期",
+    "等待，或撤回该消息",
+  ],
+  message_uncommitted: [
+    "其事务尚未结束",
+    "让生产者提交事务，或启动能响应事务回查的生产者",
+  ],
+  message_given_up: [
+    "Broker 已放弃回查其事务",
+    "让生产者结束事务，或从 TRANS_CHECK_MAX_TIME_TOPIC 恢复回查",
+  ],
+  message_withdrawn: [
+    "这是定时或事务消息，已被撤回、回滚或已过期",
+    "查看生产者日志，如有需要请重新发送",
+  ],
+  message_missing: [
+    "该主题中没有此 Key 或 ID 的消息",
+    "检查主题、Key，以及生产者是否收到 SEND_OK；单向发送没有结果",
+  ],
+  message_dead_letter: [
+    "消费者已放弃该消息，它位于 %DLQ%{consumer_group}",
+    "修复消费者后执行：mqadmin resendDeadLetters -g {consumer_group} -k {message}",
+  ],
+  message_retrying: [
+    "此前的尝试未成功；第 {attempt} 次尝试将在 {seconds} 秒后进行",
+    "失败原因见消费者日志",
+  ],
+  message_filtered: [
+    "不符合该组当前的过滤条件 '{filter}'",
+    "修改过滤条件后执行：mqadmin resetOffsetByTime -g {consumer_group} -t {topic} -s TIME",
+  ],
+  message_in_flight: [
+    "已交给消费者，该组尚未确认",
+    "请等待；更早的消息未处理完也会推迟确认",
+  ],
+  message_queued: [
+    "队列中还有 {count} 条未确认的消息排在它前面",
+    "如该组没有问题，请等待",
+  ],
+  message_before_start: [
+    "该组从它之后才开始消费",
+    "重新消费它及其后的所有消息：mqadmin resetOffsetByTime -g {consumer_group} -t {topic} -s {stored}",
+  ],
+  message_reset_past: [
+    "一次位点重置跳过了它",
+    "重新消费它及其后的所有消息：mqadmin resetOffsetByTime -g {consumer_group} -t {topic} -s {stored}",
+  ],
+  message_passed: [
+    "该组的位点已越过它，没有失败记录",
+    "只有消息轨迹能证明监听器处理过它：mqadmin queryMsgTraceById",
+  ],
+  message_passed_offline: [
+    "该组的位点已越过它，没有失败记录；该组不在线，过滤条件未知",
+    "只有消息轨迹能证明监听器处理过它：mqadmin queryMsgTraceById",
+  ],
+  message_unknown: [
+    "该组在其队列中没有位点：广播消费、消费轻量主题，或尚未启动",
+    "查看消费者日志，或 mqadmin queryMsgTraceById",
   ],
   broker_open: [
     "未开启访问控制，任何人都能读取、发送和删除",
@@ -331,8 +423,25 @@ const FINDINGS = {
  */
 export function translated({ id, problem, remedy, values }) {
   if (language() !== "zh" || !Object.hasOwn(FINDINGS, id)) return [problem, remedy];
-  /** @param {string} text */
-  const filled = (text) => text.replace(/\{(\w+)\}/g, (_, name) => values[name]);
+  /** @param {string} name A remedy has these names as arguments of commands. */
+  const quoted = (name) =>
+    /^(consumer_group|topic|message)$/.test(name) && /[^\w%+,./:=@-]/.test(values[name])
+      ? `'${values[name].replaceAll("'", "'\\''")}'`
+      : values[name];
   const place = values.where ? `${values.where}：` : "";
-  return [place + filled(FINDINGS[id][0]), filled(FINDINGS[id][1])];
+  return [
+    place + FINDINGS[id][0].replace(/\{(\w+)\}/g, (_, name) => values[name]),
+    FINDINGS[id][1].replace(/\{(\w+)\}/g, (_, name) => quoted(name)),
+  ];
+}
+
+/** @typedef {{findings: Array<Finding & {severity: string}>, unchecked: string[]}} Diagnosis */
+
+/** @param {Diagnosis} diagnosis */
+export function verdicts({ findings, unchecked }) {
+  const notices = findings.map((finding) => {
+    const [problem, remedy] = translated(finding);
+    return notice(finding.severity === "problem" ? "warn" : "info", problem, [remedy]);
+  });
+  return [notices, unchecked.length > 0 && notice("plain", t("notChecked"), unchecked)];
 }

@@ -20,8 +20,9 @@ from ..v5.clients import fetch_python_sdk
 
 # These pages must have an example. That of any other page is run too.
 FEATURES = """
-    acl archive backup configuration console delays-and-transactions exactly-once filters grpc
-    leader-endpoint links lite-topics membership pop quotas regions scaling security storage tls
+    acl archive backup configuration console delays-and-transactions diagnosis exactly-once filters
+    grpc leader-endpoint links lite-topics membership pop quotas regions scaling security storage
+    tls
 """.split()
 # Each port that a page may name, with its distance from `--port-base`.
 PORTS = {9876: 0, 8081: 7, 8080: 8, 8082: 97}

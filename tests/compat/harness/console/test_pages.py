@@ -158,7 +158,7 @@ def consumers(browser, scene, consumer):
     browser.row("billing", "1 online")
     browser.shot("consumers")
     browser.follow("audit")
-    browser.sees("no consumer is connected")
+    browser.sees("which has no connected consumer", "start its consumers")
     browser.submit("Edit settings", {"Maximum retries": "7"}, "Save")
     check(scene.api.get("consumer", name="audit")["config"]["retryMaxTimes"] == 7, "not saved")
     browser.shot("consumer-stuck")
@@ -177,8 +177,10 @@ def consumers(browser, scene, consumer):
     wait_until(lambda: lag("billing") == 0, 60, "the consumer to commit")
     browser.open("messages?topic=orders&key=traced")
     browser.row("traced").get_by_role("link").click()
-    browser.row("billing", "Consumed")
-    browser.row("audit", "Not consumed yet")
+    browser.row("billing", "Passed", "no failure is recorded")
+    (found,) = scene.api.get("messages/search", topic="orders", key="traced")["messages"]
+    browser.row("audit", "Queued" if found["queueId"] == 0 else "Unknown")
+    browser.row("Stored")
     browser.row("Sent", "127.0.0.1")
     browser.shot("message")
 
@@ -225,6 +227,23 @@ def dead_letters(browser, scene, consumer):
     check(MARKUP not in [record["body"] for record in consumer.of("got")[66:]], "both were resent")
     stored = scene.api.get("topics", search="refunds")["rows"][0]["messages"]
     check(stored == 2, "the resend went to the original topic, and so to other groups")
+
+    offset_id = scene.send("orders", b"course", UNIQ_KEY="<b>id</b>")
+    scene.give_up("audit", offset_id)
+    browser.open(f"messages/{GROUP}/{int(offset_id[-16:], 16)}")
+    browser.row("audit", "Dead letter", "resendDeadLetters -g audit -k '<b>id</b>'")
+    browser.row("Became a dead letter", "audit")
+    no_markup(browser)
+    browser.shot("message-dead")
+    browser.press("中文")
+    browser.row("audit", "死信", "消费者已放弃该消息", "-k '<b>id</b>'")
+    browser.sees("时间线", "条消息等待消费组 audit")
+    browser.shot("message-dead-zh")
+    browser.press("English")
+    browser.open("dead-letters/audit")
+    browser.submit("Resend all", {}, "Resend")
+    browser.row("course", "Resent").get_by_role("link").click()
+    browser.row("audit", "Retrying")
 
 
 def language_and_theme(browser, scene):

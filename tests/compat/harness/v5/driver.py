@@ -22,6 +22,10 @@ that sends its replies; `send` takes `copies` for a batch, and in Java a delay `
 The Go SDK's `push` takes `blocked`: its listener returns only after the verb `unblock`. The Java
 SDK's takes `threads`, the number of threads for its listener.
 
+To stage trouble, a Java or Go `push` takes `hangs` (its listener never returns for a message with
+the property `hang`), `pause` (ms for each message) and `instance`. In Java it also takes `threads`,
+`retries`, `latest`, `queues` (the only ID that it reads), and the verb `suspend`.
+
 With `bind`, a consumer is one of lite topics; that of Go also takes `invisible` (s). It has the
 verbs `subscribe` and `unsubscribe` with a name in `lite`, which `send` also takes, and `names`,
 which responds with the SDK's own set. `subscribe` may have a `start` (last, min, max, offset, tail

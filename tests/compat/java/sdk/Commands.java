@@ -106,6 +106,17 @@ final class Commands {
         return fields;
     }
 
+    /** Lets a listener take its time, or never return for a message with the property `hang`. */
+    static void dawdle(Command consumer, Map<String, String> properties) {
+        try {
+            boolean hangs = "True".equals(consumer.text("hangs")) && properties.containsKey("hang");
+            long pause = consumer.has("pause") ? consumer.number("pause") : 0;
+            Thread.sleep(hangs ? Long.MAX_VALUE : pause);
+        } catch (InterruptedException stopped) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
     /** Whether a listener is to report a failure. */
     static boolean fails(Map<String, String> properties, int attempt) {
         return attempt <= Integer.parseInt(properties.getOrDefault("failures", "0"));

@@ -25,6 +25,7 @@ import org.apache.rocketmq.common.compression.CompressionType;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
+import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.remoting.RPCHook;
 
 /**
@@ -66,6 +67,9 @@ public final class RemotingDriver {
                 byte[] reply = PRODUCERS.get(name).request(message(command), 10_000).getBody();
                 response.put("reply", new String(reply, StandardCharsets.UTF_8));
                 break;
+            case "suspend":
+                CONSUMERS.get(name).suspend();
+                break;
             case "close":
                 if (PRODUCERS.containsKey(name)) {
                     PRODUCERS.get(name).shutdown();
@@ -84,7 +88,7 @@ public final class RemotingDriver {
     }
 
     static void configure(ClientConfig client, Commands.Command command) {
-        client.setInstanceName(command.text("client"));
+        client.setInstanceName(command.text(command.has("instance") ? "instance" : "client"));
         client.setMqClientApiTimeout((int) command.number("timeout") * 1000);
         if (command.has("eager")) {
             client.setPollNameServerInterval(1000);
@@ -118,7 +122,19 @@ public final class RemotingDriver {
             type.getMethod("setClientRebalance", boolean.class).invoke(consumer, false);
             type.getMethod("setPopInvisibleTime", long.class).invoke(consumer, 10_000);
         }
-        consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+        if (!command.has("latest")) {
+            consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+        }
+        if (command.has("queues")) {
+            consumer.setAllocateMessageQueueStrategy(new OneQueue((int) command.number("queues")));
+        }
+        if (command.has("threads")) {
+            consumer.setConsumeThreadMin((int) command.number("threads"));
+            consumer.setConsumeThreadMax((int) command.number("threads"));
+        }
+        if (command.has("retries")) {
+            consumer.setMaxReconsumeTimes((int) command.number("retries"));
+        }
         consumer.subscribe(command.text("topic"), command.has("sql")
             ? MessageSelector.bySql(command.text("sql"))
             : MessageSelector.byTag(command.text("tags")));
@@ -130,9 +146,12 @@ public final class RemotingDriver {
             consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) ->
                 reply(PRODUCERS.get(command.text("replier")), messages.get(0)));
         } else {
-            consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) ->
-                consume(name, messages.get(0)) ? ConsumeConcurrentlyStatus.CONSUME_SUCCESS
-                    : ConsumeConcurrentlyStatus.RECONSUME_LATER);
+            consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+                boolean succeeds = consume(name, messages.get(0));
+                Commands.dawdle(command, messages.get(0).getProperties());
+                return succeeds ? ConsumeConcurrentlyStatus.CONSUME_SUCCESS
+                    : ConsumeConcurrentlyStatus.RECONSUME_LATER;
+            });
         }
         consumer.start();
         return consumer;
@@ -204,6 +223,23 @@ public final class RemotingDriver {
             throw new IllegalStateException(result.toString());
         }
         return result;
+    }
+
+    /** Takes the queue with one ID, whatever the other consumers do. */
+    private static final class OneQueue extends AllocateMessageQueueAveragely {
+        private final int id;
+
+        OneQueue(int id) {
+            this.id = id;
+        }
+
+        @Override
+        public List<MessageQueue> allocate(String group, String client, List<MessageQueue> all,
+            List<String> clients) {
+            List<MessageQueue> own = new ArrayList<>(all);
+            own.removeIf(queue -> queue.getQueueId() != id);
+            return own;
+        }
     }
 
     private static final class Outcomes implements TransactionListener {

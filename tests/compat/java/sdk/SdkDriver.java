@@ -6,6 +6,7 @@ import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientConfigurationBuilder;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
 import org.apache.rocketmq.client.apis.StaticSessionCredentialsProvider;
+import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.apis.consumer.FilterExpressionType;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
@@ -44,7 +45,11 @@ public final class SdkDriver {
                     .setSubscriptionExpressions(subscription(command))
                     .setConsumptionThreadCount(
                         command.has("threads") ? (int) command.number("threads") : DEFAULT_THREADS)
-                    .setMessageListener(message -> Views.consume(name, message)).build());
+                    .setMessageListener(message -> {
+                        ConsumeResult result = Views.consume(name, message);
+                        Commands.dawdle(command, message.getProperties());
+                        return result;
+                    }).build());
                 break;
             case "simple":
                 CLIENTS.put(name, SDK.newSimpleConsumerBuilder()

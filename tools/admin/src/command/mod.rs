@@ -23,8 +23,10 @@ mod cleaning;
 mod cluster_list;
 mod clusters;
 mod consumer_progress;
+pub mod dead_letters;
 mod dedup;
 mod delete_topic;
+mod diagnose;
 mod findings;
 mod groups;
 pub(crate) mod implied;
@@ -33,6 +35,7 @@ mod list_file;
 mod lite;
 mod live;
 mod members;
+pub mod message_filter;
 mod message_text;
 mod messages;
 mod new_file;
@@ -66,7 +69,6 @@ use futures::stream::FuturesUnordered;
 use raftmq_client::{Admin, Error};
 
 use crate::options::{COMMON, Given, Need, Opt};
-pub use groups::running_info::{is_same_subscription, stuck};
 pub use lite::LiteTopics;
 pub use messages::traces_as_json;
 
@@ -153,6 +155,7 @@ pub fn all() -> Vec<Command> {
     all.extend(archive::COMMANDS);
     all.extend(adoption::COMMANDS);
     all.extend(alter::COMMANDS);
+    all.extend([diagnose::COMMAND, dead_letters::COMMAND]);
     all
 }
 

@@ -53,48 +53,28 @@ pub(super) async fn names(brokers: &Brokers) -> Result<Value> {
 }
 
 pub(super) async fn doctor(brokers: &Brokers) -> Result<Value> {
-    // The command fails whenever it has findings.
-    match Line::new("doctor").output(brokers).await {
-        (None, Err(failure)) => Err(failure),
-        (findings, _) => Ok(json!({"findings": findings})),
-    }
+    Ok(json!({"findings": Line::new("doctor").json(brokers).await?}))
 }
 
 pub(super) async fn links(brokers: &Brokers) -> Result<Value> {
-    // A silent broker group does not hide the links of the others.
-    match Line::new("linkStatus").output(brokers).await {
-        (None, Err(failure)) => Err(failure),
-        (links, _) => Ok(json!({"links": links})),
-    }
+    Ok(json!({"links": Line::new("linkStatus").json(brokers).await?}))
 }
 
 pub(super) async fn adoptions(brokers: &Brokers) -> Result<Value> {
-    match Line::new("adoptBroker").output(brokers).await {
-        (None, Err(failure)) => Err(failure),
-        (adoptions, _) => Ok(json!({"adoptions": adoptions})),
-    }
+    Ok(json!({"adoptions": Line::new("adoptBroker").json(brokers).await?}))
 }
 
 pub(super) async fn regions(brokers: &Brokers) -> Result<Value> {
-    match Line::new("regionStatus").output(brokers).await {
-        (None, Err(failure)) => Err(failure),
-        (groups, _) => Ok(json!({"groups": groups})),
-    }
+    Ok(json!({"groups": Line::new("regionStatus").json(brokers).await?}))
 }
 
 pub(super) async fn scaling(brokers: &Brokers) -> Result<Value> {
-    match Line::new("scalingStatus").output(brokers).await {
-        (None, Err(failure)) => Err(failure),
-        (groups, _) => Ok(json!({"groups": groups})),
-    }
+    Ok(json!({"groups": Line::new("scalingStatus").json(brokers).await?}))
 }
 
 pub(super) async fn archive(brokers: &Brokers, Archived { topic }: Archived) -> Result<Value> {
     let line = Line::new("archiveStatus").flag("summary", topic.is_none());
-    match line.with_some("topic", topic).output(brokers).await {
-        (None, Err(failure)) => Err(failure),
-        (groups, _) => Ok(json!({"groups": groups})),
-    }
+    Ok(json!({"groups": line.with_some("topic", topic).json(brokers).await?}))
 }
 
 pub(super) async fn balance_leaders(brokers: &Brokers) -> Result<Value> {

@@ -5,12 +5,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hyper::StatusCode;
-use raftmq_admin::command::{is_same_subscription, stuck};
-use raftmq_client::local_time::now_ms;
 use raftmq_proto::body::{
-    Connection, ConsumeStats, ConsumerConnection, ConsumerRunningInfo, MessageModel, MessageQueue,
-    OffsetWrapper, PopStats, QueryConsumeTimeSpanBody, SubscriptionGroupConfig, TopicStatsTable,
-    to_json,
+    Connection, ConsumeStats, ConsumerConnection, ConsumerRunningInfo, MessageQueue, OffsetWrapper,
+    PopStats, QueryConsumeTimeSpanBody, SubscriptionGroupConfig, TopicStatsTable, to_json,
 };
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -26,8 +23,6 @@ use crate::http::{Failure, Result};
 /// Clients that are asked for their queues, and how long each may take.
 const CLIENTS_ASKED_MAX: usize = 256;
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A message that has waited this long is a finding, if there is no other.
-const SLOW_MS: i64 = 60_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -67,8 +62,8 @@ struct Report {
     pops: Vec<Value>,
     popped_topics: BTreeSet<String>,
     connection: Option<ConsumerConnection>,
-    /// With a broker group to which each is connected.
-    clients: BTreeMap<String, (Connection, BrokerGroup)>,
+    /// The processes that use each client ID, with a broker group to which they are connected.
+    clients: BTreeMap<String, (Vec<Connection>, BrokerGroup)>,
     running: BTreeMap<String, ConsumerRunningInfo>,
     failures: Vec<Value>,
 }
@@ -107,8 +102,10 @@ pub(super) async fn show(brokers: &Brokers, Named { name }: Named) -> Result<Val
     for part in join_all(parts).await {
         report.merge(part);
     }
-    report.ask_clients(brokers, &name).await;
-    let is_enabled = configs.found.iter().all(|it| it.1.consume_enable);
+    let diagnose = mqadmin::Line::new("diagnose").with("consumerGroup", &name);
+    let (diagnosis, ()) = tokio::join!(diagnose.json(brokers), report.ask_clients(brokers, &name));
+    let diagnosis = diagnosis.unwrap_or_else(|it| json!({"unchecked": [it.text]}));
+    let findings = diagnosis["findings"].as_array().into_iter().flatten();
     let queues = report.queues.iter().map(|(queue, lag)| {
         json!({
             "topic": queue.topic,
@@ -123,12 +120,12 @@ pub(super) async fn show(brokers: &Brokers, Named { name }: Named) -> Result<Val
             "owners": report.owners(queue),
         })
     });
-    let clients = report.clients.iter().map(|(id, (client, _))| {
+    let clients = report.clients.values().flat_map(|it| &it.0).map(|client| {
         json!({
-            "clientId": id,
+            "clientId": client.client_id,
             "address": client.client_addr,
             "language": client.language,
-            "reports": report.running.contains_key(id),
+            "reports": report.running.contains_key(&client.client_id),
         })
     });
     let connection = report.connection.as_ref();
@@ -144,7 +141,8 @@ pub(super) async fn show(brokers: &Brokers, Named { name }: Named) -> Result<Val
         "pops": report.pops,
         "clients": clients.collect::<Value>(),
         "subscriptions": subscriptions.collect::<Value>(),
-        "findings": report.findings(is_enabled, now_ms()),
+        "findings": findings.map(with_kind).collect::<Value>(),
+        "unchecked": diagnosis["unchecked"],
         "failures": report.failures,
     }))
 }
@@ -192,8 +190,10 @@ impl Report {
             Err(offline) if offline.status == StatusCode::NOT_FOUND => {}
             outcome => {
                 for client in &self.connection.insert(outcome?).connection_set {
-                    let id = client.client_id.clone();
-                    self.clients.insert(id, (client.clone(), at.clone()));
+                    let same = self.clients.entry(client.client_id.clone());
+                    same.or_insert_with(|| (Vec::new(), at.clone()))
+                        .0
+                        .push(client.clone());
                 }
             }
         }
@@ -229,58 +229,22 @@ impl Report {
         let owners = self.running.iter().filter(|(_, info)| owns(info));
         owners.map(|(id, _)| id.as_str()).collect()
     }
+}
 
-    fn findings(&self, is_enabled: bool, now_ms: i64) -> Vec<Value> {
-        let mut findings = Vec::new();
-        let mut add = |kind: &str, details: Vec<String>| {
-            findings.push(json!({"kind": kind, "details": details}));
-        };
-        let waiting = || self.queues.iter().filter(|(_, it)| it.lag() > 0);
-        let place = |it: &MessageQueue| format!("{} {} {}", it.topic, it.broker_name, it.queue_id);
-        if !is_enabled {
-            add("disabled", Vec::new());
-        }
-        if self.clients.is_empty() && self.failures.is_empty() && waiting().next().is_some() {
-            add("noConsumers", Vec::new());
-        }
-        if !is_same_subscription(&self.running) {
-            let of_client = |(id, info): (&String, &ConsumerRunningInfo)| {
-                let all = info.subscription_set.iter();
-                let all: Vec<_> = all
-                    .map(|it| format!("{} ({})", it.topic, it.sub_string))
-                    .collect();
-                format!("{id}: {}", all.join(", "))
-            };
-            add(
-                "subscriptionsDiffer",
-                self.running.iter().map(of_client).collect(),
-            );
-        }
-        let model = self.connection.as_ref().map(|it| it.message_model);
-        let all_report = !self.running.is_empty() && self.running.len() == self.clients.len();
-        if all_report && model == Some(MessageModel::Clustering) {
-            let is_unowned = |queue: &&MessageQueue| {
-                !self.popped_topics.contains(&queue.topic) && self.owners(queue).is_empty()
-            };
-            let unowned = waiting().map(|it| it.0).filter(is_unowned);
-            let unowned: Vec<_> = unowned.map(place).collect();
-            if !unowned.is_empty() {
-                add("unownedQueues", unowned);
-            }
-        }
-        let blocked = self.running.iter();
-        let blocked: Vec<_> = blocked.flat_map(|(id, it)| stuck(id, it, now_ms)).collect();
-        if !blocked.is_empty() {
-            add("blocked", blocked);
-        }
-        let slow = waiting().filter(|(_, it)| it.lag_ms > Some(SLOW_MS));
-        let slow: Vec<_> = slow.map(|(queue, _)| place(queue)).collect();
-        // Brokers have no offsets of a broadcasting group.
-        if findings.is_empty() && !slow.is_empty() && model == Some(MessageModel::Clustering) {
-            findings.push(json!({"kind": "slow", "details": slow}));
-        }
-        findings
-    }
+/// A finding of `diagnose`, with the `kind` and `details` that this route has always had.
+fn with_kind(found: &Value) -> Value {
+    let kind = match found["id"].as_str().unwrap_or_default() {
+        "consumption_limited" => "disabled",
+        "consumers_offline" => "noConsumers",
+        "subscriptions_differ" => "subscriptionsDiffer",
+        "queue_unread" => "unownedQueues",
+        "queue_blocked" | "queue_locked" => "blocked",
+        "consumers_slow" => "slow",
+        other => other,
+    };
+    let mut more = found.clone();
+    (more["kind"], more["details"]) = (json!(kind), json!([found["problem"]]));
+    more
 }
 
 pub(super) async fn stack(brokers: &Brokers, query: ClientQuery) -> Result<Value> {

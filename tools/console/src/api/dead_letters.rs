@@ -1,13 +1,12 @@
 //! Redelivers dead letters to their consumer group, and to no other.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use raftmq_admin::command::dead_letters::{self, Part};
+use raftmq_admin::command::message_filter::Filter;
 use raftmq_proto::body::SubscriptionGroupConfig;
-use raftmq_proto::code::request;
-use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::ConsumerSendMsgBackRequestHeader;
-use raftmq_proto::lite::bound_topic;
 use raftmq_proto::message::name;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -18,12 +17,25 @@ use crate::brokers::{BrokerGroup, Brokers, TIMEOUT};
 use crate::http::{Failure, Result};
 
 const MESSAGES_MAX: usize = 100;
+const RESEND_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Resend {
     group: String,
     messages: Vec<Location>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ResendAll {
+    group: String,
+    tag: String,
+    body: String,
+    key: String,
+    from: Option<i64>,
+    to: Option<i64>,
+    rest: Option<Vec<Part>>,
 }
 
 pub(super) async fn resend(brokers: &Brokers, resend: Resend) -> Result<Value> {
@@ -56,8 +68,23 @@ pub(super) async fn resend(brokers: &Brokers, resend: Resend) -> Result<Value> {
     Ok(json!({"results": results}))
 }
 
-/// The broker copies the message to the group's retry topic, as for a consumer that asks for a
-/// retry. A plain send there would become a dead letter again if the group consumes in order.
+/// Resends for a few seconds, so that the page can show its progress.
+pub(super) async fn resend_all(brokers: &Brokers, all: ResendAll) -> Result<Value> {
+    let filter = Filter {
+        tag: &all.tag,
+        body: &all.body,
+        key: &all.key,
+        stored: Some((all.from.unwrap_or(i64::MIN), all.to.unwrap_or(i64::MAX))),
+        ..Filter::default()
+    };
+    let mut run = dead_letters::Resend::begin(&brokers.admin, &all.group, all.rest).await?;
+    let began = Instant::now();
+    while run.remaining() > 0 && began.elapsed() < RESEND_FOR {
+        run.advance(filter, |_| Some(began)).await?;
+    }
+    Ok(json!({"resent": run.resent, "remaining": run.remaining(), "rest": run.parts}))
+}
+
 async fn resend_one(
     brokers: &Brokers,
     broker: &BrokerGroup,
@@ -65,16 +92,8 @@ async fn resend_one(
     position: &str,
 ) -> Result<()> {
     let config: SubscriptionGroupConfig = brokers.fetch(broker, &config_request(group)).await?;
-    if let Some(parent) = bound_topic(&config) {
-        // Brokers before feature level 14 would report success.
-        return Err(Failure::invalid(format!(
-            "a lite group's dead letter cannot be resent to that group alone; send it to its lite \
-             topic in {parent} again"
-        )));
-    }
-    if config.retry_queue_nums <= 0 {
-        // The broker would report success, and drop the message.
-        return Err(Failure::invalid("the group's retryQueueNums is 0"));
+    if let Some(why) = dead_letters::obstacle(&config) {
+        return Err(Failure::invalid(why));
     }
     let (address, body) = view(brokers, broker, position).await?;
     let record = only_record(&body)?;
@@ -83,14 +102,7 @@ async fn resend_one(
             "the message is not a dead letter of {group}"
         )));
     }
-    let header = ConsumerSendMsgBackRequestHeader {
-        offset: record.physical_offset().cast_signed(),
-        group: group.to_owned(),
-        delay_level: 1,
-        max_reconsume_times: Some(i32::MAX),
-        ..ConsumerSendMsgBackRequestHeader::default()
-    };
-    let request = RemotingCommand::request(request::CONSUMER_SEND_MSG_BACK).with_header(&header);
+    let request = dead_letters::request(group, record.physical_offset());
     brokers.admin.invoke(&address, request, TIMEOUT).await?;
     Ok(())
 }

@@ -4,12 +4,13 @@ use std::borrow::Cow;
 
 use hyper::StatusCode;
 use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
+use raftmq_admin::command::message_filter::{Filter, plain_body};
 use raftmq_proto::message::name;
 use raftmq_proto::message::record::RecordRef;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::record::{Filter, detail, plain_body};
+use super::record::detail;
 use super::scan;
 use crate::brokers::Brokers;
 use crate::http::{Failure, Response, Result, response};
@@ -74,6 +75,7 @@ async fn write(brokers: &Brokers, topic: &str, kind: &str, export: &Export) -> R
         tag: &export.tag,
         body: &export.body,
         key: &export.key,
+        ..Filter::default()
     };
     let queues = scan::queues(brokers, topic, export.from, export.to).await?;
     let (mut out, content_type, extension) = match export.format {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use hyper::StatusCode;
+use raftmq_admin::command::message_filter::plain_body;
 use raftmq_admin::command::{traces_as_json, tracks};
 use raftmq_client::{MessageExt, decode_records};
 use raftmq_proto::body::{ConsumeStats, PendingMessages};
@@ -17,7 +18,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::record::{Summary, detail, has_key, plain_body, records};
+use super::mqadmin::Line;
+use super::record::{Summary, detail, records};
 use super::topic::about;
 use crate::brokers::{BrokerGroup, Brokers, Responses, noted};
 use crate::http::{Failure, Result};
@@ -48,6 +50,18 @@ pub(super) struct Location {
 pub(super) struct PendingQuery {
     kind: String,
     topic: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Sought {
+    topic: String,
+    key: String,
+}
+
+pub(super) async fn diagnosis(brokers: &Brokers, sought: Sought) -> Result<Value> {
+    let line = Line::new("diagnose").with("topic", sought.topic);
+    line.with("msgKey", sought.key).json(brokers).await
 }
 
 /// The record at a position, and the address of the member that had it.
@@ -128,7 +142,7 @@ async fn by_key<T>(
     };
     let request = RemotingCommand::request(request::QUERY_MESSAGE).with_header(&header);
     // The index holds hashes, so it may return other messages too.
-    let has_key = |record: &&RecordRef<'_>| has_key(record, key);
+    let has_key = |record: &&RecordRef<'_>| record.keys().any(|it| it == key);
     let (groups, mut outcomes) = (brokers.groups().await?, Vec::new());
     let calls = Vec::from_iter(groups.iter().map(|group| brokers.call(group, &request)));
     let responses = join_all(calls).await;

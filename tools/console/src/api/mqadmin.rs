@@ -6,6 +6,7 @@ use futures::future::join_all;
 use raftmq_admin::command::rollout::Rollout;
 use raftmq_admin::{command, options};
 use raftmq_proto::code::request;
+use raftmq_proto::diagnosis::shell_word;
 use raftmq_proto::frame::RemotingCommand;
 use serde_json::{Value, json};
 
@@ -62,6 +63,14 @@ impl Line {
         (serde_json::from_slice(&out).ok(), outcome)
     }
 
+    /// The JSON output of a command that also fails if it has findings, or only a partial result.
+    pub(super) async fn json(&self, brokers: &Brokers) -> Result<Value> {
+        match self.output(brokers).await {
+            (None, Err(failure)) => Err(failure),
+            (output, _) => Ok(output.unwrap_or_default()),
+        }
+    }
+
     /// One word per option, so that no value is taken for an option.
     fn arguments(&self) -> Vec<String> {
         let options = self.options.iter();
@@ -74,11 +83,9 @@ impl Line {
     fn shown(&self) -> String {
         let mut line = format!("mqadmin {}", self.name);
         for (option, value) in &self.options {
-            let is_plain = |c: char| c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c);
             line += &match *option {
                 "password" => " --password=-".to_owned(),
-                _ if value.chars().all(is_plain) => format!(" --{option}={value}"),
-                _ => format!(" --{option}='{}'", value.replace('\'', "'\\''")),
+                _ => format!(" --{option}={}", shell_word(value)),
             };
         }
         line.extend(self.flag.map(|it| format!(" --{it}")));

@@ -1,11 +1,10 @@
 //! Stored messages as JSON. Pure.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raftmq_proto::message::compression::decompress_body;
+use raftmq_admin::command::message_filter::plain_body;
 use raftmq_proto::message::record::{self, RecordRef};
 use raftmq_proto::message::{id, properties};
 use serde::{Serialize, Serializer};
@@ -13,8 +12,6 @@ use serde_json::{Value, json};
 
 use crate::http::{Failure, Result};
 
-/// A body that is larger after decompression is shown as it is stored.
-const PLAIN_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Bytes of the body, the tag and the keys that a list shows.
 const PREVIEW_BYTES: usize = 256;
 
@@ -74,40 +71,6 @@ impl Summary {
     }
 }
 
-/// Which messages a list or an export has. A blank part matches all.
-#[derive(Clone, Copy)]
-pub(super) struct Filter<'a> {
-    /// Tags, separated by `||` as in a subscription.
-    pub(super) tag: &'a str,
-    /// A part of the body, in the same case.
-    pub(super) body: &'a str,
-    /// One of the keys, or the message ID.
-    pub(super) key: &'a str,
-}
-
-impl Filter<'_> {
-    pub(super) fn is_blank(self) -> bool {
-        [self.tag, self.body, self.key]
-            .iter()
-            .all(|it| it.trim().is_empty())
-    }
-
-    pub(super) fn matches(self, record: &RecordRef<'_>) -> bool {
-        let (tags, body, key) = (self.tag.trim(), self.body.trim(), self.key.trim());
-        let is_tag = |tag: &str| record.property(properties::TAGS) == Some(tag.trim());
-        (matches!(tags, "" | "*") || tags.split("||").any(is_tag))
-            && (key.is_empty() || has_key(record, key))
-            && (body.is_empty()
-                || plain_body(record).is_some_and(|it| String::from_utf8_lossy(&it).contains(body)))
-    }
-}
-
-/// Whether `key` is one of a message's keys, or its ID.
-pub(super) fn has_key(record: &RecordRef<'_>, key: &str) -> bool {
-    let mut keys = record.property(properties::KEYS).unwrap_or("").split(' ');
-    record.property(properties::UNIQ_KEY) == Some(key) || keys.any(|it| it == key)
-}
-
 /// The summary, with the complete properties and body.
 pub(super) fn detail(broker: &str, record: &RecordRef<'_>) -> Value {
     let mut value = json!(Summary::of(broker, record));
@@ -126,10 +89,6 @@ pub(super) fn detail(broker: &str, record: &RecordRef<'_>) -> Value {
 pub(super) fn records(body: &[u8]) -> Result<Vec<RecordRef<'_>>> {
     let all = record::records(body).map(|it| it.map_err(Failure::upstream));
     all.collect()
-}
-
-pub(super) fn plain_body<'r>(record: &RecordRef<'r>) -> Option<Cow<'r, [u8]>> {
-    decompress_body(record.sys_flag(), record.body(), PLAIN_BYTES_MAX).ok()
 }
 
 fn offset_id(record: &RecordRef<'_>) -> String {
@@ -153,6 +112,7 @@ fn preview(bytes: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use raftmq_admin::command::message_filter::PLAIN_BYTES_MAX;
     use raftmq_proto::message::compression::compress_zlib;
     use raftmq_proto::message::record::NewRecord;
     use raftmq_proto::message::sys_flag;

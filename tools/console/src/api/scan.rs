@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use raftmq_admin::command::message_filter::Filter;
 use raftmq_proto::body::{TopicConfig, TopicStatsTable, to_json};
 use raftmq_proto::code::request;
 use raftmq_proto::frame::RemotingCommand;
@@ -17,7 +18,7 @@ use raftmq_proto::message::{name, pull_sys_flag};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::record::{Filter, Summary, records};
+use super::record::{Summary, records};
 use super::topic::about;
 use crate::brokers::{BrokerGroup, Brokers, Responses};
 use crate::http::{Failure, Result};
@@ -152,6 +153,7 @@ async fn read_page(brokers: &Brokers, query: &PageQuery) -> Result<Page> {
         tag: &query.tag,
         body: &query.body,
         key: &query.key,
+        ..Filter::default()
     };
     let chunk = match filter.is_blank() {
         true => (2 * PAGE_MESSAGES / filled.max(1)).clamp(2, PAGE_MESSAGES) as u64,

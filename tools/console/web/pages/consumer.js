@@ -1,6 +1,7 @@
 import { get, post } from "../api.js";
 import { checkbox, confirmByName, field, openDialog, toast } from "../dialog.js";
 import { h, patch } from "../dom.js";
+import { verdicts } from "../findings.js";
 import { count, duration, rate } from "../format.js";
 import { href } from "../route.js";
 import { t } from "../texts.js";
@@ -12,7 +13,6 @@ import {
   heading,
   incomplete,
   link,
-  notice,
   stats,
   sum,
   table,
@@ -43,10 +43,6 @@ import { resetOffsets } from "./reset.js";
  * @property {Record<string, string>} attributes
  */
 /**
- * @typedef {"disabled" | "noConsumers" | "subscriptionsDiffer" | "unownedQueues" | "blocked"
- *   | "slow"} FindingKind
- */
-/**
  * @typedef {object} Group
  * @property {Config} config
  * @property {?string} messageModel
@@ -56,11 +52,11 @@ import { resetOffsets } from "./reset.js";
  * @property {Array<{clientId: string, address: string, language: string, reports: boolean}>}
  *   clients
  * @property {Array<{topic: string, filter: string}>} subscriptions
- * @property {Array<{kind: FindingKind, details: string[]}>} findings
+ * @property {import("../findings.js").Diagnosis["findings"]} findings
+ * @property {string[]} unchecked
  * @property {import("../api.js").Failure[]} failures
  */
 
-const DETAILS_SHOWN = 5;
 const SWITCHES = /** @type {const} */ ([
   "consumeEnable",
   "consumeBroadcastEnable",
@@ -108,13 +104,7 @@ export function consumerPage(view) {
     }),
     whenLoaded(group, (data) => [
       incomplete(data.failures),
-      h(
-        "div.stack",
-        {},
-        data.findings.map(({ kind, details }) =>
-          notice("warn", t(`finding.${kind}`), details.slice(0, DETAILS_SHOWN)),
-        ),
-      ),
+      h("div.stack", {}, verdicts(data)),
       progress(data),
       card(t("clients"), clientTable(name, data)),
       h(

@@ -19,10 +19,6 @@ import { purge } from "./topic.js";
 
 /** @typedef {import("../api.js").Summary} Summary */
 
-/** What the API resends in one request, and "Resend all" in one go. */
-const BATCH = 100;
-const RESEND_MAX = 50_000;
-
 /**
  * @param {string} group
  * @param {Summary[]} chosen
@@ -32,26 +28,6 @@ async function resendEach(group, chosen) {
   const messages = chosen.map(({ broker, position }) => ({ broker, position }));
   const { results } = await post("dead-letters/resend", { group, messages });
   return results.map((/** @type {{error: ?string}} */ it) => it.error);
-}
-
-/**
- * The matching dead letters that were not resent, oldest first. They are listed before any is
- * resent, so one that fails again is not resent in a loop.
- * @param {import("../route.js").Params} params
- */
-async function notResent(params) {
-  /** @type {Summary[]} */
-  const found = [];
-  for (let before, remaining = 1; remaining > 0; ) {
-    /** @type {import("../api.js").Messages} */
-    const page = await get("messages", { ...params, before });
-    if (page.failures.length || page.messages.some((it) => it.resent === undefined))
-      throw t("incomplete");
-    found.push(...page.messages.filter((it) => !it.resent));
-    if (found.length > RESEND_MAX) throw t("tooManyToResend", count(RESEND_MAX));
-    [before, remaining] = [page.older, page.remaining ?? 0];
-  }
-  return found.reverse();
 }
 
 /** @type {import("../view.js").Page} */
@@ -104,14 +80,15 @@ export function deadLettersPage(view) {
       content: h("p", {}, t("resendAllHint", group)),
       action: t("resend"),
       async submit() {
-        const all = await notResent({ topic, ...filter });
+        const [from, to] = [filter.from, filter.to].map((it) => (it ? Number(it) : null));
         try {
-          for (let done = 0; done < all.length && view.isOpen; done += BATCH) {
-            toast(t("resentCount", count(done), count(all.length)));
-            const error = (await resendEach(group, all.slice(done, done + BATCH))).find(Boolean);
-            if (error) throw error;
+          for (let rest, done = 0, remaining = 1; remaining > 0 && view.isOpen; ) {
+            const fields = { group, ...filter, from, to, rest };
+            const part = await post("dead-letters/resend-all", fields);
+            [rest, done, remaining] = [part.rest, done + part.resent, part.remaining];
+            const key = remaining ? "resentSoFar" : "resentCount";
+            toast(t(key, count(done), count(remaining || done)));
           }
-          if (view.isOpen) toast(t("resentCount", count(all.length), count(all.length)));
         } finally {
           selected.clear();
           view.reload();

@@ -1,13 +1,15 @@
-// One message: its body, its properties, and who has consumed it.
+// One message: its body, its properties, and what has happened to it.
 
 import { get } from "../api.js";
 import { h } from "../dom.js";
+import { translated, verdicts } from "../findings.js";
 import { bytes, count, duration, text, time } from "../format.js";
 import { href } from "../route.js";
 import { t } from "../texts.js";
 import {
   badge,
   card,
+  empty,
   facts,
   heading,
   incomplete,
@@ -21,32 +23,54 @@ import {
  * @typedef {import("../api.js").Summary & {offsetMsgId: string, bornTimestamp: number,
  *   properties: Record<string, string>, compressed: boolean, bodyBase64: string}} Message
  */
-/** @typedef {{group: string, trackType: string, offsetPast: ?boolean}} Track */
+/**
+ * @typedef {import("../findings.js").Finding & {consumerGroup: ?string, state: "pending" | "queued"
+ *   | "in_flight" | "retrying" | "dead_letter" | "filtered" | "skipped" | "passed" | "not_found"
+ *   | "unknown"}} State
+ */
+/**
+ * @typedef {{time: number, consumerGroup: ?string, kind: "prepared" | "scheduled" | "stored"
+ *   | "failed" | "retried" | "deadLetter" | "resent"}} Happening
+ */
+/**
+ * @typedef {import("../findings.js").Diagnosis & {messages: Array<{brokerName: string,
+ *   position: ?string, states: State[], events: Happening[]}>}} Diagnosed
+ */
 /**
  * @typedef {{type: string, group: string, clientHost: string, timestamp: number, costTime: number,
  *   status: string}} Trace
  */
-/**
- * @typedef {{consumers: ?Track[], traces: ?Trace[], failures: import("../api.js").Failure[]}}
- *   Traced
- */
+/** @typedef {{traces: ?Trace[], failures: import("../api.js").Failure[]}} Traced */
 
 /** More would freeze the page. The download has everything. */
 const SHOWN_BYTES = 256 * 1024;
+const INTERNAL = /^(%RETRY%|%DLQ%|rmq_sys_|RMQ_SYS_TRANS|SCHEDULE_TOPIC_XXXX$|TRANS_CHECK_)/;
 const INDENTS_MAX = 40;
 const FORMATS = /** @type {const} */ (["text", "json", "hex"]);
 
 /** @type {import("../view.js").Page} */
 export function messagePage(view) {
   const [, broker, position] = view.path;
+  /** @type {Promise<Message>} */
+  const loading = get("message", { broker, position });
   const message = view.watch(async () => {
-    /** @type {Message} */
-    const data = await get("message", { broker, position });
+    const data = await loading;
     const body = Uint8Array.from(atob(data.bodyBase64), (it) => it.charCodeAt(0));
     return { ...data, body };
   });
   /** @type {import("../view.js").Loaded<Traced>} */
   const traced = view.watch(() => get("message/trace", { broker, position }));
+  /** @type {import("../view.js").Loaded<Diagnosed>} */
+  const diagnosed = view.watch(async () => {
+    const { topic, originTopic, properties, msgId: key } = await loading;
+    // A retry, a dead letter or a waiting copy has the course of its original.
+    const real = INTERNAL.test(topic) ? (originTopic ?? properties.REAL_TOPIC) : null;
+    return get("message/diagnosis", { topic: real ?? topic, key });
+  });
+  const course = () => {
+    const all = diagnosed.data?.messages ?? [];
+    return all.find((it) => it.brokerName === broker && it.position === position) ?? all[0];
+  };
   const topic = () => message.data?.properties.REAL_TOPIC ?? message.data?.topic;
   return () => [
     heading(message.data?.msgId ?? t("message"), {
@@ -60,14 +84,13 @@ export function messagePage(view) {
         card(t("details"), details(data)),
         card(t("properties"), facts(Object.entries(data.properties))),
       ),
-      whenLoaded(traced, ({ consumers, traces, failures }) => [
+      whenLoaded(diagnosed, (all) => [
+        h("div.stack", {}, verdicts(all)),
+        card(t("consumedBy"), stateTable(course()?.states ?? [])),
+      ]),
+      whenLoaded(traced, ({ traces, failures }) => [
         incomplete(failures),
-        h(
-          "div.columns",
-          {},
-          consumers && card(t("consumedBy"), trackTable(consumers)),
-          traces && card(t("trace"), traceTable(traces)),
-        ),
+        card(t("timeline"), timeline(course()?.events ?? [], traces ?? [])),
       ]),
     ]),
   ];
@@ -156,26 +179,31 @@ function details(message) {
   ]);
 }
 
-/** @param {Track[]} tracks */
-function trackTable(tracks) {
-  /** @param {Track} track */
-  const state = ({ trackType, offsetPast }) => {
-    if (trackType === "CONSUMED_BUT_FILTERED") return badge(t("filteredOut"));
-    if (offsetPast === null) return badge(t("unknown"));
-    return offsetPast ? badge(t("consumed"), "good") : badge(t("notConsumed"), "warn");
-  };
+/** @param {State[]} states */
+function stateTable(states) {
+  /** @param {State} it */
+  const group = ({ consumerGroup: name }) => (name ? link(href(["consumers", name]), name) : "");
+  /** @param {State} it */
+  const state = (it) => badge(t(`state.${it.state}`), it.state === "dead_letter" ? "bad" : "plain");
+  /** @param {State} it */
+  const why = (it) => translated(it).map((line, nth) => h(nth ? "p.muted" : "p", {}, line));
   return table(
-    tracks,
+    states,
     [
-      { title: t("consumerGroup"), cell: (it) => link(href(["consumers", it.group]), it.group) },
+      { title: t("consumerGroup"), cell: group },
       { title: t("state"), cell: state },
+      { title: t("details"), style: "wrap", cell: why },
     ],
     t("noSubscribers"),
   );
 }
 
-/** @param {Trace[]} traces */
-function traceTable(traces) {
+/**
+ * What the brokers have stored and what clients have traced, in the order of time.
+ * @param {Happening[]} events
+ * @param {Trace[]} traces
+ */
+function timeline(events, traces) {
   /** @param {Trace} trace */
   const step = ({ type, status }) => {
     if (status === "delivered") return badge(t("delivered"), "info");
@@ -183,14 +211,27 @@ function traceTable(traces) {
       return badge(t(type === "Pub" ? "sendFailed" : "consumeFailed"), "bad");
     return badge(t(type === "Pub" ? "sent" : "consumed"), "good");
   };
-  return table(
-    traces,
-    [
-      { title: t("time"), cell: (it) => time(it.timestamp || null) },
-      { title: t("state"), cell: step },
-      { title: t("client"), style: "grow", cell: (it) => `${text(it.group)} (${it.clientHost})` },
-      { title: t("took"), style: "num", cell: (it) => duration(it.costTime) },
-    ],
-    t("noTrace"),
-  );
+  const rows = [
+    ...events.map((it) => {
+      const what = badge(t(`event.${it.kind}`), it.kind === "deadLetter" ? "bad" : "plain");
+      return { at: it.time, what, who: it.consumerGroup ?? "", took: null };
+    }),
+    ...traces.map((it) => {
+      const who = `${text(it.group)} (${it.clientHost})`;
+      return { at: it.timestamp || null, what: step(it), who, took: it.costTime };
+    }),
+  ].sort((a, b) => (a.at ?? Infinity) - (b.at ?? Infinity));
+  return [
+    table(
+      rows,
+      [
+        { title: t("time"), cell: (it) => time(it.at) },
+        { title: t("state"), cell: (it) => it.what },
+        { title: t("client"), style: "grow", cell: (it) => it.who },
+        { title: t("took"), style: "num", cell: (it) => duration(it.took) },
+      ],
+      "",
+    ),
+    traces.length === 0 && empty(t("noTrace")),
+  ];
 }

@@ -1,4 +1,4 @@
-//! Every finding of `doctor`: its identifier, its values, the problem and the remedy.
+//! Every finding of `doctor` and `diagnose`: its identifier, its values, the problem and the remedy.
 //!
 //! Identifiers and the names of values are in `--json`, so they never change. The texts may.
 
@@ -140,6 +140,94 @@ findings! {
          connected consumer",
         "start its consumers, or if it and its dead letters are no longer needed: mqadmin \
          deleteSubGroup";
+
+    // Consumer groups
+    queue_blocked(consumer_group, client, message, topic, group, queue, offset, seconds):
+        "consumer {client} of {consumer_group} has held message {message} for {seconds} s, which \
+         blocks queue {queue} of {topic} in {group} at offset {offset}",
+        "read its stack (mqadmin consumerStatus -g {consumer_group} -s), then fix or restart it; \
+         if an orderly listener keeps failing, limit its retries (maxReconsumeTimes)";
+    subscriptions_differ(consumer_group, client, wants, other, other_wants):
+        "in {consumer_group}, consumer {client} subscribes to {wants}, but {other} to \
+         {other_wants}; the messages that only one of them wants are dropped or left unread",
+        "unless a deployment is in progress, use a consumer group for each subscription, then get \
+         the missed messages with mqadmin resetOffsetByTime";
+    client_id_shared(consumer_group, client, addresses):
+        "the processes at {addresses} use the same client ID {client} in {consumer_group}, so they \
+         consume the same queues",
+        "give each its own instance name (setInstanceName, or -Drocketmq.client.name)";
+    queue_unread(consumer_group, topic, group, queue, count, seconds):
+        "no consumer of {consumer_group} has read queue {queue} of {topic} in {group} for \
+         {seconds} s, although {count} message(s) wait",
+        "check that all consumers use the same allocation strategy, that none is paused, and that \
+         they reach {group}";
+    queue_locked(consumer_group, client, other, topic, group, queue, seconds):
+        "consumer {client} of {consumer_group} keeps the lock of queue {queue} of {topic} in \
+         {group}, which has not moved for {seconds} s, while {other} asks for it",
+        "stop {client}; its lock expires within 60 s";
+    consumption_limited(consumer_group, setting, command):
+        "the consumption of {consumer_group} is limited: {setting}",
+        "unless that is intended, lift it with {command}";
+    consumers_slow(consumer_group, topic, group, count, seconds, received, sent):
+        "{count} message(s) of {topic} in {group} wait for {consumer_group}, the oldest for \
+         {seconds} s; it receives {received} a second, and {sent} are sent",
+        "unless it is catching up, add consumers or threads; if each queue has a consumer already, \
+         add queues first";
+    consumers_unchecked(cause):
+        "consumer groups were checked only in part; not checked: {cause}",
+        "run doctor again when that has passed";
+    verdict_unknown(verdict, evidence):
+        "the broker reports {verdict}: {evidence}",
+        "use the mqadmin of the broker's version";
+
+    // The states of a message
+    message_scheduled(seconds):
+        "it is due in {seconds} s",
+        "wait, or recall it";
+    message_uncommitted():
+        "its transaction is still open",
+        "have its producer commit it, or start a producer that responds to transaction checks";
+    message_given_up():
+        "the broker has given up checking its transaction",
+        "have its producer end it, or resume the checks from TRANS_CHECK_MAX_TIME_TOPIC";
+    message_withdrawn():
+        "it was sent with a delay or in a transaction, and was recalled, rolled back, or has expired",
+        "check the producer's log, and send it again if it is needed";
+    message_missing():
+        "no stored message of this topic has this key or ID",
+        "check the topic, the key, and that the producer got SEND_OK; a one-way send has no result";
+    message_dead_letter(consumer_group, message):
+        "its consumers have given it up, and it is in %DLQ%{consumer_group}",
+        "fix the consumer, then: mqadmin resendDeadLetters -g {consumer_group} -k {message}";
+    message_retrying(attempt, seconds):
+        "an earlier attempt has not succeeded; attempt {attempt} is due in {seconds} s",
+        "see the consumer's log for the failure";
+    message_filtered(consumer_group, topic, filter):
+        "it does not match the group's present filter '{filter}'",
+        "change the filter, then: mqadmin resetOffsetByTime -g {consumer_group} -t {topic} -s TIME";
+    message_in_flight():
+        "it was handed to a consumer, and the group has not confirmed it yet",
+        "wait; an unfinished earlier message also delays the confirmation";
+    message_queued(count):
+        "{count} unconfirmed message(s) are ahead of it in its queue",
+        "wait, unless the group has a finding";
+    message_before_start(consumer_group, topic, stored):
+        "the group has started after it",
+        "to get it, and all later ones again: mqadmin resetOffsetByTime -g {consumer_group} \
+         -t {topic} -s {stored}";
+    message_reset_past(consumer_group, topic, stored):
+        "a reset has moved the group past it",
+        "to get it, and all later ones again: mqadmin resetOffsetByTime -g {consumer_group} \
+         -t {topic} -s {stored}";
+    message_passed():
+        "the group is past it, and no failure is recorded",
+        "only a trace proves that a listener has seen it: mqadmin queryMsgTraceById";
+    message_passed_offline():
+        "the group is past it, and no failure is recorded; its filter is unknown while it is offline",
+        "only a trace proves that a listener has seen it: mqadmin queryMsgTraceById";
+    message_unknown():
+        "the group has no offset in its queue: it broadcasts, reads lite topics, or has not started",
+        "see the consumer's log, or mqadmin queryMsgTraceById";
 
     // Security
     no_security():

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use raftmq_proto::diagnosis::shell_word;
 use serde_json::{Value, json};
 
 use super::message_text::visible;
@@ -11,10 +12,22 @@ use super::message_text::visible;
 /// the problem themselves, under that key of their runtime information.
 macro_rules! findings {
     ($($id:ident($($value:ident),*) $(from $key:literal)?: $what:literal, $remedy:literal;)*) => {
-        $(pub(crate) fn $id($($value: &dyn std::fmt::Display),*) -> super::Finding {
+        $(#[allow(clippy::too_many_arguments, reason = "one for each value")]
+        pub(crate) fn $id($($value: &dyn std::fmt::Display),*) -> super::Finding {
             let values = [$((stringify!($value), $value)),*];
-            super::Finding::new(stringify!($id), format_args!($what), format_args!($remedy), &values)
+            let what = format!($what);
+            $(#[allow(unused_variables, reason = "a remedy need not have every value")]
+            let $value = super::in_remedy(stringify!($value), $value);)*
+            super::Finding::new(stringify!($id), what, format_args!($remedy), &values)
         })*
+
+        /// The finding with an identifier, if there is one and it has all its values.
+        pub(crate) fn named(id: &str, values: &super::BTreeMap<String, String>) -> Option<super::Finding> {
+            match id {
+                $(stringify!($id) => Some($id($(values.get(stringify!($value))?),*)),)*
+                _ => None,
+            }
+        }
 
         pub(crate) const REPORTED: &[(&str, super::Reported)] = &[$($(($key, $id),)?)*];
 
@@ -37,11 +50,19 @@ pub(crate) struct Finding {
     pub(crate) what: String,
     pub(crate) remedy: String,
     pub(crate) id: &'static str,
-    values: BTreeMap<&'static str, String>,
+    pub(crate) values: BTreeMap<&'static str, String>,
 }
 
 fn printable(text: impl Display) -> String {
     visible(&text.to_string()).into_owned()
+}
+
+/// Remedies have these names as arguments of commands, and clients have chosen them.
+fn in_remedy(name: &str, value: &dyn Display) -> String {
+    match name {
+        "consumer_group" | "topic" | "message" => shell_word(&value.to_string()),
+        _ => value.to_string(),
+    }
 }
 
 impl Finding {
@@ -138,9 +159,9 @@ mod tests {
             (id, BTreeSet::from_iter(names))
         });
         let manual = manual();
-        let problems = catalog::ALL
-            .iter()
-            .filter(|it| manual[it.0][0] == "problem");
+        // The console shows only the problems of `doctor`, but all verdicts of `diagnose`.
+        let is_shown = |id| manual[id][0] != "advice" || id == "consumers_slow";
+        let problems = catalog::ALL.iter().filter(|it| is_shown(it.0));
         let problems = problems.map(|(id, values)| (*id, values.iter().copied().collect()));
         assert_eq!(
             BTreeMap::from_iter(translated),
@@ -158,6 +179,16 @@ mod tests {
             texts[SHOWN_MAX + 1..],
             ["problem: and 11990 more with the id group_silent"]
         );
+    }
+
+    #[test]
+    fn a_value_is_one_word_of_a_command() {
+        let found = catalog::message_dead_letter(&"a|b", &"it's $(x)");
+        assert!(
+            found.remedy.ends_with(r"-g 'a|b' -k 'it'\''s $(x)'"),
+            "{found:?}"
+        );
+        assert!(found.what.ends_with("%DLQ%a|b"), "{found:?}");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use raftmq_proto::body::{ConsumerRunningInfo, to_json};
 use serde_json::{Value, json};
 
 use super::{Call, Command, running_info};
+use crate::command::diagnose::Diagnosis;
 use crate::command::message_text::visible;
 use crate::command::one_line;
 use crate::text::version_name;
@@ -50,11 +51,15 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
             }
         }
     }
-    let same = running_info::is_same_subscription(&members);
-    let stuck: Vec<String> = members
-        .iter()
-        .flat_map(|(client_id, info)| running_info::stuck(client_id, info, now_ms))
-        .collect();
+    let diagnosis = Diagnosis::of_group(admin, group).await?;
+    let differs = diagnosis
+        .findings()
+        .any(|it| it.id == "subscriptions_differ");
+    let same = diagnosis.has_report.then_some(!differs);
+    let stuck = diagnosis
+        .findings()
+        .filter(|it| it.id.starts_with("queue_"));
+    let stuck = Vec::from_iter(stuck.map(|it| &it.what));
     let told = || {
         let members: BTreeMap<&str, Value> = members
             .iter()
@@ -85,17 +90,16 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
                 file.display()
             )?;
         }
-        match same {
-            true => writeln!(
-                call.out,
-                "\n\nSame subscription in the same group of consumer\n\nRebalance OK"
-            )?,
-            false => writeln!(
-                call.out,
-                "\n\nWARN: Different subscription in the same group of consumer!!!"
-            )?,
+        let verdict = match same {
+            Some(true) => "Same subscription in the same group of consumer",
+            Some(false) => "WARN: Different subscription in the same group of consumer!!!",
+            None => "The subscriptions were not compared",
+        };
+        writeln!(call.out, "\n\n{verdict}")?;
+        if same == Some(true) && diagnosis.findings().all(|it| it.id == "consumers_slow") {
+            writeln!(call.out, "\nRebalance OK")?;
         }
-        for line in &stuck {
+        for line in diagnosis.lines() {
             writeln!(call.out, "{line}")?;
         }
     }

@@ -6,7 +6,7 @@ mod consumer_status;
 mod delete_sub_group;
 mod get_consumer_config;
 mod reset_offset;
-pub(super) mod running_info;
+mod running_info;
 mod set_consume_mode;
 pub(super) mod update_sub_group;
 

@@ -1,14 +1,10 @@
-//! The running info that a consumer reports, as text, and the problems that it shows. Pure. RocketMQ: `ConsumerRunningInfo`.
+//! The running info that a consumer reports, as text. Pure. RocketMQ: `ConsumerRunningInfo`.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use raftmq_proto::body::{ConsumerRunningInfo, ProcessQueueInfo};
 
 use crate::command::message_text::visible;
-
-/// A queue is reported if the consumer has made no progress in it for this long, in ms.
-const STUCK_MS: i64 = 60_000;
 
 /// The whole running info, in RocketMQ's sections.
 pub(super) fn text(info: &ConsumerRunningInfo) -> String {
@@ -86,57 +82,6 @@ pub(super) fn text(info: &ConsumerRunningInfo) -> String {
     text
 }
 
-/// Whether all members of a group have the same subscriptions. If not, a member gets messages of queues that only another one wants, and
-/// these messages are lost.
-pub fn is_same_subscription(members: &BTreeMap<String, ConsumerRunningInfo>) -> bool {
-    let wanted = |info: &ConsumerRunningInfo| {
-        let topics = info.subscription_set.iter();
-        let mut topics: Vec<_> = topics
-            .map(|wanted| (wanted.topic.clone(), wanted.sub_string.clone()))
-            .collect();
-        topics.sort();
-        topics
-    };
-    let mut all = members.values().map(wanted);
-    let first = all.next();
-    all.all(|other| Some(other) == first)
-}
-
-/// The queues in which a consumer makes no progress, a line for each.
-pub fn stuck(client_id: &str, info: &ConsumerRunningInfo, now_ms: i64) -> Vec<String> {
-    let is = |name: &str, value: &str| {
-        info.properties
-            .get(name)
-            .is_some_and(|known| known == value)
-    };
-    // A pull consumer decides itself when it reads on.
-    if !is("PROP_CONSUME_TYPE", "CONSUME_PASSIVELY") {
-        return Vec::new();
-    }
-    let orderly = is("PROP_CONSUMEORDERLY", "true");
-    let mut lines = Vec::new();
-    for (queue, state) in &info.mq_table {
-        let place = format!(
-            "{} {} {} {}",
-            visible(client_id),
-            visible(&queue.topic),
-            queue.broker_name,
-            queue.queue_id
-        );
-        let unlocked = now_ms.saturating_sub(state.last_lock_timestamp);
-        if orderly && !state.locked && unlocked > STUCK_MS {
-            lines.push(format!("{place} can't lock for a while, {unlocked}ms"));
-        }
-        let idle = now_ms.saturating_sub(state.last_consume_timestamp);
-        if state.cached_msg_count > 0 && idle > STUCK_MS {
-            lines.push(format!(
-                "{place} can't consume for a while, maybe blocked, {idle}ms"
-            ));
-        }
-    }
-    lines
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,25 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn members_that_want_different_things_are_found() {
-        let group = |expressions: [&str; 2]| {
-            let members = expressions.iter().zip(["1", "2"]);
-            let members = members.map(|(expression, id)| (id.to_owned(), member(expression)));
-            is_same_subscription(&members.collect())
-        };
-        assert!(group(["a", "a"]));
-        assert!(!group(["a", "b"]));
-        assert!(is_same_subscription(&BTreeMap::new()));
-    }
-
-    #[test]
-    fn a_queue_whose_messages_wait_is_named() {
+    fn the_text_has_the_subscriptions_and_no_empty_stack() {
         let info = member("a");
-        assert_eq!(
-            stuck("c", &info, 100_000),
-            ["c T b 0 can't consume for a while, maybe blocked, 99000ms"]
-        );
-        assert!(stuck("c", &info, 30_000).is_empty());
         let text = text(&info);
         assert!(text.contains("000 Topic: T  "), "{text}");
         assert!(!text.contains("jstack"), "{text}");

@@ -10,18 +10,17 @@ use raftmq_proto::address::is_loopback;
 use raftmq_proto::body::{ClusterInfo, GroupMember, GroupMembers, KvTable, SecurityStatus};
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::message::name::is_system_group;
 
 use super::exposure::{self, Server};
-use super::lag::Sample;
 use super::production::{Facts, Report};
 use super::trouble::Troubles;
 use super::unchecked::Unchecked;
 use super::{Call, Command, absent_groups, alternates};
 use crate::command::dedup::Windows;
+use crate::command::diagnose::Diagnosis;
 use crate::command::findings::{Finding, catalog, summary};
 use crate::command::regions::Absent;
-use crate::command::{adoption, archive, concurrently, links, lite, one_line, regions, scaling};
+use crate::command::{adoption, archive, links, lite, one_line, regions, scaling};
 use crate::known_groups::Survey;
 use crate::security;
 
@@ -56,7 +55,8 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let is_production = call.given.has("production");
     let facts = OptionFuture::from(is_production.then(|| Box::pin(Facts::of(admin, &info))));
     // Each has its problems and its advice.
-    let features: [(_, BoxFuture<'_, _>); 5] = [
+    let features: [(_, BoxFuture<'_, _>); 6] = [
+        (CONSUMERS, Box::pin(consumers(admin, &gaps))),
         ("scaling", Box::pin(scaling::findings(admin, &info, &gaps))),
         ("archives", Box::pin(archive::findings(admin, &info, &gaps))),
         (
@@ -69,12 +69,11 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
     let features = features.map(|(subject, check)| gaps.within(subject, STATUS_TIMEOUT, check));
     let regions = regions::findings(admin, &info, &gaps);
     // All at once, so that silent servers cost one timeout together.
-    let (access, servers, survey, groups, idle, windows, regions, features, facts) = tokio::join!(
+    let (access, servers, survey, groups, windows, regions, features, facts) = tokio::join!(
         Box::pin(security_status(admin, &info)),
         Box::pin(nameservers(admin)),
         Box::pin(Survey::of(admin)),
         join_all(groups),
-        Box::pin(consumers(admin, &gaps)),
         Box::pin(Windows::of_cluster(admin, &info, &gaps)),
         Box::pin(gaps.within("regions", STATUS_TIMEOUT, regions)),
         join_all(features),
@@ -115,7 +114,6 @@ async fn run(mut call: Call<'_>) -> anyhow::Result<()> {
         &Vec::from_iter(nameserver_settings.iter().map(|(at, its)| (*at, its))),
         &Vec::from_iter(members.filter_map(|it| Some((it.address, it.settings.as_ref()?)))),
     ));
-    findings.extend(idle);
     findings.extend(not_checked(&locked_out));
     let mut exposure = exposure::assess(&servers, now_ms());
     if !without_account.is_empty() {
@@ -460,44 +458,21 @@ fn of_members(
     findings
 }
 
-/// Findings about consumer groups for which messages wait, but which have no connected consumer.
-async fn consumers(admin: &Admin, gaps: &Unchecked) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let Some((sample, failure)) = gaps.ok(CONSUMERS, Sample::of_reachable(admin).await) else {
-        return findings;
-    };
-    gaps.ok(CONSUMERS, failure.map_or(Ok(()), Err));
-    let mut lags = sample.lags(None);
-    // RocketMQ's brokers and the tools keep their own progress under such names.
-    lags.retain(|lag| lag.waiting > 0 && !is_system_group(&lag.group));
-    let mut queries = Vec::new();
-    for lag in &lags {
-        queries.push(is_offline(admin, &sample.leaders, &lag.group, gaps));
+/// The problems and the advice about all consumer groups.
+async fn consumers(admin: &Admin, gaps: &Unchecked) -> (Vec<Finding>, Vec<Finding>) {
+    let all = Diagnosis::of(admin, RemotingCommand::request(request::RAFT_DIAGNOSE_ALL));
+    let mut all = gaps.ok(CONSUMERS, all.await).unwrap_or_default();
+    if gaps
+        .ok(CONSUMERS, all.failure.map_or(Ok(()), Err))
+        .is_some()
+    {
+        all.advice.extend(
+            all.unchecked
+                .iter()
+                .map(|it| catalog::consumers_unchecked(it)),
+        );
     }
-    let offline = concurrently(queries).await;
-    for (lag, is_offline) in lags.iter().zip(offline) {
-        if is_offline {
-            findings.push(catalog::consumers_offline(
-                &lag.waiting,
-                &lag.topic,
-                &lag.group,
-            ));
-        }
-    }
-    findings
-}
-
-/// Whether each of the leaders says that the group has no consumer. A failure does not say that.
-async fn is_offline(admin: &Admin, leaders: &[String], group: &str, gaps: &Unchecked) -> bool {
-    let mut requests = Vec::new();
-    for leader in leaders {
-        requests.push(admin.consumer_connection_at(leader, group));
-    }
-    let outcomes = join_all(requests).await;
-    outcomes.into_iter().all(|outcome| match outcome {
-        Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => true,
-        outcome => (gaps.ok(CONSUMERS, outcome)).is_some_and(|it| it.connection_set.is_empty()),
-    })
+    (all.problems, all.advice)
 }
 
 #[cfg(test)]

@@ -27,8 +27,6 @@ struct OffsetTotals {
 pub(super) struct Sample {
     at: Instant,
     positions: BTreeMap<(String, String), OffsetTotals>,
-    /// The leaders that have responded.
-    pub(super) leaders: Vec<String>,
 }
 
 /// How far a consumer group is behind in a topic.
@@ -45,55 +43,30 @@ pub(super) struct Lag {
 impl Sample {
     /// Asks the leaders of all broker groups. Fails if one is missing, as the sums would be too small.
     pub(super) async fn take(admin: &Admin) -> anyhow::Result<Sample> {
-        match Sample::of_reachable(admin).await? {
-            (sample, None) => sample.with_lite_groups(admin).await,
-            (_, Some(error)) => Err(error),
-        }
-    }
-
-    /// A lite group counts as having consumed all of its parent that does not wait for it.
-    async fn with_lite_groups(mut self, admin: &Admin) -> anyhow::Result<Sample> {
-        for leader in &self.leaders {
-            for (parent, group, lag) in lags_at(admin, leader).await? {
-                let queues = admin.topic_stats_at(leader, &parent).await?.offset_table;
-                let stored: i64 = queues.values().map(|it| it.max_offset).sum();
-                let position = self.positions.entry((group, parent)).or_default();
-                position.stored += stored;
-                position.consumed += stored - lag;
-            }
-        }
-        Ok(self)
-    }
-
-    /// As [`take`](Sample::take), but of the leaders that answer, with the first failure of the others.
-    pub(super) async fn of_reachable(
-        admin: &Admin,
-    ) -> anyhow::Result<(Sample, Option<anyhow::Error>)> {
         let info = admin.cluster_info().await?;
         let mut sample = Sample {
             at: Instant::now(),
             positions: BTreeMap::new(),
-            leaders: Vec::new(),
         };
-        let (mut failure, mut requests) = (None, Vec::new());
+        let mut requests = Vec::new();
         for (name, group) in &info.broker_addr_table {
-            requests.push(async move {
-                let Some(leader) = group.broker_addrs.get(&0) else {
-                    anyhow::bail!("broker group {name} has no leader now");
-                };
-                Ok((leader, consume_stats(admin, leader).await?))
-            });
+            let Some(leader) = group.broker_addrs.get(&0) else {
+                anyhow::bail!("broker group {name} has no leader now");
+            };
+            requests.push(async move { (leader, consume_stats(admin, leader).await) });
         }
-        for outcome in join_all(requests).await {
-            match outcome {
-                Ok((leader, stats)) => {
-                    sample.add(&stats);
-                    sample.leaders.push(leader.clone());
-                }
-                Err(error) => failure = failure.or(Some(error)),
+        for (leader, stats) in join_all(requests).await {
+            sample.add(&stats?);
+            // A lite group counts as having consumed all of its parent that does not wait for it.
+            for (parent, group, lag) in lags_at(admin, leader).await? {
+                let queues = admin.topic_stats_at(leader, &parent).await?.offset_table;
+                let stored: i64 = queues.values().map(|it| it.max_offset).sum();
+                let position = sample.positions.entry((group, parent)).or_default();
+                position.stored += stored;
+                position.consumed += stored - lag;
             }
         }
-        Ok((sample, failure))
+        Ok(sample)
     }
 
     fn add(&mut self, stats: &ConsumeStatsList) {
@@ -212,7 +185,6 @@ mod tests {
         Sample {
             at,
             positions: [(name, position)].into(),
-            leaders: Vec::new(),
         }
     }
 

@@ -12,7 +12,7 @@ mod top;
 mod trouble;
 pub(super) mod unchecked;
 
-use super::{Call, Command, groups};
+use super::{Call, Command};
 
 /// RocketMQ's first, in its order.
 pub(super) const COMMANDS: &[Command] = &[

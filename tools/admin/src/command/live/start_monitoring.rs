@@ -1,16 +1,18 @@
 //! `startMonitoring`: looks at all consumer groups every minute, and reports which are behind, make no progress, or have members with
 //! different subscriptions.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftmq_client::Admin;
 use raftmq_client::local_time::{LocalTime, now_ms};
+use raftmq_proto::code::request::RAFT_DIAGNOSE_ALL;
+use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::units::Unit;
 use serde_json::json;
 
 use super::lag::{Lag, Sample, put_off};
-use super::{Call, Command, groups};
+use super::{Call, Command};
+use crate::command::diagnose::Diagnosis;
 
 pub(super) const COMMAND: Command = command! {
     "startMonitoring" as "StartMonitoringSubCommand" => run,
@@ -52,11 +54,7 @@ async fn run(call: Call<'_>) -> anyhow::Result<()> {
 
 async fn told(admin: &Admin, lags: &[Lag]) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut names: Vec<&str> = Vec::new();
     for lag in lags {
-        if !names.contains(&lag.group.as_str()) {
-            names.push(&lag.group);
-        }
         if lag.waiting > 0 {
             lines.push(format!(
                 "UndoneMsgs consumerGroup={} topic={} undoneMsgsTotal={} drained={}",
@@ -67,29 +65,16 @@ async fn told(admin: &Admin, lags: &[Lag]) -> Vec<String> {
             ));
         }
     }
-    for group in names {
-        let Ok(connection) = admin.consumer_connection(group).await else {
-            continue;
-        };
-        let mut members = BTreeMap::new();
-        for client in connection.connection_set {
-            if let Ok(info) = admin.consumer_running_info(group, &client.client_id).await {
-                members.insert(client.client_id, info);
+    let all = Diagnosis::of(admin, RemotingCommand::request(RAFT_DIAGNOSE_ALL)).await;
+    for found in all.iter().flat_map(Diagnosis::findings) {
+        let group = found.values.get("consumer_group").map_or("?", |it| it);
+        lines.push(match found.id {
+            "consumers_offline" => continue,
+            "subscriptions_differ" => {
+                format!("NOTIFY consumerGroup={group} Subscription different")
             }
-        }
-        if !groups::running_info::is_same_subscription(&members) {
-            lines.push(format!(
-                "NOTIFY consumerGroup={group} Subscription different"
-            ));
-        }
-        for (client_id, info) in &members {
-            let stuck = groups::running_info::stuck(client_id, info, now_ms());
-            lines.extend(
-                stuck
-                    .into_iter()
-                    .map(|line| format!("NOTIFY consumerGroup={group} {line}")),
-            );
-        }
+            _ => format!("NOTIFY consumerGroup={group} {}", found.what),
+        });
     }
     lines
 }

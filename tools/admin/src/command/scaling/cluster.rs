@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(crate) struct Group<'a> {
     admin: &'a Admin,
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(crate) addresses: Vec<String>,
     pub(crate) patience: Duration,
 }
@@ -38,7 +38,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    pub(super) fn new(admin: &'a Admin, data: &BrokerData) -> Self {
+    pub(crate) fn new(admin: &'a Admin, data: &BrokerData) -> Self {
         Self::at(
             admin,
             &data.broker_name,

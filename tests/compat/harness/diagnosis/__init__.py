@@ -1,0 +1,1 @@
+"""`mqadmin diagnose` and `resendDeadLetters`, with published clients."""
