@@ -20,7 +20,7 @@ const QUEUES: i32 = 8;
 const GROUPS_PER_CLIENT: usize = 100;
 const ROUNDS: usize = 3;
 
-/// The share is that of the leader's schedule: a round, then 10 s or 150 times as long of rest.
+/// The share is that of the leader's schedule: a round, then a pause of 10 to 60 s.
 pub(crate) fn table(runtime: &Runtime, groups: usize) -> Result<String> {
     let (mut cluster, mut ports) = (Cluster::prepare(Options::stock().steady())?, Vec::new());
     for member in &cluster.members {
@@ -35,7 +35,7 @@ pub(crate) fn table(runtime: &Runtime, groups: usize) -> Result<String> {
     let _connected = runtime.block_on(fill(&cluster.addresses()[leader], groups))?;
     let mut times = Vec::new();
     for _ in 0..ROUNDS {
-        std::thread::sleep(Duration::from_secs(15));
+        runtime.block_on(async { tokio::time::sleep(Duration::from_secs(15)).await });
         let url = format!("http://127.0.0.1:{}/metrics", ports[leader]);
         let page = std::process::Command::new("curl")
             .args(["-s", "--noproxy", "*", &url])
@@ -51,7 +51,7 @@ pub(crate) fn table(runtime: &Runtime, groups: usize) -> Result<String> {
     }
     cluster.passed()?;
     let slowest = times.iter().copied().fold(0.0, f64::max);
-    let share = 100.0 * slowest / (slowest + f64::max(10.0, 150.0 * slowest));
+    let share = 100.0 * slowest / (slowest + (150.0 * slowest).clamp(10.0, 60.0));
     Ok(format!(
         "\n| consumer groups | queues that are behind | rounds, s | % of a core |\n|---|---|---|---|\n\
          | {groups} | {} | {times:.3?} | {share:.2} |\n",

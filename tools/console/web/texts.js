@@ -432,7 +432,7 @@ const TEXTS = {
   "event.stored": ["Stored", "已存储"],
   "event.failed": ["Sent back for a retry", "已退回重试"],
   "event.retried": ["Due for its retry", "重试已到期"],
-  "event.deadLetter": ["Became a dead letter", "成为死信"],
+  "event.dead_letter": ["Became a dead letter", "成为死信"],
   "event.resent": ["Resent", "已重发"],
   settings: ["Settings", "配置"],
   sharedByPop: ["Shared (POP)", "共享（POP）"],

@@ -90,7 +90,7 @@ def dead(stage):
     stage.expect_state(key, "passed")
     (message,) = stage.diagnose("-t", stage.name, "-i", key)["messages"]
     kinds = [it["kind"] for it in message["events"]]
-    check(kinds == ["stored", "deadLetter", "resent", "retried"], f"its course is {kinds}")
+    check(kinds == ["stored", "dead_letter", "resent", "retried"], f"its course is {kinds}")
 
 
 def resend(stage):

@@ -30,7 +30,7 @@ import {
  */
 /**
  * @typedef {{time: number, consumerGroup: ?string, kind: "prepared" | "scheduled" | "stored"
- *   | "failed" | "retried" | "deadLetter" | "resent"}} Happening
+ *   | "failed" | "retried" | "dead_letter" | "resent"}} Happening
  */
 /**
  * @typedef {import("../findings.js").Diagnosis & {messages: Array<{brokerName: string,
@@ -213,7 +213,7 @@ function timeline(events, traces) {
   };
   const rows = [
     ...events.map((it) => {
-      const what = badge(t(`event.${it.kind}`), it.kind === "deadLetter" ? "bad" : "plain");
+      const what = badge(t(`event.${it.kind}`), it.kind === "dead_letter" ? "bad" : "plain");
       return { at: it.time, what, who: it.consumerGroup ?? "", took: null };
     }),
     ...traces.map((it) => {

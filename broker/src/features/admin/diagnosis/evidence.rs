@@ -124,7 +124,7 @@ impl Round {
             }
         }
         if explains {
-            self.remark(&group, &mut found);
+            self.remark(&group, &mut found, led >= of.patience.advice());
         }
         let named = |it: Verdict| {
             it.with("consumer_group", name)
@@ -376,7 +376,8 @@ impl Round {
         (!RESIZES.has(state, &at.topic)).then_some(queue)
     }
 
-    fn remark(&mut self, group: &Group<'_>, found: &mut Vec<Verdict>) {
+    /// Without `knows_stalls`, a blocked queue would look like a slow consumer.
+    fn remark(&mut self, group: &Group<'_>, found: &mut Vec<Verdict>, knows_stalls: bool) {
         let (of, name) = (&self.of, &*group.config.group_name);
         let (state, now_ms) = (of.cx.state(), of.cx.now_ms());
         let unexplained = if found.is_empty() {
@@ -407,7 +408,9 @@ impl Round {
                 );
                 let verdict = Verdict::new("consumption_limited", &[("command", &command)]);
                 found.push(verdict.with("setting", &format!("the quota {quota} delays it")));
-            } else if Duration::from_millis(age_ms.max(0).cast_unsigned()) >= of.patience.advice() {
+            } else if knows_stalls
+                && Duration::from_millis(age_ms.max(0).cast_unsigned()) >= of.patience.advice()
+            {
                 let rates = [
                     of.cx.stats.group_get_tps(name, topic),
                     of.cx.stats.topic_put_tps(topic),

@@ -99,6 +99,9 @@ impl Diagnosis {
             .state()
             .topic(&topic)
             .ok_or_else(|| Refusal::no_topic(&topic))?;
+        if let Some(group) = only.filter(|it| self.cx.state().group(it).is_none()) {
+            return Err(Refusal::no_group(group));
+        }
         let is_visible = self.admin.visibility(by, RAFT_DIAGNOSE_MESSAGE);
         let mut round = self.round(only).await;
         let known = self.admin.holders.consumers(&topic);
@@ -216,7 +219,7 @@ impl Round {
             _ if !config.store.key_index => "messageIndexEnable is false",
             _ if key.is_empty() => "the message has no key",
             _ if found.len() >= config.query.get().max.min(MATCHES_MAX as usize) => {
-                "too many messages have this key; search by ID"
+                "only the newest records with this key were read"
             }
             Ok(it) if it.remark.as_deref() == Some(crate::features::admin::messages::PARTIAL) => {
                 "the archive is too large"
@@ -408,7 +411,7 @@ fn events(topic: &str, copies: &[&Copy]) -> Vec<(i64, String, Option<String>)> {
             None => "stored",
             Some(group) if name::is_dlq_topic(&copy.topic) => {
                 dead.insert(group.clone());
-                "deadLetter"
+                "dead_letter"
             }
             Some(group) if dead.remove(group) => "resent",
             Some(_) if copy.is_pending() => "failed",

@@ -44,6 +44,8 @@ const GROUP_FIELD: &str = "consumerGroup";
 const PERIOD_MAX: Duration = Duration::from_secs(10);
 /// The pause after a round as a multiple of its duration, which keeps rounds below 1 % of a core.
 const IDLE_PER_ROUND: u32 = 150;
+/// One round that has waited for the disk must not leave the metric outdated for long.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Keeps a response far below the size of a frame.
 const FINDINGS_MAX: usize = 4096;
 
@@ -159,7 +161,7 @@ impl Diagnosis {
         let mut took = Duration::ZERO;
         loop {
             let period = PERIOD_MAX.min(self.patience.advice() / 4);
-            tokio::time::sleep(period.max(took * IDLE_PER_ROUND)).await;
+            tokio::time::sleep((took * IDLE_PER_ROUND).clamp(period, PAUSE_MAX)).await;
             let (round, began) = (self.round(None).await, Instant::now());
             let report = spawn_blocking(|| evaluate_all(round))
                 .await

@@ -17,6 +17,8 @@ const RANGES_MAX: usize = 5;
 /// Moves that wait to be stored, and those of them that share an entry.
 const WAITING_MAX: usize = 200_000;
 const PER_ENTRY: usize = 512;
+/// Offset commits wait for this many entries at most.
+const ENTRIES_AT_ONCE: usize = 8;
 
 /// A move of a consumer group to the offset `to`. It has skipped nothing unless `from` is lower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +63,13 @@ impl Offsets {
     /// Stores some of the waiting moves, and drops them if that fails. The caller holds
     /// `committing`, so that no topic or group is deleted meanwhile.
     pub(super) async fn save_skips(&self) {
+        let waiting = self.skips.lock().len();
+        for _ in 0..waiting.div_ceil(PER_ENTRY).min(ENTRIES_AT_ONCE) {
+            self.save_next_skips().await;
+        }
+    }
+
+    async fn save_next_skips(&self) {
         let moves =
             Vec::from_iter(std::iter::from_fn(|| self.skips.lock().pop_front()).take(PER_ENTRY));
         let (state, term) = (self.cx.state().clone(), self.cx.role().term);
