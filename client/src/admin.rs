@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftmq_proto::body::{
-    ClusterInfo, ConsumeStats, ConsumerConnection, ConsumerRunningInfo, GroupList, GroupMembers,
-    KvTable, LeaderTransferred, SubscriptionGroupConfig, TopicConfig, TopicList, TopicRouteData,
-    TopicStatsTable, to_json,
+    BrokerData, ClusterInfo, ConsumeStats, ConsumerConnection, ConsumerRunningInfo, GroupList,
+    GroupMembers, KvTable, LeaderTransferred, SubscriptionGroupConfig, TopicConfig, TopicList,
+    TopicRouteData, TopicStatsTable, to_json,
 };
 use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
@@ -341,13 +341,9 @@ impl Admin {
             if error.is_access_denied() {
                 return Err(error);
             }
-            return Err(Error::Refused {
-                address: String::new(),
-                code: response::CONSUMER_NOT_ONLINE,
-                remark: "Not found the consumer group consume stats, because return offset table \
-                         is empty, maybe the consumer not online"
-                    .to_owned(),
-            });
+            let remark = "Not found the consumer group consume stats, because return offset table \
+                          is empty, maybe the consumer not online";
+            return Err(Error::refused("", response::CONSUMER_NOT_ONLINE, remark));
         }
         Ok(all)
     }
@@ -377,11 +373,8 @@ impl Admin {
     /// [`Error::Refused`] with code 206 when none is online; see [`Error`].
     pub async fn consumer_connection(&self, group: &str) -> Result<ConsumerConnection> {
         let route = self.topic_route(&name::retry_topic(group)).await?;
-        let offline = || Error::Refused {
-            address: String::new(),
-            code: response::CONSUMER_NOT_ONLINE,
-            remark: "Not found the consumer group connection".to_owned(),
-        };
+        let remark = "Not found the consumer group connection";
+        let offline = || Error::refused("", response::CONSUMER_NOT_ONLINE, remark);
         // Consumers connect only to the broker groups that have their topics, and each broker group
         // knows only the consumers that are connected to it.
         let ask = |address: String| async move {
@@ -459,9 +452,7 @@ impl Admin {
     ) -> Result<ConsumerRunningInfo> {
         let route = self.topic_route(&name::retry_topic(group)).await?;
         let Some(address) = serving_addresses(&route).into_iter().next() else {
-            return Err(Error::NoRoute {
-                topic: name::retry_topic(group),
-            });
+            return Err(Error::no_route(&name::retry_topic(group)));
         };
         let header = GetConsumerRunningInfoRequestHeader {
             consumer_group: group.to_owned(),
@@ -476,17 +467,13 @@ impl Admin {
 
 /// For each broker group the address of its leader, or of any member while it has no leader.
 fn serving_addresses(route: &TopicRouteData) -> Vec<String> {
-    route
-        .broker_datas
-        .iter()
-        .filter_map(|broker| {
-            let addresses = &broker.broker_addrs;
-            addresses
-                .get(&0)
-                .or_else(|| addresses.values().next())
-                .cloned()
-        })
-        .collect()
+    let addresses = route.broker_datas.iter().filter_map(serving_address);
+    addresses.cloned().collect()
+}
+
+pub(crate) fn serving_address(broker: &BrokerData) -> Option<&String> {
+    let addresses = &broker.broker_addrs;
+    addresses.get(&0).or_else(|| addresses.values().next())
 }
 
 /// Adds or replaces one broker's part of `broker:queues;broker:queues`.

@@ -56,7 +56,7 @@ pub(crate) struct Plan {
     /// new leader anyway, where an abandoned pop would still take messages.
     pub(crate) waits_for_followers: bool,
     /// Which response codes are an answer rather than a failure.
-    pub(crate) accepts: fn(i32) -> bool,
+    pub(crate) accepts: &'static [i32],
 }
 
 impl Plan {
@@ -69,7 +69,7 @@ impl Plan {
             rounds_max: u32::MAX,
             follow_leader: false,
             waits_for_followers: false,
-            accepts: |code| code == response::SUCCESS,
+            accepts: &[response::SUCCESS],
         }
     }
 
@@ -161,9 +161,7 @@ impl Inner {
     ) -> Result<()> {
         let topic = self.routes.topic(target.topic)?;
         let (order, _) = self.order(target, &topic.known());
-        let mut failure = Error::NoRoute {
-            topic: target.topic.to_owned(),
-        };
+        let mut failure = Error::no_route(target.topic);
         for address in order {
             if self.is_closed() {
                 return Err(Error::Closed);
@@ -294,9 +292,7 @@ impl Inner {
                 () = tokio::time::sleep(pause) => {}
             }
         }
-        let no_route = || Error::NoRoute {
-            topic: target.topic.to_owned(),
-        };
+        let no_route = || Error::no_route(target.topic);
         let error = attempts.last.take().unwrap_or_else(no_route);
         Err(attempts.fail(error, Verdict::Elsewhere))
     }
@@ -317,26 +313,18 @@ impl Inner {
         (order, group.leader().map(ToOwned::to_owned))
     }
 
-    /// The reply, if `accepts` takes its code; else the error and what it means for the next
+    /// The reply, if `accepts` has its code; else the error and what it means for the next
     /// attempt.
     fn judge(
         &self,
         address: &str,
         outcome: std::result::Result<RemotingCommand, ClientError>,
-        accepts: fn(i32) -> bool,
+        accepts: &[i32],
     ) -> std::result::Result<RemotingCommand, (Error, Verdict)> {
-        let outcome = match outcome {
-            Ok(reply) if accepts(reply.code) => return Ok(reply),
-            failed => failed,
-        };
-        let address = address.to_owned();
         let cause = match outcome {
+            Ok(reply) if accepts.contains(&reply.code) => return Ok(reply),
             Ok(reply) => {
-                let error = Error::Refused {
-                    address,
-                    code: reply.code,
-                    remark: reply.remark.unwrap_or_default(),
-                };
+                let error = Error::refused(address, reply.code, reply.remark.unwrap_or_default());
                 let verdict = match error.is_access_denied() {
                     true => Verdict::GiveUp,
                     false => judge_code(reply.code),
@@ -345,6 +333,7 @@ impl Inner {
             }
             Err(cause) => cause,
         };
+        let address = address.to_owned();
         let verdict = match &cause {
             ClientError::TooLarge { .. } => Verdict::GiveUp,
             // The member may be fine: this client has reached one of its own limits.

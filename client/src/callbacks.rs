@@ -28,12 +28,13 @@ impl Handler for Callbacks {
             (request::GET_CONSUMER_RUNNING_INFO, Some(instance)) => {
                 running_info(&instance, &request.ext_fields)
             }
-            (code, _) => RemotingCommand::failure(
+            (code, _) => Ok(RemotingCommand::failure(
                 response::REQUEST_CODE_NOT_SUPPORTED,
                 format!(" request type {code} not supported"),
-            ),
+            )),
         };
-        responder.reply(answer);
+        let failure = |remark: String| RemotingCommand::failure(response::SYSTEM_ERROR, remark);
+        responder.reply(answer.unwrap_or_else(failure));
     }
 
     fn closed(&self, _connection: &Connection) {
@@ -45,29 +46,16 @@ impl Handler for Callbacks {
     }
 }
 
-fn rebalance(instance: &Inner, fields: &ExtFields) -> RemotingCommand {
-    match NotifyConsumerIdsChangedRequestHeader::decode(fields) {
-        Ok(header) => {
-            instance.rebalance(&header.consumer_group);
-            RemotingCommand::success()
-        }
-        Err(error) => RemotingCommand::failure(response::SYSTEM_ERROR, error.to_string()),
-    }
+fn rebalance(instance: &Inner, fields: &ExtFields) -> Result<RemotingCommand, String> {
+    let header = NotifyConsumerIdsChangedRequestHeader::decode(fields);
+    instance.rebalance(&header.map_err(|error| error.to_string())?.consumer_group);
+    Ok(RemotingCommand::success())
 }
 
-fn running_info(instance: &Inner, fields: &ExtFields) -> RemotingCommand {
-    let header = match GetConsumerRunningInfoRequestHeader::decode(fields) {
-        Ok(header) => header,
-        Err(error) => return RemotingCommand::failure(response::SYSTEM_ERROR, error.to_string()),
-    };
-    match instance.running_info(&header.consumer_group) {
-        Some(info) => RemotingCommand::success().with_body(to_json(&info)),
-        None => RemotingCommand::failure(
-            response::SYSTEM_ERROR,
-            format!(
-                "The Consumer Group <{}> not exist in this consumer",
-                header.consumer_group
-            ),
-        ),
-    }
+fn running_info(instance: &Inner, fields: &ExtFields) -> Result<RemotingCommand, String> {
+    let header = GetConsumerRunningInfoRequestHeader::decode(fields);
+    let group = header.map_err(|error| error.to_string())?.consumer_group;
+    let unknown = || format!("The Consumer Group <{group}> not exist in this consumer");
+    let info = instance.running_info(&group).ok_or_else(unknown)?;
+    Ok(RemotingCommand::success().with_body(to_json(&info)))
 }

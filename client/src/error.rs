@@ -80,6 +80,28 @@ fn after_last(last: Option<&Error>) -> String {
 }
 
 impl Error {
+    pub(crate) fn invalid(why: impl ToString) -> Error {
+        Error::Invalid(why.to_string())
+    }
+
+    pub(crate) fn no_route(topic: &str) -> Error {
+        let topic = topic.to_owned();
+        Error::NoRoute { topic }
+    }
+
+    pub(crate) fn refused(address: &str, code: i32, remark: impl Into<String>) -> Error {
+        Error::Refused {
+            address: address.to_owned(),
+            code,
+            remark: remark.into(),
+        }
+    }
+
+    pub(crate) fn unreadable(address: &str, reason: impl ToString) -> Error {
+        let (address, reason) = (address.to_owned(), reason.to_string());
+        Error::Unreadable { address, reason }
+    }
+
     /// The response code, if a server refused. For [`Error::Deadline`] that of the last attempt.
     #[must_use]
     pub fn code(&self) -> Option<i32> {

@@ -7,7 +7,7 @@ use raftmq_proto::code::{request, response};
 use raftmq_proto::frame::RemotingCommand;
 use raftmq_proto::header::{QueryMessageRequestHeader, ViewMessageRequestHeader};
 
-use crate::admin::Admin;
+use crate::admin::{Admin, serving_address};
 use crate::error::{Error, Result};
 use crate::message::{MessageExt, decode_records};
 use crate::pull::{Pull, PullResult};
@@ -63,13 +63,8 @@ impl Admin {
         let request = RemotingCommand::request(request::VIEW_MESSAGE_BY_ID).with_header(&header);
         let body = self.reply(address, request).await?.body.into_bytes();
         let messages = decode_records("", &body)?;
-        messages
-            .into_iter()
-            .next()
-            .ok_or_else(|| Error::Unreadable {
-                address: address.to_owned(),
-                reason: "the response has no message".to_owned(),
-            })
+        let first = messages.into_iter().next();
+        first.ok_or_else(|| Error::unreadable(address, "the response has no message"))
     }
 
     /// The messages with a key, of all broker groups that have the topic.
@@ -87,13 +82,8 @@ impl Admin {
         };
         let (mut found, mut requests) = (Vec::new(), Vec::new());
         for broker in &route.broker_datas {
-            let others = query
-                .cluster
-                .as_ref()
-                .is_some_and(|cluster| *cluster != broker.cluster);
-            let addresses = &broker.broker_addrs;
-            let address = addresses.get(&0).or_else(|| addresses.values().next());
-            let Some(address) = address.filter(|_| !others) else {
+            let is_wanted = query.cluster.iter().all(|it| *it == broker.cluster);
+            let Some(address) = serving_address(broker).filter(|_| is_wanted) else {
                 continue;
             };
             let mut request = RemotingCommand::request(request::QUERY_MESSAGE).with_header(&header);
@@ -124,11 +114,8 @@ impl Admin {
         }
         found.retain(|message| query.matches(message));
         if found.is_empty() {
-            return Err(Error::Refused {
-                address: String::new(),
-                code: response::NO_MESSAGE,
-                remark: "query message by key finished, but no message.".to_owned(),
-            });
+            let remark = "query message by key finished, but no message.";
+            return Err(Error::refused("", response::NO_MESSAGE, remark));
         }
         Ok(found)
     }
@@ -138,23 +125,17 @@ impl Admin {
     /// # Errors
     /// See [`Error`].
     pub async fn message_in_queue(&self, queue: &MessageQueue, offset: i64) -> Result<PullResult> {
-        let inner = &self.instance().inner;
-        let routes = &inner.routes;
-        routes
-            .require_group(&queue.topic, &queue.broker_name)
-            .await?;
-        inner
-            .pull(&Pull {
-                group: TOOLS_GROUP,
-                queue,
-                offset,
-                max_messages: 1,
-                subscription: &Subscription::tags(queue.topic.as_str(), "*"),
-                hold: None,
-                broker_id: 0,
-                allowed: TIMEOUT * 2,
-            })
-            .await
+        let pull = Pull {
+            group: TOOLS_GROUP,
+            queue,
+            offset,
+            max_messages: 1,
+            subscription: &Subscription::tags(queue.topic.as_str(), "*"),
+            hold: None,
+            broker_id: 0,
+            allowed: TIMEOUT * 2,
+        };
+        self.instance().inner.pull(&pull).await
     }
 
     /// Has the broker with this address delete what its consume queues have below the beginning of

@@ -23,6 +23,7 @@ use crate::identity::new_client_id;
 use crate::members::MemberHealth;
 use crate::nameservers::{NameServers, expect_success};
 use crate::progress::Progress;
+use crate::reader::until_stopped;
 use crate::routes::Routes;
 use crate::security::Security;
 use crate::unique_key::UniqueKeys;
@@ -77,7 +78,7 @@ pub(crate) struct Inner {
     pub(crate) remoting: Client,
     security: Security,
     pub(crate) name_servers: NameServers,
-    pub(crate) routes: Routes,
+    pub(crate) routes: Arc<Routes>,
     pub(crate) unique_keys: UniqueKeys,
     pub(crate) member_health: MemberHealth,
     registered: Mutex<LocalGroups>,
@@ -143,7 +144,7 @@ impl Instance {
             })),
             security: security.clone(),
             name_servers,
-            routes,
+            routes: Arc::new(routes),
             unique_keys: UniqueKeys::new(),
             member_health: MemberHealth::default(),
             registered: Mutex::new(LocalGroups::default()),
@@ -348,18 +349,11 @@ impl Inner {
     /// the leaders only, consumers at every member, so that a follower that becomes leader already
     /// knows them.
     fn heartbeat_addresses(&self, everyone: bool) -> BTreeSet<String> {
-        let mut addresses = BTreeSet::new();
-        for route in self.routes.all() {
-            for group in &route.groups {
-                let members = group.members.iter();
-                addresses.extend(
-                    members
-                        .filter(|(id, _)| everyone || *id == 0)
-                        .map(|(_, address)| address.clone()),
-                );
-            }
-        }
-        addresses
+        let routes = self.routes.all();
+        let groups = routes.iter().flat_map(|route| &route.groups);
+        let members = groups.flat_map(|group| &group.members);
+        let wanted = members.filter(|(id, _)| everyone || *id == 0);
+        wanted.map(|(_, address)| address.clone()).collect()
     }
 
     /// Sends one heartbeat to every broker that should know this client. Waits for the leaders, and
@@ -454,16 +448,12 @@ impl Inner {
     }
 }
 
-async fn keep_routes(routes: Routes, mut closed: watch::Receiver<bool>) {
+async fn keep_routes(routes: Arc<Routes>, mut closed: watch::Receiver<bool>) {
     let mut refreshed = Instant::now();
     loop {
         tokio::select! {
             () = tokio::time::sleep(ROUTES_SOON) => {}
-            changed = closed.changed() => {
-                if changed.is_err() || *closed.borrow() {
-                    return;
-                }
-            }
+            () = until_stopped(&mut closed) => return,
         }
         let all = refreshed.elapsed() >= ROUTES_EVERY;
         if all {
@@ -489,11 +479,7 @@ async fn keep_heartbeats(inner: Weak<Inner>, mut closed: watch::Receiver<bool>) 
                     return;
                 }
             }
-            changed = closed.changed() => {
-                if changed.is_err() || *closed.borrow() {
-                    return;
-                }
-            }
+            () = until_stopped(&mut closed) => return,
         }
         let Some(inner) = inner.upgrade() else { return };
         let pause = match inner.heartbeat().await {

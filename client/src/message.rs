@@ -141,20 +141,13 @@ impl MessageExt {
 pub fn decode_records(broker_name: &str, body: &Bytes) -> Result<Vec<MessageExt>> {
     record::records(body)
         .map(|record| match record {
-            Ok(record) => decode_record(broker_name, body, &record),
-            Err(error) => Err(Error::Unreadable {
-                address: broker_name.to_owned(),
-                reason: error.to_string(),
-            }),
+            Ok(record) => Ok(decode_record(broker_name, body, &record)),
+            Err(error) => Err(Error::unreadable(broker_name, error)),
         })
         .collect()
 }
 
-fn decode_record(
-    broker_name: &str,
-    whole: &Bytes,
-    record: &record::RecordRef<'_>,
-) -> Result<MessageExt> {
+fn decode_record(broker_name: &str, whole: &Bytes, record: &record::RecordRef<'_>) -> MessageExt {
     let flags = record.sys_flag();
     let stored = record.body();
     let (body, is_compressed) = match decompress_body(flags, stored, UNCOMPRESSED_MAX) {
@@ -174,11 +167,9 @@ fn decode_record(
     }
     let physical_offset = record.physical_offset();
     let offset_msg_id = id::offset_message_id(record.store_host(), physical_offset);
-    let msg_id = match properties.get(properties::UNIQ_KEY) {
-        Some(unique_key) => unique_key.clone(),
-        None => offset_msg_id.clone(),
-    };
-    Ok(MessageExt {
+    let unique_key = properties.get(properties::UNIQ_KEY);
+    let msg_id = unique_key.unwrap_or(&offset_msg_id).clone();
+    MessageExt {
         broker_name: broker_name.to_owned(),
         topic: record.topic().to_owned(),
         queue_id: record.queue_id(),
@@ -199,7 +190,7 @@ fn decode_record(
         properties,
         body,
         is_compressed,
-    })
+    }
 }
 
 /// The form in which RocketMQ's Java client prints a message.

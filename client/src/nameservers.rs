@@ -217,19 +217,13 @@ pub(crate) fn check(address: &str, reply: RemotingCommand) -> Result<RemotingCom
     if reply.code == response::SUCCESS {
         return Ok(reply);
     }
-    Err(Error::Refused {
-        address: address.to_owned(),
-        code: reply.code,
-        remark: reply.remark.unwrap_or_default(),
-    })
+    let remark = reply.remark.unwrap_or_default();
+    Err(Error::refused(address, reply.code, remark))
 }
 
 /// The header of a reply.
 pub(crate) fn read_header<H: Header>(address: &str, reply: &RemotingCommand) -> Result<H> {
-    H::decode(&reply.ext_fields).map_err(|error| Error::Unreadable {
-        address: address.to_owned(),
-        reason: error.to_string(),
-    })
+    H::decode(&reply.ext_fields).map_err(|error| Error::unreadable(address, error))
 }
 
 /// The JSON body of a successful reply.
@@ -238,8 +232,5 @@ pub(crate) fn read_body<T: serde::de::DeserializeOwned>(
     reply: RemotingCommand,
 ) -> Result<T> {
     let reply = check(address, reply)?;
-    body::from_json(&reply.body.into_bytes()).map_err(|error| Error::Unreadable {
-        address: address.to_owned(),
-        reason: error.to_string(),
-    })
+    body::from_json(&reply.body.into_bytes()).map_err(|error| Error::unreadable(address, error))
 }

@@ -72,7 +72,7 @@ impl Pop {
     }
 }
 
-fn leader<'a>(topic: &'a str, broker_name: &'a str) -> Target<'a> {
+pub(crate) fn leader<'a>(topic: &'a str, broker_name: &'a str) -> Target<'a> {
     Target {
         topic,
         broker_name,
@@ -128,12 +128,11 @@ impl Inner {
             })
         };
         let plan = Plan {
-            accepts: |code| {
-                matches!(
-                    code,
-                    response::SUCCESS | response::PULL_NOT_FOUND | response::POLLING_TIMEOUT
-                )
-            },
+            accepts: &[
+                response::SUCCESS,
+                response::PULL_NOT_FOUND,
+                response::POLLING_TIMEOUT,
+            ],
             ..plan(hold)
         };
         let answer = self.call_with(pop.target(), &plan, request).await?;

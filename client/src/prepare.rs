@@ -78,9 +78,9 @@ impl Preparer<'_> {
     }
 
     fn check(&self, message: &Message) -> Result<()> {
-        name::check_topic(&message.topic).map_err(|error| Error::Invalid(error.to_string()))?;
+        name::check_topic(&message.topic).map_err(Error::invalid)?;
         if message.body.is_empty() {
-            return Err(Error::Invalid("the message body length is zero".to_owned()));
+            return Err(Error::invalid("the message body length is zero"));
         }
         if message.body.len() > self.options.message_max {
             return Err(Error::Invalid(format!(
@@ -112,15 +112,11 @@ impl Preparer<'_> {
 
     pub(crate) fn batch(&self, messages: &[Message]) -> Result<Prepared> {
         let Some(first) = messages.first() else {
-            return Err(Error::Invalid(
-                "a batch needs at least one message".to_owned(),
-            ));
+            return Err(Error::invalid("a batch needs at least one message"));
         };
         let topic = first.topic.clone();
         if topic.starts_with(name::RETRY_TOPIC_PREFIX) {
-            return Err(Error::Invalid(
-                "a batch cannot be sent to a retry topic".to_owned(),
-            ));
+            return Err(Error::invalid("a batch cannot be sent to a retry topic"));
         }
         let mut msg_ids = Vec::with_capacity(messages.len());
         let mut items = Vec::with_capacity(messages.len());
@@ -128,14 +124,14 @@ impl Preparer<'_> {
         for message in messages {
             self.check(message)?;
             if message.topic != topic {
-                return Err(Error::Invalid(
-                    "all messages of a batch must have the same topic".to_owned(),
+                return Err(Error::invalid(
+                    "all messages of a batch must have the same topic",
                 ));
             }
             // A dead letter has the level 0 or -1.
             let level = message.properties.get(properties::DELAY);
             if level.is_some_and(|level| level.parse::<i32>().map_or(true, |level| level > 0)) {
-                return Err(Error::Invalid("a batch cannot be delayed".to_owned()));
+                return Err(Error::invalid("a batch cannot be delayed"));
             }
             total = total.saturating_add(message.body.len());
             let (msg_id, text) = self.key_and_properties(message)?;
@@ -152,8 +148,7 @@ impl Preparer<'_> {
                 self.options.message_max
             )));
         }
-        let body =
-            batch::encode_batch(&items).map_err(|error| Error::Invalid(error.to_string()))?;
+        let body = batch::encode_batch(&items).map_err(Error::invalid)?;
         let mut header = self.header(&topic, 0, 0, String::new());
         header.batch = Some(true);
         Ok(Prepared {

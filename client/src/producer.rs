@@ -89,7 +89,7 @@ impl Producer {
     /// # Errors
     /// [`Error::Invalid`] for a bad group name.
     pub fn within(instance: Instance, options: ProducerOptions) -> Result<Producer> {
-        name::check_group(&options.group).map_err(|error| Error::Invalid(error.to_string()))?;
+        name::check_group(&options.group).map_err(Error::invalid)?;
         instance.inner.add_producer(&options.group);
         Ok(Producer {
             instance,
@@ -147,10 +147,8 @@ impl Producer {
         let allowed = self.options.send_timeout;
         self.route_within(&prepared.topic, begun, allowed).await?;
         let plan = self.plan(begun, allowed, u32::MAX);
-        match self.attempt(&mut prepared, queue, &plan).await {
-            Ok(answer) => SendResult::read(prepared.msg_id, queue, answer),
-            Err(failure) => Err(failure.error),
-        }
+        let answer = self.attempt(&mut prepared, queue, &plan).await?;
+        SendResult::read(prepared.msg_id, queue, answer)
     }
 
     /// Sends a message to the queue that `key` hashes to. Messages of one key keep their order if each
@@ -162,9 +160,8 @@ impl Producer {
         let allowed = self.options.send_timeout;
         let route = self.route_within(&message.topic, Instant::now(), allowed);
         let route = route.await?;
-        let queue = queue_of_key(&route.publish_queues, key).ok_or_else(|| Error::NoRoute {
-            topic: message.topic.clone(),
-        })?;
+        let queue = queue_of_key(&route.publish_queues, key);
+        let queue = queue.ok_or_else(|| Error::no_route(&message.topic))?;
         self.send_to(message, queue).await
     }
 
@@ -190,12 +187,8 @@ impl Producer {
         let timeout = self.options.send_timeout;
         let route = self.route_within(&prepared.topic, Instant::now(), timeout);
         let route = route.await?;
-        let queue = self
-            .turns
-            .next(&route.publish_queues, None)
-            .ok_or_else(|| Error::NoRoute {
-                topic: prepared.topic.clone(),
-            })?;
+        let queue = self.turns.next(&route.publish_queues, None);
+        let queue = queue.ok_or_else(|| Error::no_route(&prepared.topic))?;
         prepared.set_queue(queue.queue_id);
         let mut request = prepared.request(&self.options);
         request.mark_oneway();
@@ -242,15 +235,12 @@ impl Producer {
             begun,
             failures_max: self.options.retries.saturating_add(1),
             rounds_max,
-            accepts: |code| {
-                matches!(
-                    code,
-                    response::SUCCESS
-                        | response::FLUSH_DISK_TIMEOUT
-                        | response::SLAVE_NOT_AVAILABLE
-                        | response::FLUSH_SLAVE_TIMEOUT
-                )
-            },
+            accepts: &[
+                response::SUCCESS,
+                response::FLUSH_DISK_TIMEOUT,
+                response::SLAVE_NOT_AVAILABLE,
+                response::FLUSH_SLAVE_TIMEOUT,
+            ],
             ..Plan::new(allowed, attempt_timeout(allowed, allowed))
         }
     }
@@ -269,9 +259,7 @@ impl Producer {
         loop {
             let route = self.route_within(&prepared.topic, begun, allowed).await?;
             let Some(queue) = self.turns.next(&route.publish_queues, avoid.as_deref()) else {
-                return Err(Error::NoRoute {
-                    topic: prepared.topic,
-                });
+                return Err(Error::no_route(&prepared.topic));
             };
             let rounds_max = if route.groups.len() > 1 { 1 } else { u32::MAX };
             let mut plan = self.plan(begun, allowed, rounds_max);
@@ -281,17 +269,12 @@ impl Producer {
                     answer.attempts += attempts;
                     return SendResult::read(prepared.msg_id, queue, answer);
                 }
-                Err(Failure {
-                    error,
-                    verdict,
-                    attempts: more,
-                    counted: more_counted,
-                }) => {
-                    attempts += more;
-                    counted += more_counted;
+                Err(failure) => {
+                    attempts += failure.attempts;
+                    counted += failure.counted;
                     let over = plan.remaining().is_zero() || counted > self.options.retries;
-                    if verdict == Verdict::GiveUp || over || route.groups.len() < 2 {
-                        return Err(error);
+                    if failure.verdict == Verdict::GiveUp || over || route.groups.len() < 2 {
+                        return Err(failure.error);
                     }
                     avoid = Some(queue.broker_name.clone());
                 }

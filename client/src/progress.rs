@@ -43,22 +43,18 @@ impl Progress {
 
     /// All queues being read and how far they are consumed.
     pub(crate) fn all(&self) -> Vec<(MessageQueue, i64)> {
-        let queues = self.queues.lock();
-        queues
-            .iter()
-            .map(|(queue, offsets)| (queue.clone(), offsets.consumed))
-            .collect()
+        self.consumed_where(|_| true)
     }
 
     /// The queues whose consumed offset is not saved at the broker yet, with that offset.
     pub(crate) fn unsaved(&self) -> Vec<(MessageQueue, i64)> {
+        self.consumed_where(|offsets| offsets.saved != Some(offsets.consumed))
+    }
+
+    fn consumed_where(&self, holds: fn(&Offsets) -> bool) -> Vec<(MessageQueue, i64)> {
         let queues = self.queues.lock();
-        let unsaved = queues
-            .iter()
-            .filter(|(_, offsets)| offsets.saved != Some(offsets.consumed));
-        unsaved
-            .map(|(queue, offsets)| (queue.clone(), offsets.consumed))
-            .collect()
+        let wanted = queues.iter().filter(|(_, offsets)| holds(offsets));
+        Vec::from_iter(wanted.map(|(queue, offsets)| (queue.clone(), offsets.consumed)))
     }
 
     /// Forgets a queue that is no longer read. Returns its offset if that is not saved yet.

@@ -87,6 +87,7 @@ pub(crate) fn decode_wanted(
 
 impl Inner {
     pub(crate) async fn pull(&self, pull: &Pull<'_>) -> Result<PullResult> {
+        self.routes.require_queue(pull.queue).await?;
         let (result, records) = self.pull_records(pull).await?;
         let messages = decode_wanted(pull.queue, pull.subscription, &records)?;
         Ok(PullResult { messages, ..result })
@@ -121,15 +122,12 @@ impl Inner {
         }
         let plan = Plan {
             follow_leader: pull.broker_id == 0,
-            accepts: |code| {
-                matches!(
-                    code,
-                    response::SUCCESS
-                        | response::PULL_NOT_FOUND
-                        | response::PULL_RETRY_IMMEDIATELY
-                        | response::PULL_OFFSET_MOVED
-                )
-            },
+            accepts: &[
+                response::SUCCESS,
+                response::PULL_NOT_FOUND,
+                response::PULL_RETRY_IMMEDIATELY,
+                response::PULL_OFFSET_MOVED,
+            ],
             ..Plan::new(pull.allowed, hold + BEYOND_HOLD)
         };
         let target = target_of(pull.queue, pull.broker_id);
@@ -163,9 +161,7 @@ impl Inner {
         header: &impl Header,
     ) -> Result<i64> {
         // The route may not be known yet: a tool may ask for offsets before anything else.
-        self.routes
-            .require_group(&queue.topic, &queue.broker_name)
-            .await?;
+        self.routes.require_queue(queue).await?;
         let request = RemotingCommand::request(code).with_header(header);
         let plan = Plan::new(OFFSET_TIMEOUT, OFFSET_ATTEMPT);
         let answer = self.call(target_of(queue, 0), &plan, &request).await?;

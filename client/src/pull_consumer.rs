@@ -38,7 +38,7 @@ impl PullConsumer {
     /// # Errors
     /// [`Error::Invalid`] for a bad group name.
     pub fn within(instance: Instance, group: &str) -> Result<PullConsumer> {
-        name::check_group(group).map_err(|error| Error::Invalid(error.to_string()))?;
+        name::check_group(group).map_err(Error::invalid)?;
         Ok(PullConsumer {
             instance,
             group: group.to_owned(),
@@ -56,14 +56,8 @@ impl PullConsumer {
     /// # Errors
     /// [`Error::NoRoute`] when the topic does not exist.
     pub async fn queues(&self, topic: &str) -> Result<Vec<MessageQueue>> {
-        Ok(self
-            .instance
-            .inner
-            .routes
-            .get(topic, false)
-            .await?
-            .subscribe_queues
-            .clone())
+        let route = self.instance.inner.routes.get(topic, false).await?;
+        Ok(route.subscribe_queues.clone())
     }
 
     /// Reads up to `max_messages` messages at `offset`; answers at once also when there are none.
@@ -105,10 +99,6 @@ impl PullConsumer {
         max_messages: i32,
         hold: Option<Duration>,
     ) -> Result<PullResult> {
-        let routes = &self.instance.inner.routes;
-        routes
-            .require_group(&queue.topic, &queue.broker_name)
-            .await?;
         let pull = Pull {
             group: &self.group,
             queue,
@@ -159,14 +149,9 @@ impl PullConsumer {
     /// # Errors
     /// See [`Error`].
     pub async fn save_offset(&self, queue: &MessageQueue, offset: i64) -> Result<()> {
-        let routes = &self.instance.inner.routes;
-        routes
-            .require_group(&queue.topic, &queue.broker_name)
-            .await?;
-        self.instance
-            .inner
-            .save_offset(&self.group, queue, offset)
-            .await
+        let inner = &self.instance.inner;
+        inner.routes.require_queue(queue).await?;
+        inner.save_offset(&self.group, queue, offset).await
     }
 
     /// Ends the reader and its client instance, also for others that share the instance.

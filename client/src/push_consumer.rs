@@ -30,11 +30,12 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::allocate::averagely;
-use crate::call::{Plan, Target};
+use crate::call::Plan;
 use crate::error::{Error, Result};
 use crate::instance::{Consumer, Instance, InstanceOptions};
 use crate::message::MessageExt;
 use crate::nameservers::read_body;
+use crate::pop::leader;
 use crate::progress::Progress;
 use crate::reader::{Reader, Warned, read_queue, until_stopped};
 use crate::subscription::Subscription;
@@ -211,17 +212,7 @@ impl PushConsumer {
         mut options: PushConsumerOptions,
         listener: impl MessageListener,
     ) -> Result<PushConsumer> {
-        name::check_group(&options.group).map_err(|error| Error::Invalid(error.to_string()))?;
-        if options.subscriptions.is_empty() {
-            return Err(Error::Invalid(format!(
-                "consumer group {} has no subscriptions",
-                options.group
-            )));
-        }
-        for subscription in &options.subscriptions {
-            name::check_topic(&subscription.topic)
-                .map_err(|error| Error::Invalid(error.to_string()))?;
-        }
+        check_consumer(&options.group, &options.subscriptions)?;
         options.hold = options.hold.min(HOLD_MAX);
         options.pull_batch = options.pull_batch.max(1);
         options.consume_batch = options.consume_batch.max(1);
@@ -356,6 +347,16 @@ pub(crate) fn keep_last_of_each_topic(subscriptions: &mut Vec<Subscription>) {
     subscriptions.reverse();
 }
 
+pub(crate) fn check_consumer(group: &str, subscriptions: &[Subscription]) -> Result<()> {
+    name::check_group(group).map_err(Error::invalid)?;
+    if subscriptions.is_empty() {
+        let text = format!("consumer group {group} has no subscriptions");
+        return Err(Error::Invalid(text));
+    }
+    let mut topics = subscriptions.iter().map(|it| it.topic.as_str());
+    topics.try_for_each(|topic| name::check_topic(topic).map_err(Error::invalid))
+}
+
 fn consumer_data(options: &PushConsumerOptions) -> ConsumerData {
     ConsumerData {
         group_name: options.group.clone(),
@@ -459,11 +460,8 @@ impl Shared {
             answer
         });
         let found = hedge::first_ok(attempts.collect()).await;
-        let mut ids = found.map_err(|mut errors| {
-            errors.pop().unwrap_or_else(|| Error::NoRoute {
-                topic: topic.to_owned(),
-            })
-        })?;
+        let last_error = |mut all: Vec<Error>| all.pop().unwrap_or_else(|| Error::no_route(topic));
+        let mut ids = found.map_err(last_error)?;
         ids.sort();
         if !ids.iter().any(|id| *id == inner.client_id) {
             inner.heartbeat_soon();
@@ -496,11 +494,7 @@ impl Shared {
         };
         let request =
             RemotingCommand::request(request::GET_CONSUMER_LIST_BY_GROUP).with_header(&header);
-        let target = Target {
-            topic,
-            broker_name,
-            broker_id: 0,
-        };
+        let target = leader(topic, broker_name);
         let plan = Plan {
             // Code 1 means that the broker knows no member: a heartbeat helps, asking again does not.
             failures_max: 1,

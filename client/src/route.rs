@@ -1,7 +1,7 @@
 //! A topic's route and what follows from it: which queues to send to, which to read, and at which
 //! addresses. Pure.
 
-use raftmq_proto::body::{MessageQueue, TopicRouteData, perm};
+use raftmq_proto::body::{BrokerData, MessageQueue, TopicRouteData, perm};
 use raftmq_proto::message::tags_code;
 
 /// Most queues of one group taken from a route; RocketMQ's tools refuse far smaller numbers, and a
@@ -46,36 +46,21 @@ impl Route {
     /// Reads the nameserver's answer for `topic`.
     #[must_use]
     pub fn new(topic: &str, data: &TopicRouteData) -> Route {
-        let mut groups: Vec<BrokerGroup> = data
-            .broker_datas
-            .iter()
-            .map(|broker| {
-                let mut members: Vec<(i64, String)> = broker
-                    .broker_addrs
-                    .iter()
-                    .map(|(id, address)| (*id, address.clone()))
-                    .collect();
-                members.sort();
-                BrokerGroup {
-                    cluster: broker.cluster.clone(),
-                    broker_name: broker.broker_name.clone(),
-                    members,
-                }
-            })
-            .filter(|group| !group.members.is_empty())
-            .collect();
+        let group = |broker: &BrokerData| BrokerGroup {
+            cluster: broker.cluster.clone(),
+            broker_name: broker.broker_name.clone(),
+            members: Vec::from_iter(broker.broker_addrs.clone()),
+        };
+        let mut groups = Vec::from_iter(data.broker_datas.iter().map(group));
+        groups.retain(|group| !group.members.is_empty());
         groups.sort_by(|left, right| left.broker_name.cmp(&right.broker_name));
 
         let mut queue_datas: Vec<_> = data.queue_datas.iter().collect();
         queue_datas.sort_by(|left, right| left.broker_name.cmp(&right.broker_name));
         let known = |name: &str| groups.iter().any(|group| group.broker_name == name);
         let queues = |name: &str, count: i32| {
-            let (topic, broker_name) = (topic.to_owned(), name.to_owned());
-            (0..count.clamp(0, QUEUES_MAX)).map(move |queue_id| MessageQueue {
-                topic: topic.clone(),
-                broker_name: broker_name.clone(),
-                queue_id,
-            })
+            let ids = 0..count.clamp(0, QUEUES_MAX);
+            Vec::from_iter(ids.map(|id| MessageQueue::new(topic, name, id)))
         };
 
         let mut publish_queues = Vec::new();
@@ -134,14 +119,9 @@ impl Route {
     /// Addresses of the leaders of all groups, or of any member where no leader is known.
     #[must_use]
     pub fn serving_addresses(&self) -> Vec<&str> {
-        self.groups
-            .iter()
-            .filter_map(|group| {
-                group
-                    .leader()
-                    .or_else(|| group.members.first().map(|(_, addr)| addr.as_str()))
-            })
-            .collect()
+        let groups = self.groups.iter();
+        let serving = groups.filter_map(|it| it.leader().or_else(|| Some(&it.members.first()?.1)));
+        serving.collect()
     }
 }
 

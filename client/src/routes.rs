@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftmq_proto::body::TopicRouteData;
+use raftmq_proto::body::{MessageQueue, TopicRouteData};
 use raftmq_proto::message::name::AUTO_CREATE_TOPIC;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ const WATCH_FOR: Duration = Duration::from_secs(15);
 const TOPICS_MAX: usize = 10_000;
 
 /// What is known about one topic.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Known {
     /// No nameserver was asked yet, or none has ever known the topic.
     Nothing,
@@ -55,14 +55,9 @@ pub(crate) fn no_such_group(topic: &str, broker_name: &str) -> Error {
     ))
 }
 
-/// The routes of all topics in use. Cheap to clone; all clones share them.
-#[derive(Clone, Debug)]
-pub(crate) struct Routes {
-    shared: Arc<Shared>,
-}
-
+/// The routes of all topics in use.
 #[derive(Debug)]
-struct Shared {
+pub(crate) struct Routes {
     name_servers: NameServers,
     default_queues: i32,
     topics: Mutex<HashMap<String, Arc<Topic>>>,
@@ -111,29 +106,27 @@ impl Topic {
 impl Routes {
     pub(crate) fn new(name_servers: NameServers, default_queues: i32) -> Routes {
         Routes {
-            shared: Arc::new(Shared {
-                name_servers,
-                default_queues,
-                topics: Mutex::new(HashMap::new()),
-                changes: watch::Sender::new(0),
-                rotation: AtomicUsize::new(0),
-            }),
+            name_servers,
+            default_queues,
+            topics: Mutex::new(HashMap::new()),
+            changes: watch::Sender::new(0),
+            rotation: AtomicUsize::new(0),
         }
     }
 
     /// Most queues, in each broker group, of a topic that is created by the first send.
     pub(crate) fn default_queues(&self) -> i32 {
-        self.shared.default_queues
+        self.default_queues
     }
 
     /// Follows changes of any route.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
-        self.shared.changes.subscribe()
+        self.changes.subscribe()
     }
 
     /// The entry of the topic `name`. A new one is refreshed in the background from now on.
     pub(crate) fn topic(&self, name: &str) -> Result<Arc<Topic>> {
-        let mut topics = self.shared.topics.lock();
+        let mut topics = self.topics.lock();
         if let Some(topic) = topics.get(name) {
             return Ok(Arc::clone(topic));
         }
@@ -161,13 +154,8 @@ impl Routes {
             return Ok(Arc::clone(route));
         }
         self.refresh(&topic, provisional_too).await?;
-        let known = topic.known();
-        match known.route(provisional_too) {
-            Some(route) => Ok(Arc::clone(route)),
-            None => Err(Error::NoRoute {
-                topic: name.to_owned(),
-            }),
-        }
+        let route = topic.known().route(provisional_too).cloned();
+        route.ok_or_else(|| Error::no_route(name))
     }
 
     /// Makes sure that the topic has a route, and that the broker group exists for it.
@@ -186,6 +174,11 @@ impl Routes {
             return Ok(());
         }
         Err(no_such_group(name, broker_name))
+    }
+
+    /// Like [`Routes::require_group`], for the broker group of a queue.
+    pub(crate) async fn require_queue(&self, queue: &MessageQueue) -> Result<()> {
+        self.require_group(&queue.topic, &queue.broker_name).await
     }
 
     /// Asks the nameservers for the topic's route, unless another caller's request that began after
@@ -210,7 +203,7 @@ impl Routes {
     }
 
     async fn ask(&self, topic: &Topic, provisional_too: bool) -> Result<()> {
-        let servers = &self.shared.name_servers;
+        let servers = &self.name_servers;
         let answer = servers.route(&topic.name, ROUTE_TIMEOUT).await?;
         let missing = answer.is_none();
         self.apply(topic, answer);
@@ -219,7 +212,7 @@ impl Routes {
             && !matches!(topic.known(), Known::Route(_))
             && let Some(data) = servers.route(AUTO_CREATE_TOPIC, ROUTE_TIMEOUT).await?
         {
-            let queues = self.shared.default_queues;
+            let queues = self.default_queues;
             let route = Arc::new(Route::of_new_topic(&topic.name, &data, queues));
             self.replace(topic, Known::Provisional(route));
         }
@@ -243,19 +236,14 @@ impl Routes {
             topic.groups_seen.lock().extend(names);
         }
         let changed = topic.known.send_if_modified(|current| {
-            let same = match (&*current, &known) {
-                (Known::Route(old), Known::Route(new)) => old == new,
-                (Known::Provisional(old), Known::Provisional(new)) => old == new,
-                _ => false,
-            };
+            let same = *current == known;
             if !same {
                 *current = known;
             }
             !same
         });
         if changed {
-            self.shared
-                .changes
+            self.changes
                 .send_modify(|count| *count = count.wrapping_add(1));
         }
     }
@@ -264,7 +252,7 @@ impl Routes {
     /// left to the next round.
     pub(crate) async fn refresh_known(&self, all: bool) {
         let topics: Vec<Arc<Topic>> = {
-            let topics = self.shared.topics.lock();
+            let topics = self.topics.lock();
             let due = |topic: &&Arc<Topic>| all || !matches!(topic.known(), Known::Route(_));
             topics.values().filter(due).cloned().collect()
         };
@@ -279,8 +267,7 @@ impl Routes {
 
     /// All routes known now.
     pub(crate) fn all(&self) -> Vec<Arc<Route>> {
-        self.shared
-            .topics
+        self.topics
             .lock()
             .values()
             .filter_map(|topic| topic.known().route(true).cloned())
@@ -290,11 +277,16 @@ impl Routes {
     /// Asks the nameservers in turn, in the background, until one names a leader of `broker_name`
     /// other than `failed`, or until `WATCH_FOR` is over. Does nothing if a failover of the topic
     /// is already watched.
-    pub(crate) fn watch_failover(&self, topic: &Arc<Topic>, broker_name: &str, failed: &str) {
+    pub(crate) fn watch_failover(
+        self: &Arc<Self>,
+        topic: &Arc<Topic>,
+        broker_name: &str,
+        failed: &str,
+    ) {
         if topic.watched.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (this, topic) = (self.clone(), Arc::clone(topic));
+        let (this, topic) = (Arc::clone(self), Arc::clone(topic));
         let (broker_name, failed) = (broker_name.to_owned(), failed.to_owned());
         tokio::spawn(async move {
             this.follow_failover(&topic, &broker_name, &failed).await;
@@ -305,8 +297,8 @@ impl Routes {
     async fn follow_failover(&self, topic: &Topic, broker_name: &str, failed: &str) {
         let begun = Instant::now();
         while begun.elapsed() < WATCH_FOR {
-            let first = self.shared.rotation.fetch_add(1, Ordering::Relaxed);
-            let servers = &self.shared.name_servers;
+            let first = self.rotation.fetch_add(1, Ordering::Relaxed);
+            let servers = &self.name_servers;
             if let Ok(answer) = servers.route_from(first, &topic.name, ROUTE_TIMEOUT).await {
                 self.apply(topic, answer);
             }

@@ -66,7 +66,7 @@ impl Security {
             identity: tls.identity,
             verify_host: tls.verify_host,
         };
-        self.connector = Some(Connector::new(&settings).map_err(invalid)?);
+        self.connector = Some(Connector::new(&settings).map_err(Error::invalid)?);
         Ok(self)
     }
 
@@ -78,11 +78,13 @@ impl Security {
     /// # Errors
     /// [`Error::Invalid`] for a bad setting, certificate or key.
     pub fn with_tls_from_java_options(mut self) -> Result<Security> {
-        let settings = Settings::read(&raftmq_tls::java_properties(), &[]).map_err(invalid)?;
+        let properties = raftmq_tls::java_properties();
+        let settings = Settings::read(&properties, &[]).map_err(Error::invalid)?;
         for warning in settings.warnings() {
             tracing::warn!(target: "raftmq_tls", "{warning}");
         }
-        self.connector = settings.connector().map_err(invalid)?.or(self.connector);
+        let connector = settings.connector().map_err(Error::invalid)?;
+        self.connector = connector.or(self.connector);
         Ok(self)
     }
 
@@ -105,10 +107,6 @@ impl Security {
             ..ClientOptions::default()
         }
     }
-}
-
-fn invalid(error: raftmq_tls::Error) -> Error {
-    Error::Invalid(error.to_string())
 }
 
 /// TLS settings for [`Security::with_tls`]. All files are in PEM format.

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftmq_proto::body::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
-use raftmq_proto::message::name;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -21,7 +20,7 @@ use crate::instance::{Consumer, Instance, InstanceOptions};
 use crate::pop::{Batch, Pop, Receipt, Received};
 use crate::pop_source::{HOLD, Source};
 use crate::progress::Progress;
-use crate::push_consumer::{ConsumeFrom, keep_last_of_each_topic};
+use crate::push_consumer::{ConsumeFrom, check_consumer, keep_last_of_each_topic};
 use crate::subscription::Subscription;
 
 const BATCH_MAX: i32 = 32;
@@ -246,18 +245,8 @@ fn check_invisible(time: Duration, min: Duration) -> Result<()> {
 
 /// Checks the options, and describes the consumer for heartbeats.
 fn consumer_data(options: &SimpleConsumerOptions) -> Result<ConsumerData> {
-    name::check_group(&options.group).map_err(|error| Error::Invalid(error.to_string()))?;
     let subscriptions = &options.subscriptions;
-    if subscriptions.is_empty() {
-        return Err(Error::Invalid(format!(
-            "consumer group {} has no subscriptions",
-            options.group
-        )));
-    }
-    for subscription in subscriptions {
-        name::check_topic(&subscription.topic)
-            .map_err(|error| Error::Invalid(error.to_string()))?;
-    }
+    check_consumer(&options.group, subscriptions)?;
     let consume_from_where = match options.from {
         ConsumeFrom::LastOffset => ConsumeFromWhere::ConsumeFromLastOffset,
         ConsumeFrom::FirstOffset => ConsumeFromWhere::ConsumeFromFirstOffset,

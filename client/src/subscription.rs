@@ -42,11 +42,9 @@ impl Subscription {
     #[must_use]
     pub fn sql(topic: impl Into<String>, expression: impl Into<String>) -> Subscription {
         Subscription {
-            topic: topic.into(),
             expression: expression.into(),
             expression_type: "SQL92".to_owned(),
-            version: now_ms(),
-            filter: TagFilter::All,
+            ..Subscription::tags(topic, "*")
         }
     }
 

@@ -53,11 +53,8 @@ impl Admin {
     ) -> Result<ProducerConnection> {
         let route = self.topic_route(topic).await?;
         let mut all = ProducerConnection::default();
-        let mut refusal = Error::Refused {
-            address: String::new(),
-            code: response::SYSTEM_ERROR,
-            remark: "Not found the producer group connection".to_owned(),
-        };
+        let remark = "Not found the producer group connection";
+        let mut refusal = Error::refused("", response::SYSTEM_ERROR, remark);
         for address in serving_addresses(&route) {
             let header = GetProducerConnectionListRequestHeader {
                 producer_group: group.to_owned(),
