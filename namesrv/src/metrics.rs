@@ -5,34 +5,16 @@ use std::io;
 use std::net::ToSocketAddrs;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use raftmq_proto::body::MASTER_ID;
-use raftmq_proto::code::request;
-use raftmq_proto::frame::RemotingCommand;
-use raftmq_remoting::{Connection, Handler, Responder};
 use raftmq_server::{Check, CheckError, Exporter, Page, Scope, Source};
 
 use crate::config::Settings;
 use crate::processor::Processor;
 use crate::server::preferred;
 
-/// Counts requests on their way to the processor.
-pub(crate) struct RequestMetrics {
-    processor: Arc<Processor>,
-    /// Number of requests by the name of their code. Unknown codes share a name, so that clients cannot make the map grow.
-    requests: Mutex<BTreeMap<&'static str, u64>>,
-}
-
-impl RequestMetrics {
-    pub(crate) fn new(processor: Arc<Processor>) -> RequestMetrics {
-        RequestMetrics {
-            processor,
-            requests: Mutex::default(),
-        }
-    }
-
+impl Processor {
     fn write_security(&self, page: &mut Page) {
-        let security = &self.processor.security;
+        let security = &self.security;
         for (reason, count) in security.rejections() {
             let help =
                 "Requests that access control rejected, or in audit mode would have rejected.";
@@ -59,72 +41,37 @@ impl RequestMetrics {
     }
 }
 
-impl Handler for RequestMetrics {
-    fn handle(&self, request: RemotingCommand, responder: Responder) {
-        let name = request::name(request.code).unwrap_or("OTHER");
-        *self.requests.lock().entry(name).or_default() += 1;
-        self.processor.handle(request, responder);
-    }
-
-    fn opened(&self, connection: &Connection) {
-        self.processor.opened(connection);
-    }
-
-    fn closed(&self, connection: &Connection) {
-        self.processor.closed(connection);
-    }
-}
-
-impl Source for RequestMetrics {
+impl Source for Processor {
     fn write(&self, page: &mut Page) {
         let help = "Always 1; the labels say which version this is.";
         let version = env!("CARGO_PKG_VERSION");
         page.gauge("raftmq_build_info", help, &[("version", version)], 1_u32);
         let help = "Connections of brokers, clients and tools.";
-        let connections = self.processor.connection_count();
+        let connections = self.connection_count();
         page.gauge("raftmq_namesrv_connections", help, &[], connections);
         // Read first, so that a group that registers for the first time is not counted as absent.
-        let mut absent = self.processor.known_groups.all();
-        let (groups, topics) = self
-            .processor
-            .read_routes(|table| (table.cluster_info().broker_addr_table, table.topic_list()));
+        let mut absent = self.known_groups.all();
+        let (groups, topics) =
+            self.read_routes(|table| (table.cluster_info().broker_addr_table, table.topic_list()));
         absent.retain(|name, _| !groups.contains_key(name));
         let addresses = groups.values().map(|group| &group.broker_addrs);
         let led = addresses.clone().filter(|ids| ids.contains_key(&MASTER_ID));
-        for (name, help, value) in [
-            (
-                "raftmq_namesrv_broker_groups",
-                "Broker groups that are registered.",
-                groups.len(),
-            ),
-            (
-                "raftmq_namesrv_broker_groups_without_leader",
-                "Broker groups without a registered leader, absent ones included.",
-                groups.len() - led.count() + absent.len(),
-            ),
-            (
-                "raftmq_namesrv_broker_groups_absent",
-                "Broker groups that are remembered, and of which no member is registered.",
-                absent.len(),
-            ),
-            (
-                "raftmq_namesrv_brokers",
-                "Brokers that are registered, each member of a group counted.",
-                addresses.map(BTreeMap::len).sum(),
-            ),
-            (
-                "raftmq_namesrv_brokers_with_alternate",
-                "Registered brokers that have an alternate address.",
-                self.processor.read_routes(|table| table.alternate_count()),
-            ),
-            (
-                "raftmq_namesrv_topics",
-                "Topics that have a route.",
-                topics.topic_list.len(),
-            ),
-        ] {
-            page.gauge(name, help, &[], value);
-        }
+        let mut gauge = |name, help: &str, value: usize| page.gauge(name, help, &[], value);
+        let help = "Broker groups that are registered.";
+        gauge("raftmq_namesrv_broker_groups", help, groups.len());
+        let help = "Broker groups without a registered leader, absent ones included.";
+        let unled = groups.len() - led.count() + absent.len();
+        gauge("raftmq_namesrv_broker_groups_without_leader", help, unled);
+        let help = "Broker groups that are remembered, and of which no member is registered.";
+        gauge("raftmq_namesrv_broker_groups_absent", help, absent.len());
+        let help = "Brokers that are registered, each member of a group counted.";
+        let brokers = addresses.map(BTreeMap::len).sum();
+        gauge("raftmq_namesrv_brokers", help, brokers);
+        let help = "Registered brokers that have an alternate address.";
+        let alternates = self.read_routes(|table| table.alternate_count());
+        gauge("raftmq_namesrv_brokers_with_alternate", help, alternates);
+        let help = "Topics that have a route.";
+        gauge("raftmq_namesrv_topics", help, topics.topic_list.len());
         let present = groups.keys().map(|name| (name, 1_u32));
         for (name, value) in present.chain(absent.keys().map(|name| (name, 0))) {
             page.gauge(
@@ -163,7 +110,7 @@ impl Source for RequestMetrics {
 /// When the address cannot be listened on, unless the port is the default one: another nameserver on this machine may use that.
 pub(crate) fn export(
     settings: &Settings,
-    figures: &Arc<RequestMetrics>,
+    processor: &Arc<Processor>,
 ) -> io::Result<Option<Exporter>> {
     let (host, port) = (&settings.metrics_host, settings.metrics_port);
     if port == 0 {
@@ -173,7 +120,7 @@ pub(crate) fn export(
         let port = u16::try_from(port).map_err(io::Error::other)?;
         let address = preferred((host.as_str(), port).to_socket_addrs()?);
         let address = address.ok_or_else(|| io::Error::other("the name has no address"))?;
-        Exporter::start(address, Arc::clone(figures) as _)
+        Exporter::start(address, Arc::clone(processor) as _)
     };
     match start() {
         Ok(exporter) => {

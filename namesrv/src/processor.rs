@@ -6,15 +6,14 @@ mod broker;
 mod owner;
 mod topic;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
-use raftmq_proto::body::JsonError;
 use raftmq_proto::code::{request as code, response};
 use raftmq_proto::frame::RemotingCommand;
-use raftmq_proto::header::{HeaderError, RegisterBrokerResponseHeader};
+use raftmq_proto::header::RegisterBrokerResponseHeader;
 use raftmq_remoting::{Connection, Handler, Responder, audit};
 use tokio::sync::Semaphore;
 use tracing::{debug, info};
@@ -36,6 +35,9 @@ const LOG_PROGRESS: &str = raftmq_proto::adoption::LOG_PROGRESS;
 pub(crate) struct Processor {
     pub(crate) security: Arc<Security>,
     pub(crate) known_groups: Arc<KnownGroups>,
+    /// Number of requests by the name of their code. Unknown codes share a name, so that clients
+    /// cannot make the map grow.
+    pub(crate) requests: Mutex<BTreeMap<&'static str, u64>>,
     table: Arc<RwLock<RouteTable>>,
     admin: Arc<Admin>,
     /// Open connections by number, so that those of expired brokers can be closed.
@@ -70,14 +72,8 @@ impl Failure {
     }
 }
 
-impl From<HeaderError> for Failure {
-    fn from(error: HeaderError) -> Self {
-        Self::system_error(error)
-    }
-}
-
-impl From<JsonError> for Failure {
-    fn from(error: JsonError) -> Self {
+impl<E: std::error::Error> From<E> for Failure {
+    fn from(error: E) -> Self {
         Self::system_error(error)
     }
 }
@@ -91,6 +87,7 @@ impl Processor {
             known_groups: Arc::new(KnownGroups::new(Arc::clone(&kv))),
             table: Arc::new(RwLock::new(RouteTable::new(Limits::default()))),
             admin: Arc::new(Admin::new(config, kv)),
+            requests: Mutex::default(),
             connections: Mutex::default(),
             hidden_masters: Mutex::default(),
             writes: Arc::new(Semaphore::new(WRITES_MAX)),
@@ -98,8 +95,8 @@ impl Processor {
         }
     }
 
-    pub(crate) fn settings(&self) -> Settings {
-        self.admin.settings()
+    pub(crate) fn setting<T>(&self, of: impl FnOnce(&Settings) -> T) -> T {
+        self.admin.setting(of)
     }
 
     /// Reads the routes.
@@ -170,6 +167,8 @@ impl Processor {
 
 impl Handler for Processor {
     fn handle(&self, request: RemotingCommand, responder: Responder) {
+        let name = code::name(request.code).unwrap_or("OTHER");
+        *self.requests.lock().entry(name).or_default() += 1;
         let peer = responder.connection().peer();
         debug!(%peer, code = request.code, opaque = request.opaque, "request");
         let source = responder.connection().source().ip();
@@ -189,32 +188,28 @@ impl Handler for Processor {
             code::UPDATE_NAMESRV_CONFIG => Some(Admin::update_config),
             _ => None,
         };
-        match change {
-            Some(change) => {
-                let Ok(permit) = Arc::clone(&self.writes).try_acquire_owned() else {
-                    let text = format!("{WRITES_MAX} configuration changes are pending, try again");
-                    let busy = Failure::new(response::SYSTEM_BUSY, text);
-                    return reply(responder, user.as_deref(), &request, Err(busy));
-                };
-                let admin = Arc::clone(&self.admin);
-                let (table, known) = (Arc::clone(&self.table), Arc::clone(&self.known_groups));
-                tokio::task::spawn_blocking(move || {
-                    let answer = change(&admin, &request);
-                    // A member may have registered while its group was being forgotten.
-                    if let Some(name) = forgotten
-                        && let Some(cluster) = table.read().cluster_of(&name)
-                    {
-                        known.note(&name, cluster);
-                    }
-                    drop(permit);
-                    reply(responder, user.as_deref(), &request, answer);
-                });
+        let Some(change) = change else {
+            let answer = self.answer(&request, responder.connection());
+            return reply(responder, user.as_deref(), &request, answer);
+        };
+        let Ok(permit) = Arc::clone(&self.writes).try_acquire_owned() else {
+            let text = format!("{WRITES_MAX} configuration changes are pending, try again");
+            let busy = Failure::new(response::SYSTEM_BUSY, text);
+            return reply(responder, user.as_deref(), &request, Err(busy));
+        };
+        let admin = Arc::clone(&self.admin);
+        let (table, known) = (Arc::clone(&self.table), Arc::clone(&self.known_groups));
+        tokio::task::spawn_blocking(move || {
+            let answer = change(&admin, &request);
+            // A member may have registered while its group was being forgotten.
+            if let Some(name) = forgotten
+                && let Some(cluster) = table.read().cluster_of(&name)
+            {
+                known.note(&name, cluster);
             }
-            None => {
-                let answer = self.answer(&request, responder.connection());
-                reply(responder, user.as_deref(), &request, answer);
-            }
-        }
+            drop(permit);
+            reply(responder, user.as_deref(), &request, answer);
+        });
     }
 
     fn opened(&self, connection: &Connection) {

@@ -237,6 +237,13 @@ struct Live {
     version: Option<i64>,
 }
 
+impl BrokerKey {
+    pub(crate) fn new(cluster: &str, address: &str) -> BrokerKey {
+        let (cluster, address) = (cluster.to_owned(), address.to_owned());
+        BrokerKey { cluster, address }
+    }
+}
+
 impl RouteTable {
     /// An empty table.
     pub fn new(limits: Limits) -> Self {
@@ -255,10 +262,7 @@ impl RouteTable {
         connection: u64,
         now_ms: u64,
     ) -> RegisterOutcome {
-        let key = BrokerKey {
-            cluster: registration.cluster.clone(),
-            address: registration.address.clone(),
-        };
+        let key = BrokerKey::new(&registration.cluster, &registration.address);
         if let Some(stale) = self.stale_registration(&key, &registration, connection) {
             return RegisterOutcome::Ignored(stale);
         }
@@ -284,15 +288,10 @@ impl RouteTable {
         let version = topics.data_version;
 
         let group = self.groups.entry(name.clone()).or_insert_with(|| {
-            let (cluster, broker_name) = (key.cluster.clone(), name.clone());
-            Group {
-                data: BrokerData {
-                    cluster,
-                    broker_name,
-                    ..BrokerData::default()
-                },
-                highest_leader_term: None,
-            }
+            let mut group = Group::default();
+            group.data.cluster.clone_from(&key.cluster);
+            group.data.broker_name.clone_from(name);
+            group
         });
         group.data.enable_acting_master = registration.enable_acting_master.unwrap_or(false);
         group.data.zone_name.clone_from(&registration.zone);
@@ -366,10 +365,7 @@ impl RouteTable {
         new: &Registration,
         connection: u64,
     ) -> Option<Stale> {
-        let live = self
-            .live
-            .get(key)
-            .filter(|live| live.broker_name == new.broker_name)?;
+        let live = self.live_in(&new.broker_name, key)?;
         let (term, leads) = (
             new.topics.data_version.state_version,
             new.broker_id == MASTER_ID,
@@ -406,12 +402,7 @@ impl RouteTable {
             .broker_addrs
             .get(&id)
             .filter(|holder| **holder != key.address);
-        let holder = holder.and_then(|address| {
-            self.live.get(&BrokerKey {
-                cluster: key.cluster.clone(),
-                address: address.clone(),
-            })
-        });
+        let holder = holder.and_then(|address| self.live_at(&key.cluster, address));
         let highest_leader_term = group.highest_leader_term.filter(|_| id == MASTER_ID);
         let held = highest_leader_term.max(holder.map(|live| live.data_version.state_version))?;
         (term < held).then_some(Stale::LowerTerm { term, held })
@@ -513,19 +504,23 @@ impl RouteTable {
         let group = self.groups.get(name).filter(|_| id != MASTER_ID);
         let master = group.and_then(|group| group.data.broker_addrs.get(&MASTER_ID));
         let live = master.and_then(|address| {
-            let key = BrokerKey {
-                cluster: key.cluster.clone(),
-                address: address.clone(),
-            };
-            self.live
-                .get(&key)
-                .map(|live| (address.clone(), live.ha_server_addr.clone()))
+            let live = self.live_at(&key.cluster, address)?;
+            Some((address.clone(), live.ha_server_addr.clone()))
         });
         let (master_addr, ha_server_addr) = live.unzip();
         RegisterOutcome::Accepted {
             ha_server_addr,
             master_addr,
         }
+    }
+
+    fn live_at(&self, cluster: &str, address: &str) -> Option<&Live> {
+        self.live.get(&BrokerKey::new(cluster, address))
+    }
+
+    /// The broker, if it is registered as a member of the group `name`.
+    fn live_in(&self, name: &str, key: &BrokerKey) -> Option<&Live> {
+        self.live.get(key).filter(|live| live.broker_name == name)
     }
 
     /// Notes a sign of life (322, 904). Returns false if the broker is not in the table.
@@ -546,15 +541,8 @@ impl RouteTable {
 
     /// Removes a broker that unregisters, unless its registration is newer than this request.
     pub fn unregister(&mut self, wish: &Unregistration, connection: u64) -> Unregistered {
-        let key = BrokerKey {
-            cluster: wish.cluster.clone(),
-            address: wish.address.clone(),
-        };
-        let Some(live) = self
-            .live
-            .get(&key)
-            .filter(|live| live.broker_name == wish.broker_name)
-        else {
+        let key = BrokerKey::new(&wish.cluster, &wish.address);
+        let Some(live) = self.live_in(&wish.broker_name, &key) else {
             return Unregistered::Unknown;
         };
         if let Some(stale) = stale_unregistration(live, wish, connection) {

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use raftmq_remoting::{Handler, Server, ServerOptions};
 use raftmq_server::Exporter;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::warn;
 
 use crate::config::{Config, Settings};
 use crate::kv_config::{KvConfig, KvError};
-use crate::metrics::{self, RequestMetrics};
+use crate::metrics;
 use crate::processor::Processor;
 use crate::security::Security;
 
@@ -57,9 +57,9 @@ pub enum StartError {
 /// A running nameserver. Dropping it stops it without waiting.
 #[derive(Debug)]
 pub struct NameServer {
+    stop: DropGuard,
     server: Server,
     alternate: Option<Server>,
-    stop: CancellationToken,
     /// Serves the metrics until it is dropped.
     _exporter: Option<Exporter>,
 }
@@ -83,12 +83,11 @@ impl NameServer {
         let security = Arc::new(Security::new(&config)?);
         let kv = KvConfig::open(&settings.kv_config_path)?;
         let processor = Arc::new(Processor::new(config, kv, Arc::clone(&security)));
-        let figures = Arc::new(RequestMetrics::new(Arc::clone(&processor)));
-        let listen = |port| bind(&settings, port, &security, Arc::clone(&figures) as _);
+        let listen = |port| bind(&settings, port, &security, Arc::clone(&processor) as _);
         let server = listen(settings.listen_port)?;
         let alternate = Some(settings.alternate_port).filter(|port| *port != 0);
         let alternate = alternate.map(listen).transpose()?;
-        let exporter = metrics::export(&settings, &figures).map_err(|source| {
+        let exporter = metrics::export(&settings, &processor).map_err(|source| {
             let (host, port) = (&settings.metrics_host, settings.metrics_port);
             StartError::Metrics {
                 address: format!("{host}:{port}"),
@@ -101,9 +100,9 @@ impl NameServer {
         tokio::spawn(stop.clone().run_until_cancelled_owned(scan(processor)));
         tokio::spawn(stop.clone().run_until_cancelled_owned(security.follow()));
         Ok(Self {
+            stop: stop.drop_guard(),
             server,
             alternate,
-            stop,
             _exporter: exporter,
         })
     }
@@ -115,17 +114,11 @@ impl NameServer {
 
     /// Stops: answers what is in flight and closes all connections.
     pub async fn shutdown(self) {
-        self.stop.cancel();
+        drop(self.stop);
         self.server.shutdown().await;
         if let Some(alternate) = &self.alternate {
             alternate.shutdown().await;
         }
-    }
-}
-
-impl Drop for NameServer {
-    fn drop(&mut self) {
-        self.stop.cancel();
     }
 }
 
@@ -163,7 +156,7 @@ pub(crate) fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> Option<S
 
 /// Removes brokers that fell silent, and closes their connections.
 async fn scan(processor: Arc<Processor>) {
-    let interval = || Duration::from_millis(processor.settings().scan_interval_ms);
+    let interval = || Duration::from_millis(processor.setting(|it| it.scan_interval_ms));
     tokio::time::sleep(FIRST_SCAN.min(interval())).await;
     loop {
         for expired in processor.expire() {

@@ -21,7 +21,7 @@ use tracing::info;
 
 use super::{Answer, Failure};
 use crate::config::{Config, Settings};
-use crate::kv_config::{KvConfig, KvError, ORDER_TOPIC_CONFIG};
+use crate::kv_config::{KvConfig, ORDER_TOPIC_CONFIG};
 
 /// Field of `PUT_KV_CONFIG` (100), sent by RaftMQ's brokers only: keep an existing value.
 const IF_ABSENT: &str = "ifAbsent";
@@ -38,12 +38,6 @@ pub(super) struct Admin {
     updating: Mutex<()>,
 }
 
-impl From<KvError> for Failure {
-    fn from(error: KvError) -> Self {
-        Self::system_error(error)
-    }
-}
-
 impl Admin {
     pub(super) fn new(config: Config, kv: Arc<KvConfig>) -> Self {
         Self {
@@ -51,10 +45,6 @@ impl Admin {
             kv,
             updating: Mutex::new(()),
         }
-    }
-
-    pub(super) fn settings(&self) -> Settings {
-        self.config.read().settings().clone()
     }
 
     /// One setting, without copying all of them.

@@ -74,15 +74,10 @@ impl Processor {
             ha_server_addr: header.ha_server_addr,
             enable_acting_master: header.enable_acting_master,
         };
-        let key = BrokerKey {
-            cluster: registration.cluster.clone(),
-            address: registration.address.clone(),
-        };
+        let key = BrokerKey::new(&registration.cluster, &registration.address);
         let (name, id) = (registration.broker_name.clone(), registration.broker_id);
         let term = registration.topics.data_version.state_version;
-        let forget_missing = self
-            .admin
-            .setting(|settings| settings.forget_missing_topics);
+        let forget_missing = self.setting(|settings| settings.forget_missing_topics);
 
         let mut table = self.table.write();
         let known = table.data_version(&key).is_some();
@@ -121,10 +116,7 @@ impl Processor {
             }
             RegisterOutcome::Ignored(stale) => {
                 log_limited!(warn, name, id, address = key.address, %peer, "registration ignored: {stale}");
-                RegisterBrokerResponseHeader {
-                    ha_server_addr: None,
-                    master_addr: None,
-                }
+                RegisterBrokerResponseHeader::default()
             }
             RegisterOutcome::Refused(refused) => {
                 log_limited!(warn, name = format!("{name:.128}"), id, address = format!("{:.128}", key.address), %peer, "registration rejected: {refused}");
@@ -134,9 +126,7 @@ impl Processor {
         let mut answer = RemotingCommand::success().with_header(&header);
         // RaftMQ's brokers do not read the ordered topics, of which there may be megabytes.
         if request.ext_fields.get(REGISTRATION_VERSION).is_none()
-            && self
-                .admin
-                .setting(|settings| settings.return_order_topic_config)
+            && self.setting(|settings| settings.return_order_topic_config)
             && let Some(body) = self.admin.namespace_json(ORDER_TOPIC_CONFIG)
         {
             answer.body = body.into();
@@ -199,10 +189,7 @@ impl Processor {
 
     pub(super) fn heartbeat(&self, request: &RemotingCommand, connection: &Connection) -> Answer {
         let header = BrokerHeartbeatRequestHeader::decode(&request.ext_fields)?;
-        let broker = BrokerKey {
-            cluster: header.cluster_name,
-            address: header.broker_addr,
-        };
+        let broker = BrokerKey::new(&header.cluster_name, &header.broker_addr);
         self.table
             .write()
             .heartbeat(&broker, connection.id(), self.now_ms());
@@ -216,10 +203,7 @@ impl Processor {
     ) -> Answer {
         let header = QueryDataVersionRequestHeader::decode(&request.ext_fields)?;
         let theirs = DataVersion::from_json(&request.body.to_bytes())?;
-        let broker = BrokerKey {
-            cluster: header.cluster_name,
-            address: header.broker_addr,
-        };
+        let broker = BrokerKey::new(&header.cluster_name, &header.broker_addr);
         let mut table = self.table.write();
         let ours = table.data_version(&broker);
         table.heartbeat(&broker, connection.id(), self.now_ms());
@@ -284,11 +268,8 @@ impl Processor {
             return Ok(RemotingCommand::success());
         }
         let route = TopicRouteData::from_json(&request.body.to_bytes())?;
-        let registered = self
-            .table
-            .write()
-            .register_topic(&header.topic, route.queue_datas);
-        registered.map_err(Failure::system_error)?;
+        let mut table = self.table.write();
+        table.register_topic(&header.topic, route.queue_datas)?;
         Ok(RemotingCommand::success())
     }
 
@@ -314,8 +295,7 @@ fn topics_of(
     } else if version < VERSION_WITH_FILTERS {
         Ok(TopicConfigSerializeWrapper::from_json(body)?)
     } else {
-        let body =
-            RegisterBrokerBody::decode(body, compressed, version).map_err(Failure::system_error)?;
+        let body = RegisterBrokerBody::decode(body, compressed, version)?;
         Ok(body.topic_config_serialize_wrapper)
     }
 }

@@ -20,7 +20,7 @@ const NO_ROUTE_HELP: &str =
 impl Processor {
     pub(super) fn route(&self, request: &RemotingCommand, is_alternate: bool) -> Answer {
         let header = GetRouteInfoRequestHeader::decode(&request.ext_fields)?;
-        let (wait_s, order, acting_master) = self.admin.setting(|settings| {
+        let (wait_s, order, acting_master) = self.setting(|settings| {
             let wait_s = settings.wait_for_service.then_some(settings.wait_seconds);
             (
                 wait_s,
@@ -80,13 +80,13 @@ impl Processor {
 
     pub(super) fn all_topics(&self) -> Answer {
         self.list(
-            self.admin.setting(|settings| settings.all_topic_list),
+            self.setting(|settings| settings.all_topic_list),
             RouteTable::topic_list,
         )
     }
 
     pub(super) fn topics_by_cluster(&self, request: &RemotingCommand) -> Answer {
-        let enabled = self.admin.setting(|settings| settings.topic_list);
+        let enabled = self.setting(|settings| settings.topic_list);
         let header = GetTopicsByClusterRequestHeader::decode(&request.ext_fields);
         match (enabled, header) {
             (true, Err(error)) => Err(error.into()),
@@ -96,7 +96,7 @@ impl Processor {
     }
 
     pub(super) fn unit_topics(&self, of: fn(&RouteTable) -> TopicList) -> Answer {
-        self.list(self.admin.setting(|settings| settings.topic_list), of)
+        self.list(self.setting(|settings| settings.topic_list), of)
     }
 
     pub(super) fn system_topics(&self, is_alternate: bool) -> RemotingCommand {

@@ -3,7 +3,7 @@
 //! The table identifies brokers by their main addresses only. Responses are translated, so both
 //! networks always see the same leader.
 
-use super::{BrokerKey, RouteTable};
+use super::RouteTable;
 
 impl RouteTable {
     /// Replaces each address by its broker's alternate. A broker without one keeps its address,
@@ -11,13 +11,8 @@ impl RouteTable {
     pub fn use_alternates<'a>(&self, addresses: impl IntoIterator<Item = &'a mut String>) {
         for address in addresses {
             // While a cluster is renamed, a member's cluster may differ from its group's.
-            let alternate = self.clusters.keys().find_map(|cluster| {
-                let key = BrokerKey {
-                    cluster: cluster.clone(),
-                    address: address.clone(),
-                };
-                self.live.get(&key)?.alternate.as_ref()
-            });
+            let mut clusters = self.clusters.keys();
+            let alternate = clusters.find_map(|it| self.live_at(it, address)?.alternate.as_ref());
             if let Some(alternate) = alternate {
                 address.clone_from(alternate);
             }

@@ -7,7 +7,7 @@ use raftmq_proto::body::{
     TOPIC_SYS_FLAG_UNIT_SUB, TopicList, TopicRouteData, perm,
 };
 
-use super::{BrokerKey, RouteTable};
+use super::RouteTable;
 
 /// Prefix of the topics by which members of a group find each other. Their routes never name an acting master.
 const MEMBER_SYNC_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
@@ -58,14 +58,9 @@ impl RouteTable {
             return;
         }
         let finds_leader = |address: &String| {
-            let key = BrokerKey {
-                cluster: group.cluster.clone(),
-                address: address.clone(),
-            };
+            let live = self.live_at(&group.cluster, address);
             // Only RaftMQ's brokers number their registrations, and only they forward.
-            self.live
-                .get(&key)
-                .is_some_and(|live| live.version.is_some())
+            live.is_some_and(|live| live.version.is_some())
         };
         let mut members = group.broker_addrs.iter();
         let found = members.find(|(_, address)| finds_leader(address));
