@@ -100,7 +100,7 @@ impl Account {
     pub(crate) fn updated(mut self, update: &AccountUpdate) -> Result<Account, Error> {
         let known = |word: &str| match perm(word) {
             Some(_) => Ok(word.trim().to_owned()),
-            None => Err(Error(format!("permission {} is not {PERMS}", shown(word)))),
+            None => Err(Error::not_allowed("permission", word, PERMS)),
         };
         let item = |item: &str| {
             let (name, word) = listed(item)?;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Error, shown};
+use crate::Error;
 
 /// A set of actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -58,7 +58,7 @@ impl Actions {
             let mut known = NAMES.into_iter().chain([("All", Actions::ALL)]);
             match known.find(|(it, _)| it.eq_ignore_ascii_case(name.trim())) {
                 Some((_, action)) => Ok(all.or(action)),
-                None => Err(Error(format!("action {} is not {ALLOWED}", shown(name)))),
+                None => Err(Error::not_allowed("action", name, ALLOWED)),
             }
         })
     }

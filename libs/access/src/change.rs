@@ -341,14 +341,10 @@ fn updated(mut user: User, info: &UserInfo) -> Result<User, Error> {
     fn given(field: &Option<String>) -> Option<&str> {
         field.as_deref().filter(|text| !text.trim().is_empty())
     }
-    let choose = |field: &str, word: &str, yes: &str, no: &str| match [yes, no]
-        .map(|it| it.eq_ignore_ascii_case(word.trim()))
-    {
-        [false, false] => Err(Error(format!(
-            "{field} {} is not {yes} or {no}",
-            shown(word)
-        ))),
-        [is_yes, _] => Ok(is_yes),
+    let choose = |field: &str, word: &str, yes: &str, no: &str| match word.trim() {
+        word if word.eq_ignore_ascii_case(yes) => Ok(true),
+        word if word.eq_ignore_ascii_case(no) => Ok(false),
+        _ => Err(Error::not_allowed(field, word, &format!("{yes} or {no}"))),
     };
     if let Some(word) = given(&info.user_type) {
         user.is_super = choose("userType", word, "Super", "Normal")?;

@@ -53,6 +53,11 @@ impl Error {
     pub fn new(text: impl Into<String>) -> Error {
         Error(text.into())
     }
+
+    /// The value of the field `what` is not among the `allowed` ones.
+    fn not_allowed(what: &str, value: &str, allowed: &str) -> Error {
+        Error(format!("{what} {} is not {allowed}", shown(value)))
+    }
 }
 
 /// A value for a message. It ends at the first whitespace: with wrong indentation, YAML joins the

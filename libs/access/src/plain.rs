@@ -200,10 +200,7 @@ fn flag(node: &Node) -> Result<bool, Problem> {
     match word.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => Ok(true),
         "false" | "no" | "off" | "" => Ok(false),
-        _ => Err((
-            node.line,
-            format!("admin {} is not true or false", shown(word)),
-        )),
+        _ => Err(Error::not_allowed("admin", word, "true or false")).map_err(at(node)),
     }
 }
 

@@ -27,12 +27,7 @@ impl Tier {
         let name = name.unwrap_or("Custom");
         let mut tiers = Tier::ALL.into_iter();
         let tier = tiers.find(|it| it.name().eq_ignore_ascii_case(name));
-        tier.ok_or_else(|| {
-            Error(format!(
-                "policyType {} is not Custom or Default",
-                shown(name)
-            ))
-        })
+        tier.ok_or_else(|| Error::not_allowed("policyType", name, "Custom or Default"))
     }
 
     pub(crate) fn name(self) -> &'static str {
@@ -83,13 +78,11 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn parse(tier: Tier, info: &PolicyEntryInfo) -> Result<Entry, Error> {
-        let allows = match info.decision.trim().to_ascii_lowercase().as_str() {
+        let decision = &info.decision;
+        let allows = match decision.trim().to_ascii_lowercase().as_str() {
             "allow" => true,
             "deny" => false,
-            _ => {
-                let decision = shown(&info.decision);
-                return Err(Error(format!("decision {decision} is not Allow or Deny")));
-            }
+            _ => return Err(Error::not_allowed("decision", decision, "Allow or Deny")),
         };
         if info.source_ips.len() > SOURCES_MAX {
             return Err(Error(format!(
@@ -132,15 +125,11 @@ impl Entry {
 }
 
 fn source(text: &str) -> Result<IpNet, Error> {
+    let allowed = "an IP address or a CIDR block";
     let address = text.trim().parse::<IpAddr>();
     let net = address.map(|ip| IpNet::from(ip.to_canonical()));
     net.or_else(|_not_an_address| text.trim().parse())
-        .map_err(|_not_a_block| {
-            let text = shown(text);
-            Error(format!(
-                "sourceIp {text} is not an IP address or a CIDR block"
-            ))
-        })
+        .map_err(|_not_a_block| Error::not_allowed("sourceIp", text, allowed))
 }
 
 /// The entries of one tier and one resource type, as positions in [`Policies::entries`].

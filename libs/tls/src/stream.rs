@@ -202,6 +202,10 @@ impl<S> Socket<S> {
             is_busy: false,
         }
     }
+
+    fn socket(&self) -> &S {
+        &self.io
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
@@ -261,7 +265,7 @@ macro_rules! write_through {
             }
 
             fn is_write_vectored(&self) -> bool {
-                self.is_vectored()
+                self.socket().is_write_vectored()
             }
 
             fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -280,15 +284,3 @@ write_through!(Stream, this => match &mut this.0 {
     Kind::Plain(socket) => &mut socket.io,
     Kind::Tls(tls) => &mut tls.stream,
 });
-
-impl<S: AsyncWrite> Socket<S> {
-    fn is_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-}
-
-impl<S: AsyncWrite> Stream<S> {
-    fn is_vectored(&self) -> bool {
-        self.socket().is_write_vectored()
-    }
-}

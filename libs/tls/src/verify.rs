@@ -172,42 +172,6 @@ impl Verifier {
         let by_webpki = || trust.clients.verify_client_cert(leaf, rest, now).map(drop);
         trust.exception(leaf, now).unwrap_or_else(by_webpki)
     }
-
-    fn tls12(
-        &self,
-        message: &[u8],
-        der: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
-        let Some(leaf) = version_1(der) else {
-            return crypto::verify_tls12_signature(message, der, signed, &self.algorithms);
-        };
-        let key = &leaf.public_key().subject_public_key.data;
-        let is_valid = (self.algorithms.mapping.iter())
-            .filter(|(scheme, _)| *scheme == signed.scheme)
-            .flat_map(|(_, algorithms)| *algorithms)
-            .any(|it| {
-                it.verify_signature(key, message, signed.signature())
-                    .is_ok()
-            });
-        match is_valid {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
-        }
-    }
-
-    fn tls13(
-        &self,
-        message: &[u8],
-        der: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
-        let Some(leaf) = version_1(der) else {
-            return crypto::verify_tls13_signature(message, der, signed, &self.algorithms);
-        };
-        let key = leaf.public_key().raw.into();
-        crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
-    }
 }
 
 fn version_1<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
@@ -223,7 +187,21 @@ macro_rules! handshake_signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Verdict<HandshakeSignatureValid> {
-            self.tls12(message, der, signed)
+            let Some(leaf) = version_1(der) else {
+                return crypto::verify_tls12_signature(message, der, signed, &self.algorithms);
+            };
+            let key = &leaf.public_key().subject_public_key.data;
+            let is_valid = (self.algorithms.mapping.iter())
+                .filter(|(scheme, _)| *scheme == signed.scheme)
+                .flat_map(|(_, algorithms)| *algorithms)
+                .any(|it| {
+                    it.verify_signature(key, message, signed.signature())
+                        .is_ok()
+                });
+            match is_valid {
+                true => Ok(HandshakeSignatureValid::assertion()),
+                false => Err(CertificateError::BadSignature.into()),
+            }
         }
 
         fn verify_tls13_signature(
@@ -232,7 +210,11 @@ macro_rules! handshake_signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Verdict<HandshakeSignatureValid> {
-            self.tls13(message, der, signed)
+            let Some(leaf) = version_1(der) else {
+                return crypto::verify_tls13_signature(message, der, signed, &self.algorithms);
+            };
+            let key = leaf.public_key().raw.into();
+            crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
