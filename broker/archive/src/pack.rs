@@ -298,6 +298,7 @@ pub struct Pack {
 }
 
 /// Collects the chunks of a pack.
+#[derive(Default)]
 pub struct Builder {
     id: PackId,
     parts: Vec<Bytes>,
@@ -311,10 +312,7 @@ impl Builder {
     pub fn new(id: PackId) -> Builder {
         Builder {
             id,
-            parts: Vec::new(),
-            bytes: 0,
-            chunks: Vec::new(),
-            entries: Vec::new(),
+            ..Builder::default()
         }
     }
 

@@ -263,10 +263,7 @@ impl Cursor {
     /// `None` for a value that [`encode`](Self::encode) cannot have written. Without `is_active`,
     /// the batch has timed out, and gets no grace period.
     pub(crate) fn decode(mut value: &[u8], is_active: bool, now: Now) -> Option<Cursor> {
-        let mut cursor = Cursor {
-            offset: value.try_get_u64().ok().filter(|it| *it < u64::MAX / 2)?,
-            ..Cursor::default()
-        };
+        let mut cursor = Cursor::at(value.try_get_u64().ok().filter(|it| *it < u64::MAX / 2)?);
         if value.is_empty() {
             return Some(cursor);
         }

@@ -194,19 +194,12 @@ fn missing(topic: &Topic, others: &[&Inventory]) -> State {
 /// A topic with the source's attributes. It keeps its queues and permission, which are each broker
 /// group's own, and whose change would move keys.
 pub fn synced(own: &TopicConfig, source: &TopicConfig) -> TopicConfig {
-    let kept = own
-        .attributes
-        .iter()
-        .filter(|it| layout::is_attribute(it.0));
-    let copied = source
-        .attributes
-        .iter()
-        .filter(|it| !layout::is_attribute(it.0));
+    let (mut attributes, mut kept) = (source.attributes.clone(), own.attributes.clone());
+    attributes.retain(|key, _| !layout::is_attribute(key));
+    kept.retain(|key, _| layout::is_attribute(key));
+    attributes.extend(kept);
     TopicConfig {
-        attributes: kept
-            .chain(copied)
-            .map(|(key, value)| (key.clone(), value.clone()))
-            .collect(),
+        attributes,
         order: source.order,
         topic_filter_type: source.topic_filter_type,
         ..own.clone()

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use raftmq_proto::archive::{ChunkRow, PackId, PackRow};
+use raftmq_proto::archive::{ChunkRow, PackId, PackRow, QueueKey};
 use raftmq_proto::message::record::RecordRef;
 use raftmq_store::state::Archived;
 
-use super::{Begun, Content, Fetch, Found, Key, Reader, Request, Slot, Wanted};
+use super::{Content, Fetch, Key, Reader, Slot, Wanted};
 use crate::pack::{self, Chunk, Described, Footer};
 use crate::{Error, Result, Storage, rows};
 
@@ -85,15 +85,10 @@ impl Reader {
         Ok(Some(offset.max(from)).filter(|offset| *offset < end))
     }
 
-    async fn chunk(
-        self: &Arc<Self>,
-        key: raftmq_proto::archive::QueueKey,
-        row: &ChunkRow,
-    ) -> Result<Arc<Chunk>> {
-        let request = Request(self.fetch_chunk(key, row).map(Begun::Chunk));
-        match request.wait().await? {
-            Found::Chunk(chunk) => Ok(chunk),
-            Found::Gap(_) => unreachable!("a chunk was requested"),
+    async fn chunk(self: &Arc<Self>, key: QueueKey, row: &ChunkRow) -> Result<Arc<Chunk>> {
+        match self.fetch_chunk(key, row)?.await? {
+            Content::Chunk(chunk) => Ok(chunk),
+            Content::Bytes(_) => unreachable!("the key of a chunk has a chunk"),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftmq_remoting::{log_limited, raise_limit};
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::connection;
 use crate::front::Shared;
@@ -16,19 +16,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts connections on one socket until it is dropped.
 #[derive(Debug)]
-pub struct Acceptor(JoinHandle<()>);
+pub struct Acceptor {
+    _task: AbortOnDropHandle<()>,
+}
 
 impl Acceptor {
     pub(crate) fn start(front: Arc<Shared>, listener: std::net::TcpListener) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
-        Ok(Self(tokio::spawn(accept(front, listener))))
-    }
-}
-
-impl Drop for Acceptor {
-    fn drop(&mut self) {
-        self.0.abort();
+        let _task = AbortOnDropHandle::new(tokio::spawn(accept(front, listener)));
+        Ok(Self { _task })
     }
 }
 

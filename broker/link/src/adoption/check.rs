@@ -140,39 +140,27 @@ impl Report {
                 is_on("enableDLegerCommitLog") || setting(source, "brokerRole") == "SYNC_MASTER"
             }
         };
-        let notices = [
-            (
-                true,
-                "offset message IDs change; find older messages by their unique key",
-            ),
-            (
-                true,
-                "messages in BenchmarkTest, stored replies and other internal topics stay behind",
-            ),
-            (
-                !is_synchronous,
-                "the source does not wait for a replica, so its own failover can lose messages",
-            ),
-            (
-                is_on("aclEnable"),
+        let mut notice = |text: &str| report.notices.push(text.to_owned());
+        notice("offset message IDs change; find older messages by their unique key");
+        notice("messages in BenchmarkTest, stored replies and other internal topics stay behind");
+        if !is_synchronous {
+            notice("the source does not wait for a replica, so its own failover can lose messages");
+        }
+        if is_on("aclEnable") {
+            notice(
                 "ACL 1.0 files cannot be compared: copy them to each member, and allow the \
                  members' addresses at the source",
-            ),
-            (
-                is_on("recallMessageEnable"),
-                "timers from before the cut cannot be recalled after it",
-            ),
-            (
-                source.contains_key("timerWheelEnable"),
+            );
+        }
+        if is_on("recallMessageEnable") {
+            notice("timers from before the cut cannot be recalled after it");
+        }
+        if source.contains_key("timerWheelEnable") {
+            notice(
                 "clients of a proxy inside the old broker ignore routes: move them to a separate \
                  proxy first",
-            ),
-        ];
-        report.notices = notices
-            .into_iter()
-            .filter(|it| it.0)
-            .map(|it| it.1.to_owned())
-            .collect();
+            );
+        }
         report
     }
 
@@ -220,23 +208,15 @@ impl Rule {
 /// Why a topic of this kind cannot be copied with its offsets.
 pub fn unsupported(config: &TopicConfig, is_static: bool) -> Option<&'static str> {
     let has = |key, value| setting(&config.attributes, key) == value;
-    let kinds = [
-        (
-            is_static,
-            "it is static; move its applications to an ordinary topic",
-        ),
-        (
-            has("cleanup.policy", "COMPACTION"),
-            "it is compacted; copy it with a link instead",
-        ),
-        (
-            has("queue.type", "BatchCQ"),
-            "it has batch queues; let its consumers finish",
-        ),
-        (
-            has("message.type", "LITE"),
-            "it has lite topics; let their consumers finish",
-        ),
-    ];
-    kinds.into_iter().find(|it| it.0).map(|it| it.1)
+    if is_static {
+        Some("it is static; move its applications to an ordinary topic")
+    } else if has("cleanup.policy", "COMPACTION") {
+        Some("it is compacted; copy it with a link instead")
+    } else if has("queue.type", "BatchCQ") {
+        Some("it has batch queues; let its consumers finish")
+    } else if has("message.type", "LITE") {
+        Some("it has lite topics; let their consumers finish")
+    } else {
+        None
+    }
 }

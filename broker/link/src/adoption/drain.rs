@@ -123,34 +123,20 @@ impl Pending {
             &self.halves,
             self.offset(name::TRANS_HALF_TOPIC, TRANSACTION_GROUP, 0),
         );
+        let timers = timers.map(|it| it.0.saturating_add(it.1));
+        // With these settings, the source keeps the items where they cannot be counted.
+        let timers = timers.filter(|_| !is_on("timerRocksDBEnable"));
+        let halves = Some(halves).filter(|_| !is_on("transRocksDBEnable"));
+        let pops = Some(self.checkpoints).filter(|_| !is_on("popConsumerKVServiceEnable"));
+        let delayed = Some(delayed.sum());
         let kinds = [
-            (
-                "delayed",
-                "delayed messages and retries",
-                Some(delayed.sum()),
-                "",
-            ),
-            (
-                "timers",
-                "timers and pop checkpoints",
-                timers.map(|it| it.0.saturating_add(it.1)),
-                "timerRocksDBEnable",
-            ),
-            (
-                "transactions",
-                "transactions to check",
-                Some(halves),
-                "transRocksDBEnable",
-            ),
-            (
-                "pops",
-                "pops to retry",
-                Some(self.checkpoints),
-                "popConsumerKVServiceEnable",
-            ),
+            ("delayed", "delayed messages and retries", delayed),
+            ("timers", "timers and pop checkpoints", timers),
+            ("transactions", "transactions to check", halves),
+            ("pops", "pops to retry", pops),
         ];
-        let issue = |(item, what, count, hidden_by): (&str, &str, Option<u64>, _)| {
-            let text = match count.filter(|_| !is_on(hidden_by)) {
+        let issue = |(item, what, count): (&str, &str, Option<u64>)| {
+            let text = match count {
                 Some(0) => return None,
                 Some(count) => format!("{count} {what} in the source"),
                 None => format!("an unknown number of {what} in the source"),

@@ -157,7 +157,7 @@ impl Group {
             if taken == most || offset >= it.head.next || choice.bytes >= BYTES_MAX {
                 break;
             }
-            let place = self.place(txn, &it.name, offset)?;
+            let place = txn.get(&self.parent.unit(&it.name, offset), Place::decode)?;
             match place.map(|place| (place, txn.store.read(place))) {
                 None if offset >= it.head.min => {
                     return Err(self.parent.unit(&it.name, offset).error());
@@ -197,10 +197,6 @@ impl Group {
             }
         }
         Ok(taken)
-    }
-
-    fn place(&self, txn: &mut Txn<'_>, name: &str, offset: u64) -> Result<Option<Place>> {
-        txn.get(&self.parent.unit(name, offset), Place::decode)
     }
 
     /// Changes a cursor. `change` says whether its row has to follow.

@@ -102,17 +102,8 @@ impl Group {
         let seen = txn.now.steady_ms;
         txn.each(&self.id.clients(), |mut key, mut value| {
             let (number, subscriptions) = (key.try_get_u32().ok()?, value.try_get_u32().ok()?);
-            let id = Arc::<str>::from(std::str::from_utf8(value).ok()?);
-            let client = Client {
-                number,
-                subscriptions,
-                seen,
-                ..Client::default()
-            };
-            self.subscriptions += u64::from(subscriptions);
-            self.last_number = number;
-            self.client_ids.insert(number, id.clone());
-            self.clients.insert(id, client);
+            let id = Arc::from(std::str::from_utf8(value).ok()?);
+            self.insert_client(id, number, subscriptions, seen);
             Some(())
         })
     }
@@ -183,15 +174,21 @@ impl Group {
         {
             number = number.wrapping_add(1);
         }
-        self.last_number = number;
+        self.insert_client(id.clone(), number, 0, seen);
+        number
+    }
+
+    fn insert_client(&mut self, id: Arc<str>, number: u32, subscriptions: u32, seen: i64) {
         let client = Client {
             number,
+            subscriptions,
             seen,
             ..Client::default()
         };
+        self.subscriptions += u64::from(subscriptions);
+        self.last_number = number;
         self.client_ids.insert(number, id.clone());
-        self.clients.insert(id.clone(), client);
-        number
+        self.clients.insert(id, client);
     }
 
     /// Reduces a complete sync to its differences.
